@@ -36,7 +36,7 @@ fn main() {
         return;
     }
     let commit = given
-        .or_else(checked_out)
+        .or_else(checked_out_commit)
         .filter(|commit| is_commit(commit));
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=ORDO_COMMIT={commit:.DIGITS$}");
@@ -48,7 +48,7 @@ fn is_commit(text: &str) -> bool {
 
 /// Returns the commit that is checked out in the workspace. Directories above the workspace are not searched, because a
 /// repository there would belong to another project.
-fn checked_out() -> Option<String> {
+fn checked_out_commit() -> Option<String> {
     let root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR")?).join("../..");
     // In a linked worktree or a submodule, `.git` is a file that contains the path of the real git directory.
     let own = match read(&root.join(".git")) {
@@ -56,20 +56,20 @@ fn checked_out() -> Option<String> {
         None => root.join(".git"),
     };
     let common = own.join(read(&own.join("commondir")).unwrap_or_default());
-    let head = read(watched(&own.join("HEAD"))?)?;
+    let head = read(watch_if_exists(&own.join("HEAD"))?)?;
     let Some(branch) = head.strip_prefix("ref: ") else {
         return Some(head);
     };
-    if watched(&common.join("reftable")).is_some() {
-        watched(&own.join("reftable"));
+    if watch_if_exists(&common.join("reftable")).is_some() {
+        watch_if_exists(&own.join("reftable"));
         return ask_git(&root);
     }
     // A packed branch has no loose ref file until its next commit. Watch the nearest existing ancestor of that path, so
     // that cargo notices when the file appears.
     let loose = common.join(branch);
-    loose.ancestors().find_map(watched);
+    loose.ancestors().find_map(watch_if_exists);
     read(&loose).or_else(|| {
-        let packed = read(watched(&common.join("packed-refs"))?)?;
+        let packed = read(watch_if_exists(&common.join("packed-refs"))?)?;
         let mut refs = packed.lines().filter_map(|line| line.split_once(' '));
         refs.find_map(|(commit, name)| (name == branch).then(|| commit.to_owned()))
     })
@@ -85,7 +85,7 @@ fn ask_git(root: &Path) -> Option<String> {
 
 /// Tells cargo to watch `path` and returns the path, or returns `None` if it does not exist. Watching a missing path
 /// would cause a rebuild every time.
-fn watched(path: &Path) -> Option<&Path> {
+fn watch_if_exists(path: &Path) -> Option<&Path> {
     path.exists().then(|| {
         println!("cargo::rerun-if-changed={}", path.display());
         path

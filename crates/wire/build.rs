@@ -152,7 +152,7 @@ fn snake_case(name: &str) -> String {
 }
 
 /// The path of the type for messages that a node or a client encodes by hand. See `src/encoded.rs`.
-const ENCODED: &str = "crate::encoded::Encoded";
+const ENCODED: &str = "crate::encoded::EncodedMessage";
 
 /// Defines a gRPC service with one bidirectional streaming method. Either `input` or `output` is [`ENCODED`].
 fn service(service: &str, method: &str, input: &str, output: &str) -> manual::Service {

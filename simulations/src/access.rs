@@ -24,7 +24,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 
 /// The admin token and access history of a run that requires roles. Clones share the history.
 #[derive(Clone)]
-pub struct Secure {
+pub struct SimAccessControl {
     /// The first admin's token, which the operator and all ordinary clients use.
     pub token: Secret,
     token_file: PathBuf,
@@ -34,7 +34,7 @@ pub struct Secure {
     notes: Notes,
 }
 
-impl Secure {
+impl SimAccessControl {
     /// Returns `None` unless this seed requires roles, and otherwise writes the admin's token file under `root`. One
     /// seed in eight requires roles. The choice uses no random number, so it does not affect other runs.
     pub fn of(seed: u64, root: &Path, notes: &Notes) -> Option<Self> {

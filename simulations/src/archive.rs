@@ -1,11 +1,11 @@
 //! Reads a cluster's log archive from the simulated bucket, to compare it with the committed log and to find restore
 //! points.
 
-use crate::checker::Watch;
+use crate::checker::ClusterChecker;
 use crate::run::Notes;
 use ordo_backup::{
-    CLOCK_SKEW_MS_MAX, ClusterDirectory, Identities, Inventory, Manifest, RestorePlan, Segment,
-    SnapshotInfo, Until,
+    ArchiveSegment, CLOCK_SKEW_MS_MAX, ClusterDirectory, Identities, Inventory, Manifest,
+    RestorePlan, SnapshotInfo, Until,
 };
 use ordo_storage::{Entry, EntryPayload, decode_record};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl Archive {
 
     /// Checks that every archived entry was committed, and that no entry is missing outside a recorded gap. If
     /// `is_pruned`, entries up to the newest backup may be missing too.
-    pub fn check(&self, watch: &Watch, is_pruned: bool, notes: &Notes) {
+    pub fn check(&self, watch: &ClusterChecker, is_pruned: bool, notes: &Notes) {
         if let Some(entry) = self.entries.iter().find(|it| !watch.is_committed(it)) {
             notes.violation(
                 "archive_is_the_log",
@@ -136,7 +136,7 @@ fn wall_ms(entry: &Entry) -> u64 {
 /// 0, which no restore reads.
 async fn read_segment(
     directory: &ClusterDirectory,
-    segment: Segment,
+    segment: ArchiveSegment,
 ) -> anyhow::Result<Vec<Entry>> {
     let manifest = Manifest {
         id: String::new(),

@@ -25,7 +25,7 @@ const STATES_COMPARED_EVERY: u64 = 16;
 
 /// Observes all nodes of one cluster, and checks Raft's safety properties and that the replicas agree. Cheap to clone.
 #[derive(Clone)]
-pub struct Watch {
+pub struct ClusterChecker {
     notes: Notes,
     inner: Arc<Mutex<Inner>>,
     has_revert: Arc<AtomicBool>,
@@ -33,24 +33,24 @@ pub struct Watch {
 
 #[derive(Default)]
 struct Inner {
-    nodes: BTreeMap<u64, Node>,
+    nodes: BTreeMap<u64, NodeObservation>,
     /// The state of nodes just before they lost their disks. Their earlier acknowledgments still count toward quorums.
-    before_wipe: BTreeMap<u64, Node>,
+    before_wipe: BTreeMap<u64, NodeObservation>,
     /// The content hash of every entry that was ever in any log, keyed by log index and leader.
     written: BTreeMap<(u64, LeaderId), u128>,
     /// The entry at each log index, as applied by the first node to reach that index.
-    committed: BTreeMap<u64, Stamp>,
+    committed: BTreeMap<u64, EntryStamp>,
     /// The state digest after each log index, from the first node that ended an apply batch there.
     digests: BTreeMap<u64, u128>,
 }
 
 /// Identifies a log entry by its leader and the hash of its contents.
-type Stamp = (LeaderId, u128);
+type EntryStamp = (LeaderId, u128);
 
 /// The checker's record of one node, including everything that the node must still have after a restart.
 #[derive(Default)]
-struct Node {
-    log: BTreeMap<u64, Stamp>,
+struct NodeObservation {
+    log: BTreeMap<u64, EntryStamp>,
     purged: u64,
     /// The last log index that the node has reported to Raft as durable.
     acknowledged: u64,
@@ -138,7 +138,7 @@ impl Voters {
     }
 }
 
-fn stamp(entry: &Entry) -> Stamp {
+fn stamp(entry: &Entry) -> EntryStamp {
     let hash = match &entry.payload {
         EntryPayload::Blank => 1,
         EntryPayload::Normal(data) => xxh3_128(&data.0),
@@ -147,7 +147,7 @@ fn stamp(entry: &Entry) -> Stamp {
     (entry.log_id.leader_id, hash)
 }
 
-impl Watch {
+impl ClusterChecker {
     /// Creates a checker that has observed nothing yet, and reports violations to `notes`.
     #[must_use]
     pub fn new(notes: Notes) -> Self {
@@ -193,7 +193,9 @@ impl Watch {
         let inner = self.lock();
         let index = entry.log_id.index;
         let stamp = stamp(entry);
-        let has = |node: &&Node| node.acknowledged >= index && node.log.get(&index) == Some(&stamp);
+        let has = |node: &&NodeObservation| {
+            node.acknowledged >= index && node.log.get(&index) == Some(&stamp)
+        };
         match inner.committed.get(&index) {
             Some(applied) => *applied == stamp,
             None => inner.nodes.values().filter(has).count() >= 2,
@@ -239,7 +241,7 @@ impl Watch {
             );
         }
         let purged = purged.map_or(0, |purged| purged.index);
-        let found: BTreeMap<u64, Stamp> = entries
+        let found: BTreeMap<u64, EntryStamp> = entries
             .iter()
             .map(|entry| (entry.log_id.index, stamp(entry)))
             .collect();
@@ -470,14 +472,14 @@ impl Watch {
     /// batch.
     fn check_pauses(
         &self,
-        node: &mut Node,
+        node: &mut NodeObservation,
         host: &SimHost,
         state: &State,
         entries: RangeInclusive<u64>,
     ) {
         let first = *entries.start();
         let led = node.leads_from;
-        let is_own = |(leader, _): &Stamp| *leader.node_id() == host.id;
+        let is_own = |(leader, _): &EntryStamp| *leader.node_id() == host.id;
         let mut entries = entries.map(|index| node.log.get(&index));
         let all_own = entries.all(|entry| entry.is_some_and(is_own));
         let leads = all_own && led.is_some_and(|from| from < first);
@@ -514,7 +516,7 @@ impl Watch {
         host: &SimHost,
         voters: &Voters,
         index: u64,
-        stamp: Stamp,
+        stamp: EntryStamp,
     ) {
         // Skip entries around a membership change, where openraft decides which membership applies.
         if voters.since + 2 >= index {
@@ -569,7 +571,7 @@ impl Watch {
     }
 
     /// Checks that each interface's last sequence, watermark, checkpoints and epochs never decrease along the log.
-    fn check_progress(&self, node: &mut Node, host: &SimHost, state: &State) {
+    fn check_progress(&self, node: &mut NodeObservation, host: &SimHost, state: &State) {
         for interface in state.interfaces() {
             let names = interface.config.destinations.iter();
             let now = InterfaceProgress {
@@ -643,7 +645,7 @@ impl Watch {
 
     /// Checks a node's Raft metrics between two simulation steps: the indexes must be in order and must not decrease,
     /// and a leader must have the storage id that the membership lists.
-    pub fn look(&self, host: &SimHost, now: RaftStatus) {
+    pub fn check_raft_status(&self, host: &SimHost, now: RaftStatus) {
         if let Some(context) = host.running() {
             let metrics = context.raft.server_metrics().borrow_watched().clone();
             let member = metrics.membership_config.get_node(&metrics.id);

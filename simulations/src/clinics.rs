@@ -105,7 +105,7 @@ pub async fn open_and_close(
             admin: cluster.admin(),
             ending,
         };
-        match clinic.live(&producer, database, &mut random).await {
+        match clinic.run_lifecycle(&producer, database, &mut random).await {
             Ok(()) => notes.count(LOSSES_FOUND),
             Err(check) => return notes.violation(check, &clinic.name),
         }
@@ -121,7 +121,7 @@ struct Clinic<'a> {
 impl Clinic<'_> {
     /// Runs one clinic's lifecycle: creates the interface, sends messages, loses the position, waits for the hold, and
     /// deletes the interface. On failure, returns the name of the violated check.
-    async fn live(
+    async fn run_lifecycle(
         &self,
         producer: &Producer,
         database: &Database,

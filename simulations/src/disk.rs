@@ -1,7 +1,7 @@
 //! The simulated disk for the Raft log: in memory, with crash points and injected faults.
 
 use crate::bugs::{self, Bug};
-use crate::points::Point;
+use crate::points::NodeCrashPoint;
 use crate::sim_host::{DiskFault, SimHost};
 use ordo_storage::{Disk, DiskFile};
 use ordo_test_support::MemDisk;
@@ -37,7 +37,7 @@ impl SimDisk {
     }
 
     fn changed(&self) -> io::Result<()> {
-        if self.host.pass(Point::FolderChanged) {
+        if self.host.reach_crash_point(NodeCrashPoint::FolderChanged) {
             Err(gone())
         } else {
             Ok(())
@@ -60,7 +60,7 @@ fn alive(host: &SimHost, boot: u64) -> io::Result<()> {
 fn check_space(host: &SimHost) -> io::Result<()> {
     match host.disk_fault() {
         Some(DiskFault::Full) => {
-            host.hurt();
+            host.note_disk_failure();
             host.notes.count("writes to a full disk");
             Err(io::Error::from(io::ErrorKind::StorageFull))
         }
@@ -71,7 +71,7 @@ fn check_space(host: &SimHost) -> io::Result<()> {
 fn syncs(host: &SimHost) -> io::Result<()> {
     match host.disk_fault() {
         Some(DiskFault::SyncFails) => {
-            host.hurt();
+            host.note_disk_failure();
             host.notes.count("failed syncs");
             Err(io::Error::other("input/output error"))
         }
@@ -129,8 +129,11 @@ struct SimFile {
 }
 
 impl SimFile {
-    fn pass(&self, segment: Point, meta: Point) -> io::Result<()> {
-        if self.host.pass(if self.is_meta { meta } else { segment }) {
+    fn pass(&self, segment: NodeCrashPoint, meta: NodeCrashPoint) -> io::Result<()> {
+        if self
+            .host
+            .reach_crash_point(if self.is_meta { meta } else { segment })
+        {
             Err(gone())
         } else {
             Ok(())
@@ -162,7 +165,7 @@ impl DiskFile for SimFile {
 
     fn sync_data(&self) -> io::Result<()> {
         alive(&self.host, self.boot)?;
-        self.pass(Point::Written, Point::MetaWritten)?;
+        self.pass(NodeCrashPoint::Written, NodeCrashPoint::MetaWritten)?;
         syncs(&self.host)?;
         let lies = if self.is_meta {
             bugs::has(Bug::VoteNeverSynced)
@@ -172,6 +175,6 @@ impl DiskFile for SimFile {
         if !lies {
             self.file.sync_data()?;
         }
-        self.pass(Point::Synced, Point::MetaSynced)
+        self.pass(NodeCrashPoint::Synced, NodeCrashPoint::MetaSynced)
     }
 }

@@ -1,11 +1,13 @@
 //! Runs the disaster drill of `ordo-oracle`, which provides the clients of the disaster scenario, on a host that never
 //! crashes.
 
-use crate::checker::Watch;
+use crate::checker::ClusterChecker;
 use crate::network;
 use crate::run::Notes;
-use crate::workload::Clients;
-use ordo_oracle::disaster::{Drill, DrillError, DrillPlan, Event, Loss, Mark, check};
+use crate::workload::ScenarioClients;
+use ordo_oracle::disaster::{
+    AcceptedSnapshot, Drill, DrillError, DrillEvent, DrillPlan, Loss, check,
+};
 use std::cell::Cell;
 use std::future::pending;
 use std::rc::Rc;
@@ -28,7 +30,7 @@ const MARK_EVERY: Duration = Duration::from_millis(50);
 const FRESH: u64 = 3;
 
 /// An instruction from the disaster scenario to the drill.
-pub enum Step {
+pub enum DrillInstruction {
     /// Restart some receivers.
     RestartReceivers,
     /// Withhold the workers' reports until the next `Release`.
@@ -37,7 +39,7 @@ pub enum Step {
     Restored {
         loss: Loss,
         kept_index: u64,
-        watch: Watch,
+        watch: ClusterChecker,
     },
     /// Follow the operator's procedure for releasing the restore holds.
     Release(Loss),
@@ -50,7 +52,7 @@ pub enum Step {
 /// A handle that sends instructions to the drill, which executes them one at a time.
 pub struct DrillHost {
     hosts: [String; 1],
-    steps: UnboundedSender<Step>,
+    steps: UnboundedSender<DrillInstruction>,
     /// The number of unfinished instructions. Starting the drill counts as one.
     unfinished: Rc<Cell<u32>>,
 }
@@ -61,7 +63,7 @@ impl DrillHost {
         sim: &mut Sim<'_>,
         nodes: Vec<String>,
         plan: DrillPlan,
-        watch: Watch,
+        watch: ClusterChecker,
         notes: &Notes,
     ) -> Self {
         let (steps, queue) = unbounded_channel();
@@ -92,7 +94,7 @@ impl DrillHost {
     }
 
     /// Queues an instruction for the drill.
-    pub fn send(&self, step: Step) {
+    pub fn send(&self, step: DrillInstruction) {
         self.unfinished.set(self.unfinished.get() + 1);
         // The send fails only if the drill has failed, which ends the run anyway.
         let _ = self.steps.send(step);
@@ -104,7 +106,7 @@ impl DrillHost {
     }
 }
 
-impl Clients for DrillHost {
+impl ScenarioClients for DrillHost {
     fn hosts(&self) -> &[String] {
         &self.hosts
     }
@@ -113,9 +115,9 @@ impl Clients for DrillHost {
 struct Runner {
     nodes: Vec<String>,
     plan: DrillPlan,
-    watch: Watch,
+    watch: ClusterChecker,
     notes: Notes,
-    queue: UnboundedReceiver<Step>,
+    queue: UnboundedReceiver<DrillInstruction>,
     unfinished: Rc<Cell<u32>>,
 }
 
@@ -124,20 +126,20 @@ impl Runner {
         let cluster = network::cluster(&self.nodes, self.plan.seed, None);
         let mut drill = Drill::start(&cluster, self.plan.clone()).await?;
         // Pairs of log index and mark. Every message in the mark was accepted at or before the index.
-        let mut marks: Vec<(u64, Mark)> = Vec::new();
+        let mut marks: Vec<(u64, AcceptedSnapshot)> = Vec::new();
         loop {
             self.unfinished.set(self.unfinished.get() - 1);
             let step = loop {
                 match timeout(MARK_EVERY, self.queue.recv()).await {
-                    Ok(step) => break step.unwrap_or(Step::Finish),
+                    Ok(step) => break step.unwrap_or(DrillInstruction::Finish),
                     Err(_) => marks.push((self.watch.last_applied(), drill.mark())),
                 }
             };
             match step {
-                Step::RestartReceivers => drill.restart_receivers(),
+                DrillInstruction::RestartReceivers => drill.restart_receivers(),
                 // Faults may prevent assignments from arriving, so wait for them only briefly.
-                Step::HoldWork => drop(timeout(MARK_EVERY, drill.hold_work()).await),
-                Step::Restored {
+                DrillInstruction::HoldWork => drop(timeout(MARK_EVERY, drill.hold_work()).await),
+                DrillInstruction::Restored {
                     loss,
                     kept_index,
                     watch,
@@ -148,12 +150,12 @@ impl Runner {
                     drill.restored(&loss);
                     self.watch = watch;
                 }
-                Step::Release(loss) => {
+                DrillInstruction::Release(loss) => {
                     drill.release(&loss).await?;
                     self.notes.line("the interfaces are released");
                 }
-                Step::GoOn => drill.goes_on(FRESH).await?,
-                Step::Finish => break,
+                DrillInstruction::GoOn => drill.wait_for_deliveries(FRESH).await?,
+                DrillInstruction::Finish => break,
             }
         }
         judge(&drill.finish().await?, &self.notes);
@@ -162,7 +164,7 @@ impl Runner {
     }
 }
 
-fn judge(events: &[Event], notes: &Notes) {
+fn judge(events: &[DrillEvent], notes: &Notes) {
     for event in events {
         notes.line(format_args!("{event:?}"));
     }

@@ -1,6 +1,6 @@
 //! The faults that can be injected into a run, and their random selection.
 
-use crate::points::{Down, Point, Trap};
+use crate::points::{NodeCrashKind, NodeCrashPoint, Trap};
 use crate::sim_host::DiskFault;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -10,7 +10,7 @@ pub const LATENCY_MS_MAX: u64 = 3_000;
 
 /// The node that a fault targets, resolved at the moment of injection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Who {
+pub enum FaultTarget {
     /// The leader, or a random node if there is no leader.
     Leader,
     /// A random node other than the leader.
@@ -21,7 +21,7 @@ pub enum Who {
 
 /// The direction of a node's traffic that a network fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum CutDirection {
     /// Traffic to and from the node is lost.
     Both,
     /// Everything that the node sends is lost.
@@ -36,16 +36,16 @@ pub enum Fault {
     /// A node crashes at once.
     Crash {
         /// The node that crashes.
-        who: Who,
+        who: FaultTarget,
         /// Kind of crash.
-        down: Down,
+        down: NodeCrashKind,
         /// Time until the node starts again, in milliseconds.
         down_ms: u64,
     },
     /// A node crashes when it reaches a chosen crash point.
     Trap {
         /// The node that crashes.
-        who: Who,
+        who: FaultTarget,
         /// The crash point, and the kind of crash.
         trap: Trap,
     },
@@ -57,9 +57,9 @@ pub enum Fault {
     /// A node is partitioned from the other nodes.
     Cut {
         /// The node that is partitioned.
-        who: Who,
+        who: FaultTarget,
         /// The direction in which traffic is lost.
-        way: Way,
+        way: CutDirection,
         /// Whether the node is partitioned from clients too.
         clients: bool,
         /// Duration, in milliseconds.
@@ -80,7 +80,7 @@ pub enum Fault {
     /// All links to and from a node have high latency.
     Slow {
         /// The node whose links are slow.
-        who: Who,
+        who: FaultTarget,
         /// Latency, in milliseconds.
         latency_ms: u64,
         /// Duration, in milliseconds.
@@ -89,7 +89,7 @@ pub enum Fault {
     /// A disk is slow.
     DiskBusy {
         /// The node whose disk is slow.
-        who: Who,
+        who: FaultTarget,
         /// The maximum duration of a batch of writes, in milliseconds.
         busy_ms: u64,
         /// Duration, in milliseconds.
@@ -98,14 +98,14 @@ pub enum Fault {
     /// A disk fails. The node stops by itself, and restarts on a working disk with the same contents.
     Disk {
         /// The node whose disk fails.
-        who: Who,
+        who: FaultTarget,
         /// Kind of failure.
         fault: DiskFault,
     },
     /// A wall clock jumps, and drifts from then on. A forward jump also counts as a suspension of the machine.
     Clock {
         /// The node whose clock changes.
-        who: Who,
+        who: FaultTarget,
         /// Size of the jump, in milliseconds.
         offset_ms: i64,
         /// The clock's drift in parts per thousand. Positive values make the clock run fast.
@@ -121,7 +121,7 @@ pub enum Fault {
     /// A node takes a snapshot.
     Snapshot {
         /// The node that takes the snapshot.
-        who: Who,
+        who: FaultTarget,
     },
     /// A new node joins and becomes a voter.
     Grow,
@@ -150,15 +150,19 @@ impl Fault {
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Crash {
-                down: Down::Killed, ..
+                down: NodeCrashKind::Killed,
+                ..
             } => "fault: process crashes",
             Self::Crash {
-                down: Down::PowerLost,
+                down: NodeCrashKind::PowerLost,
                 ..
             } => "fault: power losses",
             Self::Trap { .. } => "fault: traps set",
             Self::Blackout { .. } => "fault: blackouts",
-            Self::Cut { way: Way::Both, .. } => "fault: partitions",
+            Self::Cut {
+                way: CutDirection::Both,
+                ..
+            } => "fault: partitions",
             Self::Cut { .. } => "fault: one-way partitions",
             Self::CutPair { .. } => "fault: cut pairs",
             Self::Loss { .. } => "fault: lossy periods",
@@ -178,11 +182,11 @@ impl Fault {
     }
 }
 
-fn who(rng: &mut StdRng) -> Who {
+fn who(rng: &mut StdRng) -> FaultTarget {
     match rng.random_range(0..10) {
-        0..=4 => Who::Leader,
-        5..=7 => Who::Follower,
-        _ => Who::Any,
+        0..=4 => FaultTarget::Leader,
+        5..=7 => FaultTarget::Follower,
+        _ => FaultTarget::Any,
     }
 }
 
@@ -197,15 +201,15 @@ fn down_ms(rng: &mut StdRng) -> u64 {
 
 fn trap(rng: &mut StdRng) -> Trap {
     Trap {
-        point: Point::ALL[rng.random_range(0..Point::ALL.len())],
+        point: NodeCrashPoint::ALL[rng.random_range(0..NodeCrashPoint::ALL.len())],
         passes: match rng.random_range(0..4) {
             0 => 0,
             1 | 2 => rng.random_range(1..10),
             _ => rng.random_range(10..100),
         },
         down: match rng.random_range(0..3) {
-            0 => Down::Killed,
-            _ => Down::PowerLost,
+            0 => NodeCrashKind::Killed,
+            _ => NodeCrashKind::PowerLost,
         },
         down_ms: down_ms(rng),
     }
@@ -213,14 +217,14 @@ fn trap(rng: &mut StdRng) -> Trap {
 
 /// The weighted kinds of fault in one run. Each seed draws a different mix, in which some kinds dominate.
 #[derive(Clone, Debug)]
-pub struct Mix {
-    weights: Vec<(u32, Kind)>,
+pub struct FaultMix {
+    weights: Vec<(u32, SimFaultKind)>,
     /// Mean time between two faults, in milliseconds.
     pub every_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Kind {
+enum SimFaultKind {
     Crash,
     Trap,
     Blackout,
@@ -241,10 +245,10 @@ enum Kind {
     ClientCut,
 }
 
-impl Mix {
+impl FaultMix {
     /// Draws a random mix of faults for one run.
     pub fn draw(rng: &mut StdRng) -> Self {
-        use Kind::*;
+        use SimFaultKind::*;
         let kinds = [
             (4, Crash),
             (8, Trap),
@@ -265,7 +269,7 @@ impl Mix {
             (2, ClientCrash),
             (1, ClientCut),
         ];
-        let mut weights: Vec<(u32, Kind)> = Vec::new();
+        let mut weights: Vec<(u32, SimFaultKind)> = Vec::new();
         for (weight, kind) in kinds {
             // A third of the kinds is left out of each run, so that some runs are dominated by a few.
             match rng.random_range(0..6) {
@@ -287,7 +291,7 @@ impl Mix {
     /// membership changes, which the scenario controls; no client crashes, because the clients must survive; and no
     /// clock faults, because the check of `--until` needs clocks that agree.
     pub fn draw_for_disaster(rng: &mut StdRng) -> Self {
-        use Kind::*;
+        use SimFaultKind::*;
         let mut mix = Self::draw(rng);
         mix.weights
             .retain(|(_, kind)| !matches!(kind, Grow | Shrink | Replace | ClientCrash | Clock));
@@ -305,56 +309,56 @@ impl Mix {
             at = at.saturating_sub(*weight);
             found.then_some(*kind)
         });
-        fault(kind.unwrap_or(Kind::Trap), rng)
+        fault(kind.unwrap_or(SimFaultKind::Trap), rng)
     }
 }
 
-fn fault(kind: Kind, rng: &mut StdRng) -> Fault {
+fn fault(kind: SimFaultKind, rng: &mut StdRng) -> Fault {
     match kind {
-        Kind::Crash => Fault::Crash {
+        SimFaultKind::Crash => Fault::Crash {
             who: who(rng),
             down: if rng.random() {
-                Down::Killed
+                NodeCrashKind::Killed
             } else {
-                Down::PowerLost
+                NodeCrashKind::PowerLost
             },
             down_ms: down_ms(rng),
         },
-        Kind::Trap => Fault::Trap {
+        SimFaultKind::Trap => Fault::Trap {
             who: who(rng),
             trap: trap(rng),
         },
-        Kind::Blackout => Fault::Blackout {
+        SimFaultKind::Blackout => Fault::Blackout {
             down_ms: rng.random_range(100..4_000),
         },
-        Kind::Cut => Fault::Cut {
+        SimFaultKind::Cut => Fault::Cut {
             who: who(rng),
             way: match rng.random_range(0..4) {
-                0 => Way::In,
-                1 => Way::Out,
-                _ => Way::Both,
+                0 => CutDirection::In,
+                1 => CutDirection::Out,
+                _ => CutDirection::Both,
             },
             clients: rng.random_range(0..3) == 0,
             ms: rng.random_range(200..9_000),
         },
-        Kind::CutPair => Fault::CutPair {
+        SimFaultKind::CutPair => Fault::CutPair {
             ms: rng.random_range(200..9_000),
         },
-        Kind::Loss => Fault::Loss {
+        SimFaultKind::Loss => Fault::Loss {
             permille: rng.random_range(1..30),
             ms: rng.random_range(200..4_000),
         },
-        Kind::Slow => Fault::Slow {
+        SimFaultKind::Slow => Fault::Slow {
             who: who(rng),
             latency_ms: rng.random_range(50..LATENCY_MS_MAX),
             ms: rng.random_range(500..8_000),
         },
-        Kind::DiskBusy => Fault::DiskBusy {
+        SimFaultKind::DiskBusy => Fault::DiskBusy {
             who: who(rng),
             busy_ms: rng.random_range(20..1_500),
             ms: rng.random_range(500..8_000),
         },
-        Kind::Disk => Fault::Disk {
+        SimFaultKind::Disk => Fault::Disk {
             who: who(rng),
             fault: if rng.random() {
                 DiskFault::SyncFails
@@ -362,23 +366,23 @@ fn fault(kind: Kind, rng: &mut StdRng) -> Fault {
                 DiskFault::Full
             },
         },
-        Kind::Clock => Fault::Clock {
+        SimFaultKind::Clock => Fault::Clock {
             who: who(rng),
             offset_ms: rng.random_range(-3_600_000..3_600_000),
             drift: rng.random_range(-200..200),
         },
-        Kind::Proposals => Fault::Proposals {
+        SimFaultKind::Proposals => Fault::Proposals {
             ms: rng.random_range(200..4_000),
         },
-        Kind::Transfer => Fault::Transfer,
-        Kind::Snapshot => Fault::Snapshot { who: who(rng) },
-        Kind::Grow => Fault::Grow,
-        Kind::Shrink => Fault::Shrink,
-        Kind::Replace => Fault::Replace,
-        Kind::ClientCrash => Fault::ClientCrash {
+        SimFaultKind::Transfer => Fault::Transfer,
+        SimFaultKind::Snapshot => Fault::Snapshot { who: who(rng) },
+        SimFaultKind::Grow => Fault::Grow,
+        SimFaultKind::Shrink => Fault::Shrink,
+        SimFaultKind::Replace => Fault::Replace,
+        SimFaultKind::ClientCrash => Fault::ClientCrash {
             down_ms: rng.random_range(50..4_000),
         },
-        Kind::ClientCut => Fault::ClientCut {
+        SimFaultKind::ClientCut => Fault::ClientCut {
             ms: rng.random_range(200..9_000),
         },
     }

@@ -13,10 +13,10 @@ mod wards;
 
 use crate::network::{self, PUBLIC};
 use crate::run::Notes;
-use crate::workload::Clients;
+use crate::workload::ScenarioClients;
 use lab::Lab;
 use ordo_client::Cluster;
-use plan::{Change, HospitalPlan};
+use plan::{HospitalChange, HospitalPlan};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::cell::{Cell, RefCell};
@@ -78,7 +78,7 @@ pub struct Hospital {
     are_wards_done: Cell<bool>,
 }
 
-impl Clients for Rc<Hospital> {
+impl ScenarioClients for Rc<Hospital> {
     fn hosts(&self) -> &[String] {
         &self.hosts
     }
@@ -130,7 +130,7 @@ impl Hospital {
         self.lab.filed.borrow().iter().all(|filed| filed.len() >= 2)
     }
 
-    fn change(&self) -> Option<Change> {
+    fn change(&self) -> Option<HospitalChange> {
         self.is_changed.get().then_some(self.plan.change)
     }
 

@@ -1,9 +1,9 @@
 //! The components of a simulated node: the production ones, wrapped with checks, crash points and planted bugs.
 
 use crate::bugs::{self, Bug};
-use crate::checker::{Voters, Watch};
+use crate::checker::{ClusterChecker, Voters};
 use crate::commands;
-use crate::points::Point;
+use crate::points::NodeCrashPoint;
 use crate::rules::{self, FaultyRules};
 use crate::sim_host::{ProposalFault, SimHost};
 use bytes::Bytes;
@@ -14,11 +14,11 @@ use openraft::{AsyncRuntime, OptionalSend, RaftLogReader};
 use ordo_core::{Command, Effect, Rules, State};
 use ordo_node::Components;
 use ordo_node::leader::{DeliverPush, Event, Loops, SubscribeEvent};
-use ordo_node::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, Submitted};
+use ordo_node::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, SubmittedEntry};
 use ordo_node::raft::RaftConsensus;
 use ordo_storage::{
     ApplyBatch, Entry, EntryData, EntryPayload, LogEntries, LogId, Observer, OrdoRuntime, RaftLog,
-    TypeConfig, View, Vote,
+    StateView, TypeConfig, Vote,
 };
 use std::io;
 use std::sync::Arc;
@@ -31,16 +31,16 @@ const LATE: Duration = Duration::from_millis(150);
 const REFUSED: Duration = Duration::from_millis(60);
 
 /// Wraps the log, the leader loops and consensus with instrumentation, for one boot of a node.
-pub struct Instrumented {
+pub struct InstrumentedComponents {
     /// The node's machine.
     pub host: Arc<SimHost>,
     /// The number of this boot of the node.
     pub boot: u64,
     /// The checker that observes all nodes of the cluster.
-    pub watch: Watch,
+    pub watch: ClusterChecker,
 }
 
-impl Components for Instrumented {
+impl Components for InstrumentedComponents {
     type Log = WatchedLog;
     type Loops = WatchedLoops;
     type Consensus = WatchedConsensus;
@@ -83,7 +83,7 @@ impl Components for Instrumented {
 pub struct WatchedLog {
     log: RaftLog,
     host: Arc<SimHost>,
-    watch: Watch,
+    watch: ClusterChecker,
     /// The last saved vote. With `Bug::VoteForgotten`, every vote after the first is kept only here.
     vote: Option<Vote>,
     boot: u64,
@@ -106,8 +106,8 @@ impl WatchedLog {
         }
     }
 
-    fn pass(&self, point: Point) -> io::Result<()> {
-        if self.host.pass(point) {
+    fn pass(&self, point: NodeCrashPoint) -> io::Result<()> {
+        if self.host.reach_crash_point(point) {
             Err(dead())
         } else {
             Ok(())
@@ -160,7 +160,7 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
             self.vote = Some(*vote);
         } else if bugs::has(Bug::VoteBeforeSync) {
             let (sender, _) = oneshot::channel::<()>();
-            let vote = ordo_storage::log::Vote {
+            let vote = ordo_storage::log::StoredVote {
                 term: vote.leader_id.term,
                 node_id: vote.leader_id.node_id,
                 committed: vote.committed,
@@ -172,7 +172,7 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
             self.log.save_vote(vote).await?;
         }
         self.watch.vote_saved(&self.host, vote);
-        self.pass(Point::VoteSaved)
+        self.pass(NodeCrashPoint::VoteSaved)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
@@ -223,20 +223,20 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
             });
         }
         if membership {
-            self.pass(Point::MembershipAppended)?;
+            self.pass(NodeCrashPoint::MembershipAppended)?;
         }
-        self.pass(Point::Appended)
+        self.pass(NodeCrashPoint::Appended)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         self.alive()?;
         self.watch.truncated(&self.host, last_log_id);
         self.log.truncate_after(last_log_id).await?;
-        self.pass(Point::Truncating)
+        self.pass(NodeCrashPoint::Truncating)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.pass(Point::Purging)?;
+        self.pass(NodeCrashPoint::Purging)?;
         let mut log_id = log_id;
         if bugs::has(Bug::PurgedTooFar)
             && let Some(last) = self.log.get_log_state().await?.last_log_id
@@ -252,7 +252,7 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
 pub struct WatchedLoops {
     loops: Loops,
     host: Arc<SimHost>,
-    watch: Watch,
+    watch: ClusterChecker,
     boot: u64,
     /// An empty state, which `Bug::EffectsNotRebuilt` shows to a new leader instead of the real one.
     nothing: State,
@@ -261,11 +261,11 @@ pub struct WatchedLoops {
 impl Observer for WatchedLoops {
     type Event = Event;
 
-    fn loaded(&mut self, view: View<'_>) {
+    fn loaded(&mut self, view: StateView<'_>) {
         self.loops.loaded(view);
     }
 
-    fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
+    fn applied(&mut self, view: StateView<'_>, batch: &ApplyBatch) {
         if self.host.is_dead(self.boot) {
             return;
         }
@@ -284,10 +284,10 @@ impl Observer for WatchedLoops {
             batch
         };
         self.loops.applied(view, batch);
-        self.host.pass(Point::Applied);
+        self.host.reach_crash_point(NodeCrashPoint::Applied);
     }
 
-    fn event(&mut self, view: View<'_>, event: Event) {
+    fn event(&mut self, view: StateView<'_>, event: Event) {
         match event {
             _ if self.host.is_dead(self.boot) => {}
             Event::Tick if bugs::has(Bug::TimersNeverFire) => {}
@@ -296,7 +296,7 @@ impl Observer for WatchedLoops {
             Event::Lead { term } => {
                 self.watch.leads(&self.host, term, view.applied_index);
                 let seen = if bugs::has(Bug::EffectsNotRebuilt) {
-                    View {
+                    StateView {
                         state: &self.nothing,
                         ..view
                     }
@@ -316,22 +316,22 @@ impl Observer for WatchedLoops {
         }
     }
 
-    fn installed(&mut self, view: View<'_>) {
+    fn installed(&mut self, view: StateView<'_>) {
         if self.host.is_dead(self.boot) {
             return;
         }
         self.watch
             .installed(&self.host, view.state, view.applied_index);
         self.loops.installed(view);
-        self.host.pass(Point::Installed);
+        self.host.reach_crash_point(NodeCrashPoint::Installed);
     }
 
-    fn idle(&mut self, view: View<'_>) {
+    fn idle(&mut self, view: StateView<'_>) {
         if self.host.is_dead(self.boot) {
             return;
         }
         self.loops.idle(view);
-        self.host.pass(Point::LoopsRan);
+        self.host.reach_crash_point(NodeCrashPoint::LoopsRan);
     }
 }
 
@@ -360,7 +360,7 @@ fn leases_for_ever(entry: &mut ordo_core::Entry) {
 
 /// Returns true if the subscription responds to a prefix offer for a destination that has had deliveries and has no
 /// grant holder now, as after an idle period.
-fn follows_idleness(view: View<'_>, event: &SubscribeEvent) -> bool {
+fn follows_idleness(view: StateView<'_>, event: &SubscribeEvent) -> bool {
     let interface = view.state.interface_named(&event.interface);
     let destination =
         interface.and_then(|it| it.destination(it.config.destination_number(&event.destination)?));
@@ -369,7 +369,7 @@ fn follows_idleness(view: View<'_>, event: &SubscribeEvent) -> bool {
 }
 
 /// Implements `Bug::GrantBeforeApplied`: tells a consumer of a grant that has not even been proposed.
-fn grant_at_once(view: View<'_>, event: &SubscribeEvent) -> Option<()> {
+fn grant_at_once(view: StateView<'_>, event: &SubscribeEvent) -> Option<()> {
     let interface = view.state.interface_named(&event.interface)?;
     let number = interface.config.destination_number(&event.destination)?;
     let destination = interface.destination(number);
@@ -396,7 +396,7 @@ pub struct WatchedConsensus {
 }
 
 impl Replicate for WatchedConsensus {
-    async fn submit(&self, data: Bytes, leader: LeaderId) -> Submitted {
+    async fn submit(&self, data: Bytes, leader: LeaderId) -> SubmittedEntry {
         match self.host.next_proposal() {
             None => {}
             Some(ProposalFault::Refused) => {
@@ -426,7 +426,7 @@ impl Replicate for WatchedConsensus {
             drop(self.consensus.submit(data.clone(), leader).await);
         }
         let submitted = self.consensus.submit(data.clone(), leader).await;
-        self.host.pass(Point::Submitted);
+        self.host.reach_crash_point(NodeCrashPoint::Submitted);
         let notes = self.host.notes.clone();
         let counted = submitted.inspect_ok(move |replies| {
             let entry = ordo_storage::entry::decode(data).expect("a node decodes what it encoded");

@@ -4,7 +4,7 @@
 use crate::bugs::{self, Bug};
 use crate::canary::NAME;
 use crate::run::Notes;
-use crate::workload::Clients;
+use crate::workload::ScenarioClients;
 use crate::{network, replayer};
 use ordo_client::proto::{InterfaceConfig, ReleaseInterfacesRequest};
 use ordo_client::{Answer, Cluster, Delivery, Message};
@@ -35,7 +35,7 @@ pub struct Ledger {
     pub replayed_passes: Cell<u64>,
 }
 
-impl Clients for Rc<Ledger> {
+impl ScenarioClients for Rc<Ledger> {
     fn hosts(&self) -> &[String] {
         &self.hosts
     }

@@ -39,4 +39,4 @@ mod workload;
 pub mod world;
 
 pub use run::{Notes, Violation};
-pub use world::{RunOutcome, Scenario, Variant, run};
+pub use world::{RunOutcome, RunVariant, Scenario, run};

@@ -1,12 +1,14 @@
 //! A simulated machine that can serve successive clusters, and run restores and recoveries in between.
 
-use crate::checker::Watch;
+use crate::checker::ClusterChecker;
 use crate::node::{self, NodeSetup};
 use crate::rules::FaultyRules;
 use crate::sim_host::SimHost;
 use anyhow::{Context, bail};
 use ordo_backup::{Identities, Until};
-use ordo_node::restore::{LossReport, Options, Prepared, Recovery, Source, restore};
+use ordo_node::restore::{
+    LossReport, PreparedRecovery, Recovery, RestoreOptions, RestoreSource, restore,
+};
 use ordo_storage::OrdoRuntime;
 use std::cell::RefCell;
 use std::future::pending;
@@ -17,7 +19,7 @@ use uuid::Uuid;
 
 /// An operator's command that runs while the node is stopped.
 #[derive(Clone, Copy, Debug)]
-pub enum Offline {
+pub enum OfflineCommand {
     /// `ordo restore`, from the backups of the cluster with this id and up to the given point.
     Restore(Uuid, Until),
     /// `ordo cluster recover`, which creates a new cluster from this node's data.
@@ -26,18 +28,23 @@ pub enum Offline {
 
 /// A handle that controls what a host runs at its next boot: the node or an offline command. Cheap to clone.
 #[derive(Clone)]
-pub struct Machine(Rc<RefCell<Software>>);
+pub struct HostController(Rc<RefCell<Software>>);
 
 struct Software {
-    watch: Watch,
+    watch: ClusterChecker,
     setup: NodeSetup,
-    command: Option<Offline>,
+    command: Option<OfflineCommand>,
     result: Option<anyhow::Result<LossReport>>,
 }
 
-impl Machine {
+impl HostController {
     /// Adds `host` to the simulation, as a node of the cluster that `watch` observes.
-    pub fn add(sim: &mut Sim<'_>, host: &Arc<SimHost>, watch: Watch, setup: NodeSetup) -> Self {
+    pub fn add(
+        sim: &mut Sim<'_>,
+        host: &Arc<SimHost>,
+        watch: ClusterChecker,
+        setup: NodeSetup,
+    ) -> Self {
         let this = Self(Rc::new(RefCell::new(Software {
             watch,
             setup,
@@ -53,7 +60,7 @@ impl Machine {
     }
 
     /// Makes the host's node report to the checker `watch` from the next boot on.
-    pub fn assign(&self, watch: &Watch) {
+    pub fn assign(&self, watch: &ClusterChecker) {
         self.0.borrow_mut().watch = watch.clone();
     }
 
@@ -63,7 +70,7 @@ impl Machine {
     }
 
     /// Makes the next boot run `command` instead of the node.
-    pub fn schedule(&self, command: Offline) {
+    pub fn schedule(&self, command: OfflineCommand) {
         self.0.borrow_mut().command = Some(command);
     }
 
@@ -94,22 +101,22 @@ impl Machine {
 }
 
 async fn execute(
-    command: Offline,
+    command: OfflineCommand,
     host: Arc<SimHost>,
     setup: NodeSetup,
 ) -> anyhow::Result<LossReport> {
     let boot = setup.boot(&host);
     let config = &boot.config;
     let seams = setup.seams(&host, &boot);
-    let options = Options {
+    let options = RestoreOptions {
         actor: "operator".to_owned(),
         rules: &FaultyRules,
-        ..Options::default()
+        ..RestoreOptions::default()
     };
     match command {
-        Offline::Restore(cluster_id, until) => {
+        OfflineCommand::Restore(cluster_id, until) => {
             let (_, repository) = setup.backup.as_ref().context("there is no repository")?;
-            let source = Source {
+            let source = RestoreSource {
                 repository,
                 reader: &repository.cluster(cluster_id).reader(Identities::default()),
                 backup: None,
@@ -117,9 +124,9 @@ async fn execute(
             };
             Ok(restore(config, source, &options, seams).await?)
         }
-        Offline::Recover => match Recovery::prepare(config, &options, seams).await? {
-            Prepared::Ready(recovery) => Ok(recovery.run().await?),
-            Prepared::Finished(_) => bail!("it finished a recovery that nobody had begun"),
+        OfflineCommand::Recover => match Recovery::prepare(config, &options, seams).await? {
+            PreparedRecovery::Ready(recovery) => Ok(recovery.run().await?),
+            PreparedRecovery::Finished(_) => bail!("it finished a recovery that nobody had begun"),
         },
     }
 }

@@ -3,8 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Parser};
 use simulations::bugs::{self, Bug};
-use simulations::world::Show;
-use simulations::{Scenario, Variant, sweep, world};
+use simulations::world::RunOutputOptions;
+use simulations::{RunVariant, Scenario, sweep, world};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -77,7 +77,7 @@ fn run(args: &Args) -> Result<ExitCode> {
         })
     });
     let bug = bug.transpose()?;
-    let variant = Variant {
+    let variant = RunVariant {
         scenario: args.scenario.or(bug.map(Bug::scenario)).unwrap_or_default(),
         interfaces: args.interfaces,
         bug,
@@ -116,7 +116,7 @@ fn run(args: &Args) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn one(args: &Args, seed: u64, variant: Variant) -> Result<ExitCode> {
+fn one(args: &Args, seed: u64, variant: RunVariant) -> Result<ExitCode> {
     if let Some(filter) = &args.log {
         tracing_subscriber::fmt()
             .with_env_filter(filter.as_str())
@@ -126,7 +126,7 @@ fn one(args: &Args, seed: u64, variant: Variant) -> Result<ExitCode> {
     }
     bugs::choose(variant.bug);
     world::watch_panics();
-    let show = Show {
+    let show = RunOutputOptions {
         trace: args.trace,
         history: args.history.clone(),
     };

@@ -4,7 +4,7 @@ use crate::sim_host::SimHost;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use ordo_client::{BootClock, Cluster, Connect, ConnectError, Credentials, Secret, endpoint};
-use ordo_node::transport::net::{Accepted, Dial, Io, Listening};
+use ordo_node::transport::net::{AcceptedIo, ConnectionSource, Dial, Io};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
@@ -131,13 +131,13 @@ impl Dial for SimDial {
 ///
 /// # Errors
 /// When the port is taken.
-pub async fn listen(host: Arc<SimHost>, boot: u64, port: u16) -> io::Result<Listening> {
+pub async fn listen(host: Arc<SimHost>, boot: u64, port: u16) -> io::Result<ConnectionSource> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
     let listener = TcpListener::bind(address).await?;
     let incoming = futures_util::stream::unfold((listener, host), move |state| async move {
         let (listener, host) = state;
         let accepted = listener.accept().await.map(|(stream, remote)| {
-            let accepted: Accepted = (
+            let accepted: AcceptedIo = (
                 NodeStream::open(stream, Arc::clone(&host), boot),
                 Some(remote),
             );
@@ -145,7 +145,7 @@ pub async fn listen(host: Arc<SimHost>, boot: u64, port: u16) -> io::Result<List
         });
         Some((accepted, (listener, host)))
     });
-    Ok(Listening {
+    Ok(ConnectionSource {
         address,
         incoming: Box::pin(incoming),
     })

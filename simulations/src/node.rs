@@ -1,8 +1,8 @@
 //! Starts a node on a simulated machine, using the production startup code.
 
-use crate::checker::Watch;
+use crate::checker::ClusterChecker;
 use crate::disk::SimDisk;
-use crate::instrumented::Instrumented;
+use crate::instrumented::InstrumentedComponents;
 use crate::network::{self, HTTP, PEER, PUBLIC, SimDial};
 use crate::sim_host::{Boot, SimHost};
 use ordo_backup::Repository;
@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The size of a log segment. It is small, so that segments are rolled and reused within a run.
 const SEGMENT_BYTES: u64 = 64 << 10;
 /// The interval at which the node's quorum and readiness are polled.
-const LOOK: Duration = Duration::from_millis(50);
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of the log tail that is cached in memory. It is small, so that entries are also read back from disk.
 const TAIL_BYTES: usize = 16 << 10;
 
@@ -100,22 +100,31 @@ fn storage(host: &Arc<SimHost>, boot: &Boot) -> SimulatedStorage {
 }
 
 /// Runs the node on `host` until it stops by itself, and then waits for the simulation to crash the host.
-pub async fn run(host: Arc<SimHost>, watch: Watch, setup: NodeSetup) -> turmoil::Result {
+pub async fn run(host: Arc<SimHost>, watch: ClusterChecker, setup: NodeSetup) -> turmoil::Result {
     let boot = setup.boot(&host);
     let seed = boot.seed;
     // Seed the runtime, so that Raft's random choices, such as election timeouts, are deterministic.
-    let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot, setup)).await;
+    let why = OrdoRuntime::seeded(
+        seed,
+        run_until_stopped(Arc::clone(&host), watch, boot, setup),
+    )
+    .await;
     host.stopped(why);
     pending().await
 }
 
 /// Starts and runs the node, and returns the reason why it stopped. Records a violation if no injected fault explains
 /// the stop.
-async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) -> String {
+async fn run_until_stopped(
+    host: Arc<SimHost>,
+    watch: ClusterChecker,
+    boot: Boot,
+    setup: NodeSetup,
+) -> String {
     let number = boot.number;
     let is_excused = |error: &ServeError| {
         let is_refused = error.exit_status() == 10 && !matches!(error, ServeError::Storage(_));
-        host.was_hurt() || host.is_dead(number) || (is_refused && watch.has_revert())
+        host.has_disk_failed() || host.is_dead(number) || (is_refused && watch.has_revert())
     };
     let node = match start(&host, watch.clone(), boot, &setup).await {
         Ok(node) => node,
@@ -138,7 +147,7 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) ->
     }
     host.up(Arc::clone(node.context()));
     let error = tokio::select! {
-        error = node.failed() => error,
+        error = node.wait_for_failure() => error,
         () = watch_quorum(&host) => unreachable!("it is watched for ever"),
     };
     if !is_excused(&error) {
@@ -154,14 +163,14 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) ->
 /// Polls the node's quorum and readiness forever. Must run on the node's own host.
 async fn watch_quorum(host: &SimHost) {
     loop {
-        host.look_at_quorum();
-        tokio::time::sleep(LOOK).await;
+        host.poll_quorum();
+        tokio::time::sleep(QUORUM_POLL_INTERVAL).await;
     }
 }
 
 async fn start(
     host: &Arc<SimHost>,
-    watch: Watch,
+    watch: ClusterChecker,
     boot: Boot,
     setup: &NodeSetup,
 ) -> Result<ordo_node::ServeHandle, ServeError> {
@@ -180,7 +189,7 @@ async fn start(
         http: Some(listen("http", HTTP).await?),
         ..setup.seams(host, &boot)
     };
-    let parts = Instrumented {
+    let parts = InstrumentedComponents {
         host: Arc::clone(host),
         boot: number,
         watch,

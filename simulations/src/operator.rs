@@ -3,7 +3,7 @@
 use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
 use ordo_client::{CallError, Cluster, Secret, proto};
-use ordo_operations::attention::{self, Check, CheckState, Severity};
+use ordo_operations::attention::{self, CheckState, MonitoringCheck, Severity};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +34,7 @@ pub enum Job {
     /// Replace a member that lost its disk with the now empty node, and make that node a voter again.
     Rejoin(u64),
     /// Request a membership change for a node once, whether or not the change makes sense.
-    Ask(Change, u64),
+    Ask(MembershipRequestKind, u64),
     /// Request once that the member `node_id` be replaced by the node with the same id on another machine.
     ReplaceBy { node_id: u64, machine: u64 },
     /// Run `ordo status --check` for the canary's interface.
@@ -43,7 +43,7 @@ pub enum Job {
 
 /// A membership change that the operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum MembershipRequestKind {
     /// Add or replace a node.
     Add,
     /// Add or replace a node, and then make it a voter.
@@ -52,14 +52,14 @@ pub enum Change {
     Remove,
 }
 
-impl Change {
+impl MembershipRequestKind {
     pub(crate) const ACCEPTED: &str = "membership changes accepted";
     pub(crate) const REFUSED: &str = "membership changes refused";
 }
 
 /// A handle that queues jobs for the simulated operator, who does them one at a time.
 #[derive(Clone)]
-pub struct Operator {
+pub struct SimOperator {
     jobs: UnboundedSender<Job>,
     queue: Arc<Mutex<Option<UnboundedReceiver<Job>>>>,
     changing: Arc<AtomicBool>,
@@ -73,7 +73,7 @@ pub struct Operator {
     token: Option<Secret>,
 }
 
-impl Operator {
+impl SimOperator {
     /// Creates an operator who knows the host names in `nodes`.
     #[must_use]
     pub fn new(nodes: &[String], seed: u64, token: Option<Secret>, notes: Notes) -> Self {
@@ -185,9 +185,9 @@ impl Operator {
             Job::Ask(change, node_id) => {
                 let result = ask(&admin.timeout(PATIENCE), change, node_id).await;
                 self.notes.count(if result.is_ok() {
-                    Change::ACCEPTED
+                    MembershipRequestKind::ACCEPTED
                 } else {
-                    Change::REFUSED
+                    MembershipRequestKind::REFUSED
                 });
                 self.notes.line(format_args!(
                     "operator: {:?}",
@@ -220,7 +220,8 @@ impl Operator {
                     status.severity = status.problems.first().map(|worst| worst.severity);
                     status
                 });
-                let is_ok = status.is_ok_and(|it| matches!(Check::from(&it).state, CheckState::Ok));
+                let is_ok = status
+                    .is_ok_and(|it| matches!(MonitoringCheck::from(&it).state, CheckState::Ok));
                 self.saw_ok.store(is_ok, Ordering::Release);
                 true
             }
@@ -254,7 +255,7 @@ impl Operator {
             let result = if added {
                 admin.promote_node(node_id).await
             } else {
-                ask(admin, Change::Add, node_id).await
+                ask(admin, MembershipRequestKind::Add, node_id).await
             };
             match result {
                 Ok(()) if added || !votes => return true,
@@ -275,12 +276,16 @@ impl Operator {
     }
 }
 
-async fn ask(admin: &ordo_client::Admin, change: Change, node_id: u64) -> Result<(), CallError> {
-    if change == Change::Remove {
+async fn ask(
+    admin: &ordo_client::Admin,
+    change: MembershipRequestKind,
+    node_id: u64,
+) -> Result<(), CallError> {
+    if change == MembershipRequestKind::Remove {
         return admin.remove_node(node_id).await;
     }
     admin.add_node(replacement(node_id, node_id)).await?;
-    if change == Change::Promote {
+    if change == MembershipRequestKind::Promote {
         admin.promote_node(node_id).await?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 /// A place in a node's code at which a trap can crash the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Point {
+pub enum NodeCrashPoint {
     /// Entries are queued for the log, but not written yet.
     Appended,
     /// A log segment was written, but not synced yet.
@@ -33,7 +33,7 @@ pub enum Point {
     Submitted,
 }
 
-impl Point {
+impl NodeCrashPoint {
     /// All crash points.
     pub const ALL: [Self; 14] = [
         Self::Appended,
@@ -76,7 +76,7 @@ impl Point {
 
 /// Kind of crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Down {
+pub enum NodeCrashKind {
     /// The process is killed. Unsynced writes survive in the page cache.
     Killed,
     /// The machine loses power: any part of the unsynced writes may be gone.
@@ -87,11 +87,11 @@ pub enum Down {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trap {
     /// The crash point at which the trap triggers.
-    pub point: Point,
+    pub point: NodeCrashPoint,
     /// The number of times that the node passes the point unharmed before the trap triggers.
     pub passes: u32,
     /// Kind of crash.
-    pub down: Down,
+    pub down: NodeCrashKind,
     /// Time until the node starts again, in milliseconds.
     pub down_ms: u64,
 }

@@ -50,17 +50,17 @@ impl Rules for FaultyRules {
             .map_or(Production.steps_per_command(), |(_, command)| command)
     }
 
-    fn time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
+    fn next_cluster_time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
         if has(Bug::ApplyReadsTheClock) {
             ClusterTime(CLOCK.get())
         } else {
-            Production.time(state, entry)
+            Production.next_cluster_time(state, entry)
         }
     }
 
-    fn follows(&self, last: RunPosition, new: RunPosition) -> bool {
+    fn is_next_in_run(&self, last: RunPosition, new: RunPosition) -> bool {
         let same_run = (new.term, new.run) == (last.term, last.run);
-        Production.follows(last, new)
+        Production.is_next_in_run(last, new)
             || (has(Bug::GapSteppedOver) && same_run && new.n > last.n)
             || (has(Bug::VoidRunAccepted) && (new.term, new.run) < (last.term, last.run))
     }
@@ -73,7 +73,7 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn known(&self, sequence: Option<Sequence>) -> Option<Sequence> {
+    fn duplicate_of(&self, sequence: Option<Sequence>) -> Option<Sequence> {
         if has(Bug::DuplicateTakenAsNew) {
             None
         } else {
@@ -81,57 +81,57 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn same_payload(&self, known: Option<Digest>, given: Digest) -> bool {
-        has(Bug::ConflictTakenAsDuplicate) || Production.same_payload(known, given)
+    fn is_same_payload(&self, known: Option<Digest>, given: Digest) -> bool {
+        has(Bug::ConflictTakenAsDuplicate) || Production.is_same_payload(known, given)
     }
 
     fn names_refusal(&self, latest: u64, given: u64) -> bool {
         has(Bug::WindowRefusalReorders) || Production.names_refusal(latest, given)
     }
 
-    fn remembers(&self, finished: usize, kept_max: usize, young: bool) -> bool {
-        !has(Bug::FinishedForgotten) && Production.remembers(finished, kept_max, young)
+    fn keeps_oldest_finished(&self, finished: usize, kept_max: usize, young: bool) -> bool {
+        !has(Bug::FinishedForgotten) && Production.keeps_oldest_finished(finished, kept_max, young)
     }
 
     fn is_unreceived(&self, received: Sequence, finished: Sequence) -> bool {
         !has(Bug::FinishedForgotten) && Production.is_unreceived(received, finished)
     }
 
-    fn in_stage(&self, slot: &Slot, stage: StageNumber) -> bool {
+    fn is_in_stage(&self, slot: &Slot, stage: StageNumber) -> bool {
         if has(Bug::OtherStageAccepted) {
             slot.status == Status::Pending
         } else {
             let cancelled = slot.status == Status::Cancelled && slot.stage == stage;
-            Production.in_stage(slot, stage) || (has(Bug::CancelledCompleted) && cancelled)
+            Production.is_in_stage(slot, stage) || (has(Bug::CancelledCompleted) && cancelled)
         }
     }
 
-    fn completes(&self, entered: Turn, given: Turn) -> bool {
-        has(Bug::StaleTurnAccepted) || Production.completes(entered, given)
+    fn accepts_complete(&self, entered: Turn, given: Turn) -> bool {
+        has(Bug::StaleTurnAccepted) || Production.accepts_complete(entered, given)
     }
 
-    fn is_current(&self, current: Turn, given: Turn) -> bool {
-        has(Bug::StaleTurnAccepted) || Production.is_current(current, given)
+    fn is_current_turn(&self, current: Turn, given: Turn) -> bool {
+        has(Bug::StaleTurnAccepted) || Production.is_current_turn(current, given)
     }
 
-    fn chain_goes_on(&self, accepted: bool) -> bool {
-        has(Bug::ChainOnAnotherRun) || Production.chain_goes_on(accepted)
+    fn continues_chain(&self, accepted: bool) -> bool {
+        has(Bug::ChainOnAnotherRun) || Production.continues_chain(accepted)
     }
 
-    fn ends_pause(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
+    fn is_probe_result(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
         let any = if resumes {
             has(Bug::ResumedWithoutProbe)
         } else {
             has(Bug::LateReportProlongsPause)
         };
-        any || Production.ends_pause(probe, given, resumes)
+        any || Production.is_probe_result(probe, given, resumes)
     }
 
     fn stops_deadlines(&self) -> bool {
         !has(Bug::DeadlineRunsInOutage)
     }
 
-    fn known_outside_as(&self, origin: Sequence, sequence: Sequence) -> Sequence {
+    fn idempotency_sequence(&self, origin: Sequence, sequence: Sequence) -> Sequence {
         if has(Bug::WorkKnownBySequence) {
             sequence
         } else {
@@ -139,33 +139,33 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn exhausted(&self, count: u32, max: u32) -> bool {
+    fn is_exhausted(&self, count: u32, max: u32) -> bool {
         if has(Bug::NeverExhausted) {
             return false;
         }
-        has(Bug::FailsAtFirstAttempt) || Production.exhausted(count, max)
+        has(Bug::FailsAtFirstAttempt) || Production.is_exhausted(count, max)
     }
 
-    fn releases(&self, status: Status, dead_letters_full: bool) -> bool {
+    fn may_release(&self, status: Status, dead_letters_full: bool) -> bool {
         match status {
             Status::Pending => has(Bug::ReleasedBeforeItsTurn),
             Status::Failed(_) if has(Bug::FailedNotReleased) => false,
             Status::Failed(_) if has(Bug::HeldReleased) => true,
-            status => Production.releases(status, dead_letters_full),
+            status => Production.may_release(status, dead_letters_full),
         }
     }
 
-    fn decides(&self, current: Turn, given: Turn) -> bool {
-        has(Bug::StaleDecisionAccepted) || Production.decides(current, given)
+    fn accepts_decision(&self, current: Turn, given: Turn) -> bool {
+        has(Bug::StaleDecisionAccepted) || Production.accepts_decision(current, given)
     }
 
-    fn is_over(&self, until_ms: u64, time_ms: u64) -> bool {
+    fn has_hold_expired(&self, until_ms: u64, time_ms: u64) -> bool {
         // Nodes apply the same entry at different times, so the clock's parity makes them disagree.
         let misses = has(Bug::HoldEndsOnOneReplica) && CLOCK.get().is_multiple_of(2);
-        !misses && Production.is_over(until_ms, time_ms)
+        !misses && Production.has_hold_expired(until_ms, time_ms)
     }
 
-    fn gets_edit(&self, destination: DestinationNumber) -> DestinationNumber {
+    fn destination_of_edit(&self, destination: DestinationNumber) -> DestinationNumber {
         if has(Bug::EditForAnotherDestination) {
             DestinationNumber(0)
         } else {
@@ -197,11 +197,11 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn place_in_block(&self, origin: Sequence, sequence: Sequence) -> (Sequence, Sequence) {
+    fn block_sort_key(&self, origin: Sequence, sequence: Sequence) -> (Sequence, Sequence) {
         if has(Bug::BlockBackwards) {
             (Sequence(u64::MAX - origin.0), sequence)
         } else {
-            Production.place_in_block(origin, sequence)
+            Production.block_sort_key(origin, sequence)
         }
     }
 
@@ -217,15 +217,15 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn is_whole(&self, given: u64, there: u64) -> bool {
-        has(Bug::PartOfOrderReleased) || Production.is_whole(given, there)
+    fn is_order_complete(&self, given: u64, there: u64) -> bool {
+        has(Bug::PartOfOrderReleased) || Production.is_order_complete(given, there)
     }
 
-    fn holds(&self, current: Epoch, given: Epoch) -> bool {
+    fn is_current_epoch(&self, current: Epoch, given: Epoch) -> bool {
         if given < current {
             FENCED.set(FENCED.get() + 1);
         }
-        has(Bug::StaleEpochAccepted) || Production.holds(current, given)
+        has(Bug::StaleEpochAccepted) || Production.is_current_epoch(current, given)
     }
 
     fn is_released(&self, up_to: Sequence, given: Sequence) -> bool {
@@ -244,39 +244,39 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn checkpoint(&self, checkpoint: Sequence, through: Sequence) -> Sequence {
+    fn checkpoint_after_ack(&self, checkpoint: Sequence, through: Sequence) -> Sequence {
         if has(Bug::CheckpointMovesBack) {
             return through;
         }
         if has(Bug::CheckpointOneTooFar) && through > checkpoint {
             return through.next();
         }
-        Production.checkpoint(checkpoint, through)
+        Production.checkpoint_after_ack(checkpoint, through)
     }
 
-    fn watch_goes_on_from(&self, cursor: u64, behind: u64) -> u64 {
+    fn watch_resume_index(&self, cursor: u64, behind: u64) -> u64 {
         // Spare a new watch (cursor 0), so that only a resumed watch shows the bug.
         if has(Bug::WatchSkipsAhead) && cursor > 0 {
             behind.max(cursor)
         } else {
-            Production.watch_goes_on_from(cursor, behind)
+            Production.watch_resume_index(cursor, behind)
         }
     }
 
-    fn old_position_counts(&self, branch_point: Sequence, position: Sequence) -> Sequence {
+    fn limit_old_position(&self, branch_point: Sequence, position: Sequence) -> Sequence {
         if has(Bug::PositionBeyondBranchCounts) {
             position
         } else {
-            Production.old_position_counts(branch_point, position)
+            Production.limit_old_position(branch_point, position)
         }
     }
 
-    fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
+    fn archive_resume_index(&self, archive_next: u64, committed: u64) -> u64 {
         // Spare the first leader, so that only a leader change exposes the bug.
         if has(Bug::ArchiveSkipsAhead) && archive_next > 0 {
             archive_next.max(committed)
         } else {
-            Production.archive_goes_on_from(archive_next, committed)
+            Production.archive_resume_index(archive_next, committed)
         }
     }
 
@@ -284,8 +284,8 @@ impl Rules for FaultyRules {
         has(Bug::StaleAcceptanceCounts) || Production.is_acceptance(failed_index, began_index)
     }
 
-    fn little_passes(&self, listed: usize, breaker_failures: usize) -> bool {
-        !has(Bug::PartialOutageIgnored) && Production.little_passes(listed, breaker_failures)
+    fn has_too_few_passes(&self, listed: usize, breaker_failures: usize) -> bool {
+        !has(Bug::PartialOutageIgnored) && Production.has_too_few_passes(listed, breaker_failures)
     }
 
     fn clears_failures(&self, enough_have_passed: bool) -> bool {
@@ -296,11 +296,11 @@ impl Rules for FaultyRules {
         !has(Bug::RejectionsNotListed) && Production.lists_rejection(is_alarm)
     }
 
-    fn gives_way(&self) -> bool {
+    fn steps_down(&self) -> bool {
         !has(Bug::NeverGivesWay)
     }
 
-    fn keeps_action(&self, index: u64) -> bool {
-        !(has(Bug::AuditRowLost) && index.is_multiple_of(3)) && Production.keeps_action(index)
+    fn writes_audit_row(&self, index: u64) -> bool {
+        !(has(Bug::AuditRowLost) && index.is_multiple_of(3)) && Production.writes_audit_row(index)
     }
 }

@@ -3,13 +3,13 @@
 mod image;
 
 use crate::bugs::{self, Bug};
-use crate::points::{Down, Point, Trap};
+use crate::points::{NodeCrashKind, NodeCrashPoint, Trap};
 use crate::run::Notes;
 use ordo_core::{Key, Row};
 use ordo_node::config::{Config, PeerConfig, RaftTiming};
 use ordo_node::context::Context;
 use ordo_storage::{LogId, StoppedStorage};
-use ordo_test_support::{Flawed, MemDisk, MemoryState};
+use ordo_test_support::{FlawedOperation, MemDisk, MemoryState};
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -42,7 +42,7 @@ pub enum ProposalFault {
 
 /// Gray failures of a machine: slowness and packet loss for which no operation returns an error.
 #[derive(Debug, Default)]
-pub struct Degraded {
+pub struct HostDegradation {
     /// The simulated time before which no write completes.
     pub disk_hung_until_ms: u64,
     /// The minimum duration of a write, in milliseconds.
@@ -62,7 +62,7 @@ struct NarrowLink {
     busy_until_us: u64,
 }
 
-impl Degraded {
+impl HostDegradation {
     /// Limits the bandwidth from this machine to each host in `to`.
     pub fn narrow_links(&mut self, to: Vec<String>, bytes_per_second: u64) {
         let link = || NarrowLink {
@@ -99,12 +99,12 @@ struct State {
     triggered: Option<Trap>,
     fault: Option<DiskFault>,
     /// Whether a disk fault has affected the current boot, which excuses the node for stopping.
-    hurt: bool,
+    disk_has_failed: bool,
     /// Whether faults are injected into this node's proposals.
     wrong_proposals: bool,
     /// Longest time that a group of writes takes, in milliseconds.
     disk_busy_ms_max: u64,
-    degraded: Degraded,
+    degraded: HostDegradation,
     /// The wall clock's error, as (offset in milliseconds, drift in parts per thousand).
     clock: (i64, i64),
     /// Total time for which the machine has been suspended, in milliseconds.
@@ -151,25 +151,45 @@ fn empty_memory() -> MemoryState {
     let slots: Flaw = |key| matches!(key, Key::Slot(_, sequence) if sequence.0 % 3 == 0);
     let all_slots: Flaw = |key| matches!(key, Key::Slot(..));
     let flawed = [
-        (Bug::RecordsNotFlushed, Flawed::Flushes, records),
-        (Bug::PositionNotFlushed, Flawed::Flushes, position),
-        (Bug::DestinationsNotFlushed, Flawed::Flushes, destinations),
-        (Bug::ProducersNotFlushed, Flawed::Flushes, producers),
-        (Bug::DeadLettersNotFlushed, Flawed::Flushes, dead_letters),
-        (Bug::SlotsNotFlushed, Flawed::Flushes, slots),
-        (Bug::OlderStateFlushed, Flawed::Updates, |_| true),
-        (Bug::OlderSlotsFlushed, Flawed::Updates, all_slots),
-        (Bug::DeletionsNotFlushed, Flawed::Deletions, dead_letters),
-        (Bug::FlushedTableNotRead, Flawed::Reads, |_| true),
-        (Bug::RecordsNotInSnapshot, Flawed::Snapshots, records),
+        (Bug::RecordsNotFlushed, FlawedOperation::Flushes, records),
+        (Bug::PositionNotFlushed, FlawedOperation::Flushes, position),
+        (
+            Bug::DestinationsNotFlushed,
+            FlawedOperation::Flushes,
+            destinations,
+        ),
+        (
+            Bug::ProducersNotFlushed,
+            FlawedOperation::Flushes,
+            producers,
+        ),
+        (
+            Bug::DeadLettersNotFlushed,
+            FlawedOperation::Flushes,
+            dead_letters,
+        ),
+        (Bug::SlotsNotFlushed, FlawedOperation::Flushes, slots),
+        (Bug::OlderStateFlushed, FlawedOperation::Updates, |_| true),
+        (Bug::OlderSlotsFlushed, FlawedOperation::Updates, all_slots),
+        (
+            Bug::DeletionsNotFlushed,
+            FlawedOperation::Deletions,
+            dead_letters,
+        ),
+        (Bug::FlushedTableNotRead, FlawedOperation::Reads, |_| true),
+        (
+            Bug::RecordsNotInSnapshot,
+            FlawedOperation::Snapshots,
+            records,
+        ),
         (
             Bug::DestinationsNotInSnapshot,
-            Flawed::Snapshots,
+            FlawedOperation::Snapshots,
             destinations,
         ),
     ];
     if bugs::has(Bug::DeferStateNotInSnapshot) {
-        return MemoryState::changed(|row| {
+        return MemoryState::with_corrupt_snapshots(|row| {
             if let Row::Slot(slot) = row
                 && let Some(details) = &mut slot.details
             {
@@ -211,9 +231,9 @@ impl SimHost {
                 triggered: None,
                 fault: None,
                 wrong_proposals: false,
-                hurt: false,
+                disk_has_failed: false,
                 disk_busy_ms_max: 2,
-                degraded: Degraded::default(),
+                degraded: HostDegradation::default(),
                 clock: (0, 0),
                 suspended_ms: 0,
                 running: None,
@@ -235,7 +255,7 @@ impl SimHost {
         state.boots += 1;
         state.triggered = None;
         state.stopped = None;
-        state.hurt = state.fault.is_some();
+        state.disk_has_failed = state.fault.is_some();
         if bugs::has(Bug::SnapshotAfterPurge) {
             state.memory_before = state.memory.after_crash();
         }
@@ -274,7 +294,7 @@ impl SimHost {
 
     /// Records whether the node is ready, and whether a quorum acknowledges it as leader. Must be called on the node's
     /// host, because each simulated host has its own clock.
-    pub fn look_at_quorum(&self) {
+    pub fn poll_quorum(&self) {
         // Do not hold the lock here: the node reads this machine's clock, which takes the same lock.
         let running = self.running();
         let is_ready = running
@@ -339,20 +359,20 @@ impl SimHost {
     }
 
     /// Crashes the machine and determines which writes survive, unless a trap has already done so.
-    pub fn crash(&self, down: Down) {
+    pub fn crash(&self, down: NodeCrashKind) {
         let mut state = self.lock();
         state.running = None;
         if state.triggered.is_none() {
-            self.settle(&mut state, down);
+            self.apply_crash_to_storage(&mut state, down);
         }
     }
 
     /// Replaces the disk and the state store with what a crash of the kind `down` leaves behind.
-    fn settle(&self, state: &mut State, down: Down) {
+    fn apply_crash_to_storage(&self, state: &mut State, down: NodeCrashKind) {
         let before = state.disk.clone();
         state.disk = match down {
-            Down::Killed => before.process_ends(),
-            Down::PowerLost => {
+            NodeCrashKind::Killed => before.after_process_exit(),
+            NodeCrashKind::PowerLost => {
                 let mut kept = 0u64;
                 let mut lost = 0u64;
                 let keep = state.rng.random_range(0..=100);
@@ -407,11 +427,11 @@ impl SimHost {
         state.fault = None;
         state.wrong_proposals = false;
         state.disk_busy_ms_max = 2;
-        state.degraded = Degraded::default();
+        state.degraded = HostDegradation::default();
     }
 
     /// Lets `change` modify the machine's gray failures.
-    pub fn degrade(&self, change: impl FnOnce(&mut Degraded)) {
+    pub fn degrade(&self, change: impl FnOnce(&mut HostDegradation)) {
         change(&mut self.lock().degraded);
     }
 
@@ -481,7 +501,7 @@ impl SimHost {
 
     /// Notes that the node has reached a crash point, and triggers a matching trap if one is due. Returns true if the
     /// node has crashed.
-    pub fn pass(&self, point: Point) -> bool {
+    pub fn reach_crash_point(&self, point: NodeCrashPoint) -> bool {
         let mut state = self.lock();
         if state.triggered.is_some() {
             return true;
@@ -494,7 +514,7 @@ impl SimHost {
             return false;
         }
         let trap = state.traps.remove(at);
-        self.settle(&mut state, trap.down);
+        self.apply_crash_to_storage(&mut state, trap.down);
         state.triggered = Some(trap);
         drop(state);
         self.notes.count(point.name());
@@ -522,14 +542,14 @@ impl SimHost {
     }
 
     /// Records that a disk fault has affected the current boot. The node may stop because of that only later.
-    pub fn hurt(&self) {
-        self.lock().hurt = true;
+    pub fn note_disk_failure(&self) {
+        self.lock().disk_has_failed = true;
     }
 
     /// Returns true if a disk fault has affected the current boot.
     #[must_use]
-    pub fn was_hurt(&self) -> bool {
-        self.lock().hurt
+    pub fn has_disk_failed(&self) -> bool {
+        self.lock().disk_has_failed
     }
 
     /// Returns the disk's current fault, if any.

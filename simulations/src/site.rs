@@ -10,14 +10,14 @@ pub mod record;
 
 use crate::network::{self, PUBLIC};
 use crate::run::Notes;
-use crate::workload::Clients;
+use crate::workload::ScenarioClients;
 pub use clerk::Task;
 use ordo_client::Cluster;
 use parking_lot::{Mutex, MutexGuard};
 use plan::Plan;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use record::{Kind, Message, Record};
+use record::{SiteMessage, SiteMessageKind, SiteRecord};
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const CLERK: &str = "clerk";
 
 pub struct Site {
     pub plan: Plan,
-    record: Mutex<Record>,
+    record: Mutex<SiteRecord>,
     /// The queue of tasks for the clerk, the site's producer and operator. A task stays at the front until it is done.
     tasks: Mutex<VecDeque<Task>>,
     task_added: Notify,
@@ -39,7 +39,7 @@ pub struct Site {
     notes: Notes,
 }
 
-impl Clients for Arc<Site> {
+impl ScenarioClients for Arc<Site> {
     fn hosts(&self) -> &[String] {
         &self.hosts
     }
@@ -55,7 +55,7 @@ impl Site {
         let plan = Plan::draw(&mut rng);
         notes.line(format_args!("{plan:?}"));
         let site = Arc::new(Self {
-            record: Mutex::new(Record::new(plan.interfaces().end)),
+            record: Mutex::new(SiteRecord::new(plan.interfaces().end)),
             plan,
             tasks: Mutex::new([Task::CreateInterfaces].into()),
             task_added: Notify::new(),
@@ -74,7 +74,7 @@ impl Site {
         site
     }
 
-    pub fn record(&self) -> MutexGuard<'_, Record> {
+    pub fn record(&self) -> MutexGuard<'_, SiteRecord> {
         self.record.lock()
     }
 
@@ -87,10 +87,10 @@ impl Site {
         self.tasks.lock().is_empty()
     }
 
-    pub fn send(&self, interface: usize, kind: Kind) {
+    pub fn send(&self, interface: usize, kind: SiteMessageKind) {
         let messages = &mut self.record().interfaces[interface];
         let sequence = messages.len() as u64 + 1;
-        messages.push(Message::new(interface, sequence, kind, self.now_ms()));
+        messages.push(SiteMessage::new(interface, sequence, kind, self.now_ms()));
         self.ask(Task::Send(interface));
     }
 

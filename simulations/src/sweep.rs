@@ -5,7 +5,7 @@ use crate::commands;
 use crate::faults::Fault;
 use crate::world::{
     DISASTER_COVERAGE, GATEWAY_COVERAGE, MEMBERS_COVERAGE, OUTAGES_COVERAGE, PARTIAL_COVERAGE,
-    PROGRESS_COVERAGE, RunOutcome, Scenario, Variant,
+    PROGRESS_COVERAGE, RunOutcome, RunVariant, Scenario,
 };
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -43,7 +43,7 @@ impl SweepTotal {
     }
 }
 
-impl Variant {
+impl RunVariant {
     /// Returns the variant that plants `bug` in the scenario that can detect it.
     fn planted(bug: Bug) -> Self {
         Self {
@@ -67,11 +67,11 @@ impl Variant {
 ///
 /// # Errors
 /// When the process can't be run, or ends without an outcome.
-pub fn run_apart(seed: u64, variant: Variant) -> Result<RunOutcome> {
+pub fn run_apart(seed: u64, variant: RunVariant) -> Result<RunOutcome> {
     outcome_of(seed, start(seed, variant)?)
 }
 
-fn start(seed: u64, variant: Variant) -> Result<Child> {
+fn start(seed: u64, variant: RunVariant) -> Result<Child> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--json"]);
     command.args(variant.arguments());
@@ -103,7 +103,7 @@ fn outcome_of(seed: u64, child: Child) -> Result<RunOutcome> {
 /// early if `wanted` returns false.
 fn run_many(
     seeds: impl Iterator<Item = u64>,
-    variant: Variant,
+    variant: RunVariant,
     jobs: usize,
     mut wanted: impl FnMut(RunOutcome) -> Result<bool>,
 ) -> Result<()> {
@@ -131,7 +131,7 @@ fn run_many(
 }
 
 /// Prints the violations, and the command that repeats the run.
-pub fn report(outcome: &RunOutcome, variant: Variant) {
+pub fn report(outcome: &RunOutcome, variant: RunVariant) {
     println!("\nseed {} broke a promise:", outcome.seed);
     for violation in &outcome.violations {
         println!(
@@ -156,7 +156,7 @@ pub fn report(outcome: &RunOutcome, variant: Variant) {
 ///
 /// # Errors
 /// When a seed breaks a guarantee, or when the faults covered were insufficient for the result to mean anything.
-pub fn many(from: u64, count: u64, variant: Variant, jobs: usize) -> Result<SweepTotal> {
+pub fn many(from: u64, count: u64, variant: RunVariant, jobs: usize) -> Result<SweepTotal> {
     let mut total = SweepTotal::default();
     let mut broken = None;
     let started = Instant::now();
@@ -277,7 +277,7 @@ const STOPPED_FOR: Duration = Duration::from_millis(1_100);
 
 /// Runs one seed in a process that is repeatedly stopped with SIGSTOP, as on an overloaded machine.
 #[allow(clippy::disallowed_methods, reason = "this process simulates nothing")]
-fn run_starved(seed: u64, variant: Variant) -> Result<RunOutcome> {
+fn run_starved(seed: u64, variant: RunVariant) -> Result<RunOutcome> {
     let mut child = start(seed, variant)?;
     for _ in 0..STOPS {
         thread::sleep(RUNS_FOR);
@@ -295,7 +295,7 @@ fn run_starved(seed: u64, variant: Variant) -> Result<RunOutcome> {
 ///
 /// # Errors
 /// When the traces differ.
-pub fn replay(seed: u64, variant: Variant) -> Result<()> {
+pub fn replay(seed: u64, variant: RunVariant) -> Result<()> {
     let first = run_apart(seed, variant)?;
     let second = run_starved(seed, variant)?;
     ensure!(
@@ -327,7 +327,7 @@ pub fn recorded(update: bool, jobs: usize) -> Result<()> {
         let (bug, mut seed) =
             parsed.with_context(|| format!("{RECORDED}: {line:?} is not a bug and a seed"))?;
         let name = bug.name();
-        if run_apart(seed, Variant::planted(bug))?
+        if run_apart(seed, RunVariant::planted(bug))?
             .violations
             .is_empty()
         {
@@ -353,7 +353,7 @@ pub fn recorded(update: bool, jobs: usize) -> Result<()> {
 /// Searches the seeds from 1 to `seeds` for one that detects a planted bug.
 fn search(bug: Bug, seeds: u64, jobs: usize) -> Result<Option<RunOutcome>> {
     let mut found = None;
-    run_many(1..=seeds, Variant::planted(bug), jobs, |outcome| {
+    run_many(1..=seeds, RunVariant::planted(bug), jobs, |outcome| {
         found = (!outcome.violations.is_empty()).then_some(outcome);
         Ok(found.is_none())
     })?;

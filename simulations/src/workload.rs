@@ -1,6 +1,6 @@
 //! The clients of a run: the actors of `ordo-oracle`, each on a host of its own.
 
-use crate::access::Secure;
+use crate::access::SimAccessControl;
 use crate::run::Notes;
 use crate::shape::Shape;
 use crate::{canary, clinics, network};
@@ -52,7 +52,7 @@ const SHORT_LIVED: &str = "short-lived";
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// The information about a scenario's clients that fault injection needs.
-pub trait Clients {
+pub trait ScenarioClients {
     /// Returns the names of the client hosts that faults may target.
     fn hosts(&self) -> &[String];
 
@@ -68,7 +68,7 @@ pub trait Clients {
 /// The clients of the scenarios `faults`, `partial` and `progress`, and the history that they record.
 pub struct Workload {
     recorder: Recorder,
-    secure: Option<Secure>,
+    secure: Option<SimAccessControl>,
     hosts: Vec<String>,
     /// Cancelled to stop the clients that create work.
     ending: CancellationToken,
@@ -80,15 +80,15 @@ pub struct Workload {
 
 /// The configuration and state that all clients of a run share.
 #[derive(Clone)]
-struct Common {
+struct SharedClientContext {
     nodes: Arc<Vec<String>>,
     shape: Arc<Shape>,
-    secure: Option<Secure>,
+    secure: Option<SimAccessControl>,
     recorder: Recorder,
     seed: u64,
     ending: CancellationToken,
     /// The number of running clients that create work.
-    making: Rc<Cell<u32>>,
+    active_work_creators: Rc<Cell<u32>>,
     /// The watching client's cursor, which survives crashes of that client.
     bookmark: Bookmark,
     canary: Rc<canary::Canary>,
@@ -98,7 +98,7 @@ struct Common {
     ready: watch::Receiver<Vec<InterfaceShape>>,
 }
 
-impl Common {
+impl SharedClientContext {
     /// Returns true if consumers may subscribe to prefixes in this run.
     fn has_prefixes(&self) -> bool {
         self.shape.level_raised_after.is_none() && sub_seed(self.seed, "prefixes").is_multiple_of(3)
@@ -111,24 +111,24 @@ impl Common {
 }
 
 /// A guard that counts a work-creating client as active until the guard is dropped, which a simulated crash also does.
-struct Making(Rc<Cell<u32>>);
+struct WorkCreatorGuard(Rc<Cell<u32>>);
 
-impl Making {
+impl WorkCreatorGuard {
     fn begin(making: &Rc<Cell<u32>>) -> Self {
         making.set(making.get() + 1);
         Self(Rc::clone(making))
     }
 }
 
-impl Drop for Making {
+impl Drop for WorkCreatorGuard {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
 }
 
 /// The context of one client process, from its start until it crashes.
-struct Life {
-    common: Common,
+struct ClientLifetime {
+    common: SharedClientContext,
     name: String,
     cluster: Cluster,
     random: StdRng,
@@ -141,21 +141,21 @@ impl Workload {
         sim: &mut Sim<'_>,
         nodes: &[String],
         shape: Shape,
-        secure: Option<Secure>,
+        secure: Option<SimAccessControl>,
         seed: u64,
         notes: &Notes,
     ) -> Self {
         let clock = notes.clone();
         let recorder = Recorder::new(move || Duration::from_micros(clock.now_us()));
         let (made, ready) = watch::channel(Vec::new());
-        let common = Common {
+        let common = SharedClientContext {
             nodes: Arc::new(nodes.to_vec()),
             shape: Arc::new(shape),
             secure: secure.clone(),
             recorder: recorder.clone(),
             seed,
             ending: CancellationToken::new(),
-            making: Rc::default(),
+            active_work_creators: Rc::default(),
             bookmark: Bookmark::default(),
             canary: Rc::default(),
             database: Arc::default(),
@@ -171,8 +171,8 @@ impl Workload {
             canary: Rc::clone(&common.canary),
         };
         this.clerk(sim, &common, made);
-        this.makers(sim, &common);
-        this.takers(sim, &common);
+        this.start_work_creators(sim, &common);
+        this.start_work_processors(sim, &common);
         // Omit the clinics in runs with a canary. Some of those runs check the cluster's status, which a held clinic
         // would affect.
         if common.has_prefixes() && !common.shape.canary {
@@ -184,7 +184,12 @@ impl Workload {
     }
 
     /// Starts the clerk: the client that creates the interfaces and later runs the final phase.
-    fn clerk(&self, sim: &mut Sim<'_>, common: &Common, made: watch::Sender<Vec<InterfaceShape>>) {
+    fn clerk(
+        &self,
+        sim: &mut Sim<'_>,
+        common: &SharedClientContext,
+        made: watch::Sender<Vec<InterfaceShape>>,
+    ) {
         let common = common.clone();
         let ended = Rc::clone(&self.ended);
         let made = Rc::new(made);
@@ -214,7 +219,7 @@ impl Workload {
                 let operator = cluster.clone();
                 let done = settled.clone();
                 tokio::spawn(actors::settle(operator, event_log, names, done));
-                while common.making.get() > 0 {
+                while common.active_work_creators.get() > 0 {
                     tokio::time::sleep(AGAIN).await;
                 }
                 // After this pause, every sent message has either arrived or been lost.
@@ -231,7 +236,7 @@ impl Workload {
     }
 
     /// Starts the clients that create work, such as producers. They stop after the faults have ended.
-    fn makers(&mut self, sim: &mut Sim<'_>, common: &Common) {
+    fn start_work_creators(&mut self, sim: &mut Sim<'_>, common: &SharedClientContext) {
         for at in 0..common.shape.producers {
             self.host(sim, common, &format!("p{at}"), produce);
         }
@@ -266,7 +271,7 @@ impl Workload {
     }
 
     /// Starts the workers, consumers and other clients that run until the end.
-    fn takers(&mut self, sim: &mut Sim<'_>, common: &Common) {
+    fn start_work_processors(&mut self, sim: &mut Sim<'_>, common: &SharedClientContext) {
         let restless = common.shape.restless;
         for at in 0..common.shape.workers {
             let name = format!("w{at}");
@@ -301,9 +306,9 @@ impl Workload {
     fn host<F: Future<Output = ()> + 'static>(
         &mut self,
         sim: &mut Sim<'_>,
-        common: &Common,
+        common: &SharedClientContext,
         name: &str,
-        actor: fn(Life) -> F,
+        actor: fn(ClientLifetime) -> F,
     ) {
         let common = common.clone();
         let host = name.to_owned();
@@ -321,7 +326,7 @@ impl Workload {
                     .wait_for(|made| !made.is_empty())
                     .await?
                     .clone();
-                actor(Life {
+                actor(ClientLifetime {
                     cluster: network::cluster(&common.nodes, seed, common.token()),
                     random: StdRng::seed_from_u64(seed),
                     common,
@@ -387,7 +392,7 @@ impl Workload {
     }
 }
 
-impl Clients for Workload {
+impl ScenarioClients for Workload {
     fn hosts(&self) -> &[String] {
         &self.hosts
     }
@@ -402,7 +407,7 @@ impl Clients for Workload {
 }
 
 /// Creates the interfaces, as soon as there is a cluster.
-async fn declare(common: &Common, cluster: &Cluster) -> Vec<InterfaceShape> {
+async fn declare(common: &SharedClientContext, cluster: &Cluster) -> Vec<InterfaceShape> {
     let event_log = &common.recorder.event_log("clerk");
     let declared = common
         .shape
@@ -435,7 +440,7 @@ async fn raise_level(cluster: Cluster, event_log: ordo_oracle::EventLog, after: 
 
 /// Sends fresh messages through every interface, and reads the final state of everything.
 async fn finish(
-    common: &Common,
+    common: &SharedClientContext,
     cluster: &Cluster,
     shapes: &[InterfaceShape],
 ) -> Result<(), String> {
@@ -469,7 +474,7 @@ async fn finish(
     caught_up.map_err(|_| format!("a watch that was interrupted never reported what is at {last}"))
 }
 
-impl Life {
+impl ClientLifetime {
     fn event_log(&self) -> ordo_oracle::EventLog {
         self.common.recorder.event_log(self.name.as_str())
     }
@@ -505,8 +510,8 @@ async fn carried_out(actor: impl Future<Output = Result<(), ordo_client::ConfigE
     actor.await.expect("a drawn plan can be carried out");
 }
 
-async fn produce(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn produce(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let messages = life.common.shape.messages;
     let mut plan = actors::ProducerPlan::draw(&mut life.random, &life.interfaces, messages);
     if life.common.shape.rush {
@@ -517,7 +522,7 @@ async fn produce(mut life: Life) {
     carried_out(actors::produce(life.cluster, event_log, plan, ending)).await;
 }
 
-async fn send_and_receive(life: Life) {
+async fn send_and_receive(life: ClientLifetime) {
     let running = canary::run(
         life.cluster,
         &life.common.canary,
@@ -526,8 +531,8 @@ async fn send_and_receive(life: Life) {
     life.common.ending.run_until_cancelled(running).await;
 }
 
-async fn read(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn read(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let names = life.names();
     let plan = actors::ReaderPlan::draw(&mut life.random, &names);
     let event_log = life.event_log();
@@ -535,7 +540,7 @@ async fn read(mut life: Life) {
     actors::read(life.cluster, event_log, plan, ending).await;
 }
 
-async fn watch_all(mut life: Life) {
+async fn watch_all(mut life: ClientLifetime) {
     let names = life.names();
     let plan = actors::WatcherPlan::draw(&mut life.random, &names);
     let event_log = life.event_log();
@@ -545,8 +550,8 @@ async fn watch_all(mut life: Life) {
     watching.expect("everything is kept for longer than a run lasts");
 }
 
-async fn operate(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn operate(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let names = life.names();
     let plan = actors::OperatorPlan::draw(&mut life.random, &names);
     let event_log = life.event_log();
@@ -554,7 +559,7 @@ async fn operate(mut life: Life) {
     actors::operate(life.cluster, event_log, plan, ending).await;
 }
 
-async fn hold_deliveries(life: Life) {
+async fn hold_deliveries(life: ClientLifetime) {
     let mut names = life.names();
     names.truncate(HELD_MAX);
     let event_log = life.event_log();
@@ -564,8 +569,8 @@ async fn hold_deliveries(life: Life) {
 
 /// Repeatedly creates an interface that no worker serves, sends messages to it, and deletes it together with the
 /// messages. This traffic is not recorded in the history.
-async fn create_and_delete(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn create_and_delete(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let admin = life.cluster.admin();
     let ending = life.common.ending.clone();
     let living = async {
@@ -599,9 +604,9 @@ async fn create_and_delete(mut life: Life) {
     }
 }
 
-async fn open_clinics(life: Life) {
+async fn open_clinics(life: ClientLifetime) {
     let common = life.common;
-    let _making = Making::begin(&common.making);
+    let _making = WorkCreatorGuard::begin(&common.active_work_creators);
     clinics::open_and_close(
         life.cluster,
         &common.database,
@@ -612,12 +617,12 @@ async fn open_clinics(life: Life) {
     .await;
 }
 
-async fn serve_clinics(life: Life) {
+async fn serve_clinics(life: ClientLifetime) {
     clinics::receive(life.cluster, life.common.database).await;
 }
 
-async fn change_access(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn change_access(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let secure = life.common.secure.clone();
     let raw = life.raw();
     let secure = secure.expect("it runs only where roles are required");
@@ -628,8 +633,8 @@ async fn change_access(mut life: Life) {
     life.common.ending.run_until_cancelled(changing).await;
 }
 
-async fn build_orders(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn build_orders(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     // Use a seed that is the same across restarts, so that the client continues the same orders after a crash.
     let seed = sub_seed(life.common.seed, "orders");
     let plan = actors::OrderPlan::draw(&mut StdRng::seed_from_u64(seed), &life.names());
@@ -639,8 +644,8 @@ async fn build_orders(mut life: Life) {
     actors::build_orders(life.cluster, event_log, plan, number, ending).await;
 }
 
-async fn rogue_produce(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn rogue_produce(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let messages = life.common.shape.messages / 4;
     let plan = actors::RogueProducerPlan::draw(&mut life.random, &life.interfaces, messages);
     let raw = life.raw();
@@ -648,8 +653,8 @@ async fn rogue_produce(mut life: Life) {
     actors::rogue_produce(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
-async fn rogue_work(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn rogue_work(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let stages = life.stages();
     let lease = life.common.shape.lease;
     let plan = actors::RogueWorkerPlan::draw(&mut life.random, &stages, lease);
@@ -658,8 +663,8 @@ async fn rogue_work(mut life: Life) {
     actors::rogue_work(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
-async fn read_late(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn read_late(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let stages = life.stages();
     let lease = life.common.shape.lease;
     if stages.is_empty() {
@@ -673,8 +678,8 @@ async fn read_late(mut life: Life) {
     actors::rogue_work(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
-async fn rogue_consume(mut life: Life) {
-    let _making = Making::begin(&life.common.making);
+async fn rogue_consume(mut life: ClientLifetime) {
+    let _making = WorkCreatorGuard::begin(&life.common.active_work_creators);
     let all = life.subscriptions();
     let (interface, destination) = all[life.random.random_range(0..all.len())].clone();
     let plan = actors::RogueConsumerPlan::draw(&mut life.random, interface, destination);
@@ -683,20 +688,20 @@ async fn rogue_consume(mut life: Life) {
     actors::rogue_consume(raw, event_log, plan, life.common.ending.clone()).await;
 }
 
-async fn work(life: Life) {
+async fn work(life: ClientLifetime) {
     work_for(life, String::new(), false).await;
 }
 
-async fn work_restlessly(life: Life) {
+async fn work_restlessly(life: ClientLifetime) {
     work_for(life, String::new(), true).await;
 }
 
-async fn work_narrowly(life: Life) {
+async fn work_narrowly(life: ClientLifetime) {
     let prefix = life.common.shape.narrow.clone().unwrap_or_default();
     work_for(life, prefix, false).await;
 }
 
-async fn work_for(mut life: Life, interface_prefix: String, restless: bool) {
+async fn work_for(mut life: ClientLifetime, interface_prefix: String, restless: bool) {
     let stages = life.stages();
     let lease = life.common.shape.lease;
     if stages.is_empty() {
@@ -708,14 +713,14 @@ async fn work_for(mut life: Life, interface_prefix: String, restless: bool) {
     plan.outages = life.common.shape.outages;
     plan.marks_runs = life.common.shape.chains;
     if restless {
-        plan.lives = Some(actors::Lives::restless(&mut life.random));
+        plan.restarts = Some(actors::RestartSchedule::restless(&mut life.random));
     }
     let never = CancellationToken::new();
     let event_log = life.event_log();
     carried_out(actors::work(life.cluster, event_log, plan, never)).await;
 }
 
-async fn stall(mut life: Life) {
+async fn stall(mut life: ClientLifetime) {
     let stages = life.stages();
     if stages.is_empty() {
         return;
@@ -726,20 +731,20 @@ async fn stall(mut life: Life) {
     actors::stall(raw, event_log, plan, CancellationToken::new()).await;
 }
 
-async fn consume(life: Life) {
+async fn consume(life: ClientLifetime) {
     consume_for(life, false).await;
 }
 
-async fn consume_restlessly(life: Life) {
+async fn consume_restlessly(life: ClientLifetime) {
     consume_for(life, true).await;
 }
 
-async fn consume_for(mut life: Life, restless: bool) {
+async fn consume_for(mut life: ClientLifetime, restless: bool) {
     let subscriptions = life.subscriptions();
     let mut plan = actors::ConsumerPlan::draw(&mut life.random, &subscriptions);
     plan.rejects_late_until = Some(life.common.ending.clone());
     if restless {
-        plan.lives = Some(actors::Lives::restless(&mut life.random));
+        plan.restarts = Some(actors::RestartSchedule::restless(&mut life.random));
         plan.leaves_when_idle_until = Some(life.common.ending.clone());
     } else if life.common.has_prefixes() && !plan.seed.is_multiple_of(4) {
         // In these runs, consumers with prefixes of different lengths compete with consumers that subscribe by name.

@@ -10,23 +10,23 @@ mod partial;
 mod progress;
 mod repairs;
 
-use crate::access::Secure;
+use crate::access::SimAccessControl;
 use crate::bugs::Bug;
-use crate::checker::{RaftStatus, Watch};
-use crate::faults::Mix;
-use crate::machine::{Machine, Offline};
+use crate::checker::{ClusterChecker, RaftStatus};
+use crate::faults::FaultMix;
+use crate::machine::{HostController, OfflineCommand};
 use crate::network::{PEER, PUBLIC};
 use crate::node::{self, NodeSetup};
-use crate::operator::{Job, Operator};
-use crate::points::Down;
+use crate::operator::{Job, SimOperator};
+use crate::points::NodeCrashKind;
 use crate::rules;
 use crate::run::{Notes, Violation};
 use crate::shape::Shape;
 use crate::sim_host::SimHost;
-use crate::workload::{Clients, Workload};
-use disaster::Disasters;
-use injection::Action;
-use members::Members;
+use crate::workload::{ScenarioClients, Workload};
+use disaster::DisasterRun;
+use injection::FaultEndAction;
+use members::MembersRun;
 use ordo_node::config::{PeerConfig, RaftTiming};
 use ordo_node::restore::LossReport;
 use parking_lot::Mutex;
@@ -58,7 +58,7 @@ const CONVERGED_WITHIN_MS: u64 = 30_000;
 /// The time limit for the clients to finish after the cluster has converged.
 const DRAINED_WITHIN_MS: u64 = 1_200_000;
 /// The interval at which the nodes' Raft metrics are checked.
-const LOOK_MS: u64 = 25;
+const RAFT_CHECK_INTERVAL_MS: u64 = 25;
 /// The number of spare nodes, which may join the cluster later.
 const SPARES: u64 = 2;
 /// Shortest latency between two hosts.
@@ -88,7 +88,7 @@ pub enum Scenario {
 
 /// The parameters that determine a run, apart from the seed.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Variant {
+pub struct RunVariant {
     /// The scenario.
     pub scenario: Scenario,
     /// If set, overrides the number of interfaces that is drawn from the seed.
@@ -159,7 +159,7 @@ fn note_panics(notes: &Notes) {
 struct World<'a, C> {
     sim: Sim<'a>,
     notes: Notes,
-    watch: Watch,
+    watch: ClusterChecker,
     rng: StdRng,
     hosts: Vec<Arc<SimHost>>,
     /// Indexes in `hosts` of the nodes that have not joined the cluster yet.
@@ -169,10 +169,10 @@ struct World<'a, C> {
     /// Indexes in `hosts` of the machines that are unused, or belong to a cluster that a restore has replaced.
     outside: BTreeSet<usize>,
     workload: C,
-    operator: Operator,
+    operator: SimOperator,
     /// The run's access control, or `None` if the nodes do not require roles.
-    secure: Option<Secure>,
-    actions: BTreeMap<(u64, u64), Action>,
+    secure: Option<SimAccessControl>,
+    actions: BTreeMap<(u64, u64), FaultEndAction>,
     numbered: u64,
     /// The active partitions by id, each with the (from, to) host names whose traffic is dropped.
     cuts: BTreeMap<u64, Vec<(String, String)>>,
@@ -180,7 +180,7 @@ struct World<'a, C> {
     /// The names of the hosts whose process is not running.
     down: BTreeSet<String>,
     /// The names of the hosts without power, whose connections die silently.
-    dark: BTreeSet<String>,
+    unpowered: BTreeSet<String>,
     /// The names of the hosts that stay down even when the faults end.
     off: BTreeSet<String>,
     /// The maximum latency between two hosts in the absence of faults.
@@ -191,7 +191,7 @@ struct World<'a, C> {
 
 /// Options that select what a run outputs.
 #[derive(Clone, Debug, Default)]
-pub struct Show {
+pub struct RunOutputOptions {
     /// Whether to print the trace during the run.
     pub trace: bool,
     /// The file to which the history is written, if any.
@@ -203,7 +203,7 @@ pub struct Show {
 /// # Panics
 /// When the temporary directory can't be made.
 #[must_use]
-pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
+pub fn run(seed: u64, variant: RunVariant, show: &RunOutputOptions) -> RunOutcome {
     let notes = Notes::new(show.trace);
     // Snapshots are real files, so put the run's directory on a RAM disk if there is one.
     let shm = Path::new("/dev/shm");
@@ -221,7 +221,7 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
             let mut world = World::new(seed, variant, root, notes.clone());
             world.history = show.history.clone();
             (
-                catch_panic(&notes, || world.live(variant.scenario, seed)),
+                catch_panic(&notes, || world.run_phases(variant.scenario, seed)),
                 world.now_ms(),
             )
         }
@@ -261,12 +261,12 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
             )
         }
         Scenario::Members => {
-            let mut run = Members::new(seed, root, &notes);
-            (catch_panic(&notes, || run.live()), run.world.now_ms())
+            let mut run = MembersRun::new(seed, root, &notes);
+            (catch_panic(&notes, || run.run_phases()), run.world.now_ms())
         }
         Scenario::Disaster => {
-            let mut run = Disasters::new(seed, interfaces, root, &notes);
-            (catch_panic(&notes, || run.live()), run.world.now_ms())
+            let mut run = DisasterRun::new(seed, interfaces, root, &notes);
+            (catch_panic(&notes, || run.run_phases()), run.world.now_ms())
         }
     };
     let violations = notes.violations();
@@ -361,12 +361,12 @@ fn machines(
 }
 
 impl World<'_, Workload> {
-    fn new(seed: u64, variant: Variant, root: &Path, notes: Notes) -> Self {
+    fn new(seed: u64, variant: RunVariant, root: &Path, notes: Notes) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let members = if rng.random_range(0..4) == 0 { 5 } else { 3 };
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let watch = Watch::new(notes.clone());
+        let watch = ClusterChecker::new(notes.clone());
         let mut timing = timing(&mut rng);
         let checks_liveness = variant.scenario != Scenario::Faults;
         if checks_liveness {
@@ -390,11 +390,14 @@ impl World<'_, Workload> {
         }
         shape.chain_stages(seed);
         rules::limit_steps(shape.steps);
-        let secure = Secure::of(seed, root, &notes);
+        let secure = SimAccessControl::of(seed, root, &notes);
         for (at, host) in hosts.iter().enumerate() {
             let on = Arc::clone(host);
             let watched = watch.clone();
-            let access = secure.as_ref().map(Secure::config).unwrap_or_default();
+            let access = secure
+                .as_ref()
+                .map(SimAccessControl::config)
+                .unwrap_or_default();
             // Only the first boot of the first node initializes the cluster.
             let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());
             sim.host(host.name.as_str(), move || {
@@ -411,7 +414,7 @@ impl World<'_, Workload> {
             .map(|host| host.name.clone())
             .collect();
         let token = secure.as_ref().map(|secure| secure.token.clone());
-        let operator = Operator::new(&names, rng.random(), token, notes.clone());
+        let operator = SimOperator::new(&names, rng.random(), token, notes.clone());
         let op = operator.clone();
         sim.host("operator", move || op.clone().run());
         let addresses: Vec<String> = names
@@ -436,7 +439,7 @@ impl World<'_, Workload> {
 
     /// Runs all phases. Returns the time that the cluster took to converge, or `None` if a check failed before the
     /// history could be checked.
-    fn live(&mut self, scenario: Scenario, seed: u64) -> Option<u64> {
+    fn run_phases(&mut self, scenario: Scenario, seed: u64) -> Option<u64> {
         self.operator.send(Job::Init);
         match scenario {
             Scenario::Partial => self.inject_partial_faults()?,
@@ -461,7 +464,7 @@ impl World<'_, Workload> {
 
     /// Injects random faults until `HEAL_AT_MS`.
     fn inject_faults(&mut self) -> Option<()> {
-        let mix = Mix::draw(&mut self.rng);
+        let mix = FaultMix::draw(&mut self.rng);
         let mut next_fault_ms = FAULTS_FROM_MS + self.rng.random_range(0..2_000);
         while self.now_ms() < HEAL_AT_MS {
             if self.now_ms() >= next_fault_ms {
@@ -475,15 +478,15 @@ impl World<'_, Workload> {
     }
 }
 
-impl<'a, C: Clients> World<'a, C> {
+impl<'a, C: ScenarioClients> World<'a, C> {
     /// Creates a world without faults, in which all machines are members.
     fn of(
         (sim, latency_max): (Sim<'a>, Duration),
-        watch: Watch,
+        watch: ClusterChecker,
         rng: StdRng,
         hosts: Vec<Arc<SimHost>>,
         workload: C,
-        operator: Operator,
+        operator: SimOperator,
     ) -> Self {
         Self {
             sim,
@@ -502,7 +505,7 @@ impl<'a, C: Clients> World<'a, C> {
             cuts: BTreeMap::new(),
             cut_now: BTreeSet::new(),
             down: BTreeSet::new(),
-            dark: BTreeSet::new(),
+            unpowered: BTreeSet::new(),
             off: BTreeSet::new(),
             latency_max,
             history: None,
@@ -570,8 +573,8 @@ impl<'a, C: Clients> World<'a, C> {
     fn run_offline(
         &mut self,
         at: usize,
-        machine: &Machine,
-        command: Offline,
+        machine: &HostController,
+        command: OfflineCommand,
     ) -> Option<anyhow::Result<LossReport>> {
         self.notes
             .line(format_args!("{} runs {command:?}", self.hosts[at].name));
@@ -580,12 +583,12 @@ impl<'a, C: Clients> World<'a, C> {
         self.run_until("restore_succeeds", disaster::WITHIN_MS, |_| {
             machine.has_result()
         })?;
-        self.switch_off(at, Down::PowerLost);
+        self.switch_off(at, NodeCrashKind::PowerLost);
         machine.take_result()
     }
 
     /// Runs the simulation for `ms` milliseconds.
-    fn pass(&mut self, ms: u64) -> Option<()> {
+    fn run_for(&mut self, ms: u64) -> Option<()> {
         (0..ms / TICK_MS).try_for_each(|_| self.step())
     }
 
@@ -612,13 +615,13 @@ impl<'a, C: Clients> World<'a, C> {
         if let Err(error) = self.sim.step() {
             self.notes.violation("hosts_run", error);
         }
-        self.look_at_nodes();
-        if now.is_multiple_of(LOOK_MS) {
+        self.take_down_dead_nodes();
+        if now.is_multiple_of(RAFT_CHECK_INTERVAL_MS) {
             for (at, host) in self.hosts.iter().enumerate() {
                 if !self.outside.contains(&at)
                     && let Some(status) = RaftStatus::of(host)
                 {
-                    self.watch.look(host, status);
+                    self.watch.check_raft_status(host, status);
                 }
             }
             if let Some(secure) = &self.secure

@@ -12,7 +12,7 @@ use ordo_core::{
 use ordo_node::config::RaftTiming;
 use ordo_storage::{Entry, EntryData, EntryPayload, LeaderId, LogId, Vote};
 use simulations::Notes;
-use simulations::checker::{RaftStatus, Voters, Watch};
+use simulations::checker::{ClusterChecker, RaftStatus, Voters};
 use simulations::sim_host::SimHost;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use uuid::Uuid;
 /// Three nodes that do not run.
 struct World {
     notes: Notes,
-    watch: Watch,
+    watch: ClusterChecker,
     nodes: [Arc<SimHost>; 3],
     _directory: TempDir,
 }
@@ -37,7 +37,7 @@ impl World {
             SimHost::new(id, root, timing, Vec::new(), id, notes.clone())
         };
         Self {
-            watch: Watch::new(notes.clone()),
+            watch: ClusterChecker::new(notes.clone()),
             nodes: [1, 2, 3].map(host),
             notes,
             _directory: directory,
@@ -231,10 +231,10 @@ fn indexes_must_be_in_order_and_never_go_back() {
         },
     ] {
         let world = World::new();
-        world.watch.look(&world.nodes[0], FINE);
-        world.watch.look(&world.nodes[0], further);
+        world.watch.check_raft_status(&world.nodes[0], FINE);
+        world.watch.check_raft_status(&world.nodes[0], further);
         world.is_fine();
-        world.watch.look(&world.nodes[0], FINE);
+        world.watch.check_raft_status(&world.nodes[0], FINE);
         world.found("monotonic_raft");
     }
     for wrong in [
@@ -250,7 +250,7 @@ fn indexes_must_be_in_order_and_never_go_back() {
         },
     ] {
         let world = World::new();
-        world.watch.look(&world.nodes[0], wrong);
+        world.watch.check_raft_status(&world.nodes[0], wrong);
         world.found("order_of_indexes");
     }
 }

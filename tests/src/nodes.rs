@@ -129,7 +129,7 @@ pub fn signal(pid: u32, name: &str) -> Result<()> {
 /// A local node, with the ways in which a test may start it.
 #[derive(Debug)]
 pub struct Node {
-    local: local::Node,
+    local: local::LocalNode,
     /// Environment variables added to the test's own, from its next start on.
     pub environment: Vec<(String, String)>,
     /// Command that starts the program, with arguments; empty to start it directly.
@@ -153,15 +153,15 @@ pub struct Nodes {
 }
 
 impl Deref for Node {
-    type Target = local::Node;
+    type Target = local::LocalNode;
 
-    fn deref(&self) -> &local::Node {
+    fn deref(&self) -> &local::LocalNode {
         &self.local
     }
 }
 
 impl DerefMut for Node {
-    fn deref_mut(&mut self) -> &mut local::Node {
+    fn deref_mut(&mut self) -> &mut local::LocalNode {
         &mut self.local
     }
 }
@@ -291,9 +291,9 @@ impl Nodes {
         members: usize,
         extra: &str,
     ) -> Result<Self> {
-        let all = local::Node::all_at(&free_addresses(count * 3), directory.path());
+        let all = local::LocalNode::all_at(&free_addresses(count * 3), directory.path());
         for node in &all {
-            let is_listed = |it: &&local::Node| it.id <= members as u64 || it.id == node.id;
+            let is_listed = |it: &&local::LocalNode| it.id <= members as u64 || it.id == node.id;
             node.configure(all.iter().filter(is_listed), extra)?;
         }
         let nodes = all.into_iter().map(|local| Node {

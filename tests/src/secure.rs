@@ -5,7 +5,7 @@
 use crate::{Node, Nodes, PATIENCE, get_over};
 use anyhow::Result;
 use ordo_client::Credentials;
-use ordo_tls::issue::{Authority, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, valid_for};
 use ordo_tls::{Certificate, Connector, HandshakeError, Io, Protocol, Settings};
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -70,15 +70,15 @@ impl Nodes {
         authority: &Authority,
         directory: &Path,
     ) -> Result<Vec<Certificate>> {
-        let issue = |subject: Subject, stem: &str| -> Result<Certificate> {
+        let issue = |subject: CertificateSubject, stem: &str| -> Result<Certificate> {
             let issued = authority.issue(&subject, valid_for(100 * DAY))?;
             issued.write(directory, stem)?;
             Ok(issued.certificate)
         };
-        issue(Subject::client("admin"), "admin")?;
+        issue(CertificateSubject::client("admin"), "admin")?;
         let of_node = |node: &Node| {
             issue(
-                Subject::node(node.id, &["127.0.0.1", "localhost"]),
+                CertificateSubject::node(node.id, &["127.0.0.1", "localhost"]),
                 &format!("node-{}", node.id),
             )
         };
@@ -190,6 +190,6 @@ pub async fn handshake(address: SocketAddr, ca: &Path, stem: &Path) -> Result<()
     let mut stream = connect(address, settings, Protocol::Grpc).await?;
     match tokio::time::timeout(PATIENCE, stream.read_u8()).await? {
         Ok(_) => Ok(()),
-        Err(error) => Err(HandshakeError::within(&error).map_or_else(|| error.into(), Into::into)),
+        Err(error) => Err(HandshakeError::find_in(&error).map_or_else(|| error.into(), Into::into)),
     }
 }

@@ -12,7 +12,7 @@
 mod lifecycle;
 mod oldest;
 
-pub use oldest::Oldest;
+pub use oldest::OldestRestorePoint;
 
 use std::collections::BTreeMap;
 
@@ -24,10 +24,10 @@ use crate::error::{Error, Result};
 use crate::inventory::{Inventory, Until};
 use crate::limits::{CHECKED_HEADERS_MAX, PAGE_OBJECTS, READS_MAX};
 use crate::manifest::{Manifest, StoredFile};
-use crate::segment::Segment;
+use crate::segment::ArchiveSegment;
 
 /// Maximum number of times that one check lists the directory while waiting for two listings to agree on the damage.
-const SURVEYS_MAX: usize = 3;
+const FULL_LISTINGS_MAX: usize = 3;
 /// In a bucket, only one in this many checks also reads the manifest and the oldest objects, because requests cost
 /// money.
 const THOROUGH_EVERY: usize = 3;
@@ -35,7 +35,7 @@ const THOROUGH_EVERY: usize = 3;
 /// The backups and log that the cluster had written before a check began, which the check expects to find in the
 /// repository.
 #[derive(Debug, Clone, Default)]
-pub struct Expected {
+pub struct ExpectedContents {
     /// The log index of the cluster's newest backup.
     pub backup_index: Option<u64>,
     /// The last log index that the cluster has archived or recorded as a gap.
@@ -43,12 +43,12 @@ pub struct Expected {
     /// The last log index of the latest gap that the cluster has recorded. A recorded gap is not reported as damage.
     pub gap_last_index: Option<u64>,
     /// The segments that the caller has written since the last check.
-    pub written: Vec<Segment>,
+    pub written: Vec<ArchiveSegment>,
 }
 
 /// The result of a repository check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct RepositoryCheckResult {
     /// The newest backup, from which a restore would start.
     pub newest: Option<Manifest>,
     /// The last log index that a restore from the newest backup reaches; `None` if that backup is missing or
@@ -59,7 +59,7 @@ pub struct Checked {
     pub restorable_ms: Option<u64>,
     /// The oldest point from which every later point can be restored; `None` until the search for it has finished, or
     /// if there is damage.
-    pub oldest: Option<Oldest>,
+    pub oldest: Option<OldestRestorePoint>,
     /// A sentence that describes what is missing or damaged; `None` if the check found no damage.
     pub damage: Option<String>,
     /// True if no segment reaches the last index that the cluster has archived, even if a backup includes the missing
@@ -69,29 +69,29 @@ pub struct Checked {
 
 /// Checks one cluster's directory periodically, and caches the listing between checks.
 #[derive(Debug, Default)]
-pub struct Checker {
+pub struct RestorabilityChecker {
     /// The cached backup and segments; `None` unless the last check found a backup and no damage.
-    chain: Option<Chain>,
+    chain: Option<RestoreChain>,
     /// The confirmed length in bytes of each segment, keyed by (last index, first index).
     lengths: BTreeMap<(u64, u64), u64>,
     /// The number of checks so far, used to rotate through the objects when one check cannot cover them all.
-    turn: usize,
-    oldest: oldest::Search,
+    check_count: usize,
+    oldest: oldest::OldestPointSearch,
 }
 
 /// A backup and the log segments that follow it: everything that a restore to the end of the archive reads.
 #[derive(Debug)]
-struct Chain {
+struct RestoreChain {
     manifest: Manifest,
     /// The object names in `backups/` at the time of the listing, kept to detect a new or deleted backup.
     names: Vec<String>,
     /// The positions at which the next check resumes: (index among the backup's files, index in `segments`).
-    places: (usize, usize),
+    cursors: (usize, usize),
     /// The segments, ordered by last index. They may overlap, and the first may end before the backup's index.
-    segments: Vec<Segment>,
+    segments: Vec<ArchiveSegment>,
 }
 
-impl Checker {
+impl RestorabilityChecker {
     /// Checks that the directory has the `expected` contents. `now_ms` only serves to ignore times in the future.
     ///
     /// # Errors
@@ -99,9 +99,9 @@ impl Checker {
     pub async fn check(
         &mut self,
         directory: &ClusterDirectory,
-        expected: &Expected,
+        expected: &ExpectedContents,
         now_ms: u64,
-    ) -> Result<Checked> {
+    ) -> Result<RepositoryCheckResult> {
         let mut checked = self.check_newest(directory, expected, now_ms).await?;
         if let Some(chain) = &self.chain {
             // Until the archive has caught up with the newest backup, the entries not yet archived would look like a
@@ -118,10 +118,10 @@ impl Checker {
     async fn check_newest(
         &mut self,
         directory: &ClusterDirectory,
-        expected: &Expected,
+        expected: &ExpectedContents,
         now_ms: u64,
-    ) -> Result<Checked> {
-        self.turn = self.turn.wrapping_add(1);
+    ) -> Result<RepositoryCheckResult> {
+        self.check_count = self.check_count.wrapping_add(1);
         let written = expected.written.iter();
         self.lengths
             .extend(written.map(|segment| (key(segment), segment.stored_bytes)));
@@ -129,9 +129,9 @@ impl Checker {
             chain.segments.extend(&expected.written);
             chain.segments.sort_by_key(key);
             chain.segments.dedup();
-            if chain.is_there(directory, self.turn).await? {
+            if chain.is_unchanged(directory, self.check_count).await? {
                 let checked = self
-                    .judge(directory, (chain, false), expected, now_ms)
+                    .evaluate_chain(directory, (chain, false), expected, now_ms)
                     .await?;
                 if checked.damage.is_none() {
                     return Ok(checked);
@@ -140,10 +140,10 @@ impl Checker {
         }
         // A listing is not atomic, so a concurrent prune or upload can look like damage. List again until the damage is
         // gone or is reported twice in a row.
-        let mut checked = Checked::default();
-        for _ in 0..SURVEYS_MAX {
+        let mut checked = RepositoryCheckResult::default();
+        for _ in 0..FULL_LISTINGS_MAX {
             let before = checked.damage;
-            checked = self.survey(directory, expected, now_ms).await?;
+            checked = self.check_by_listing(directory, expected, now_ms).await?;
             if checked.damage.is_none() || checked.damage == before {
                 break;
             }
@@ -153,12 +153,12 @@ impl Checker {
 
     /// Lists the directory to find the newest backup and the segments after it, and checks them without using the
     /// cached chain.
-    async fn survey(
+    async fn check_by_listing(
         &mut self,
         directory: &ClusterDirectory,
-        expected: &Expected,
+        expected: &ExpectedContents,
         now_ms: u64,
-    ) -> Result<Checked> {
+    ) -> Result<RepositoryCheckResult> {
         let names = directory
             .list(BACKUPS)
             .await?
@@ -174,25 +174,25 @@ impl Checker {
             Ok(plan) => plan.manifest,
             Err(Error::NotFound(_)) => {
                 self.lengths.clear();
-                return Ok(Checked {
+                return Ok(RepositoryCheckResult {
                     damage: expected.backup_index.map(|_| {
                         format!("{directory} has none of the cluster's backups; it may be unmounted, swapped or emptied")
                     }),
-                    ..Checked::default()
+                    ..RepositoryCheckResult::default()
                 });
             }
             Err(error) => {
-                return Ok(Checked {
+                return Ok(RepositoryCheckResult {
                     damage: Some(error.into_damage()?),
-                    ..Checked::default()
+                    ..RepositoryCheckResult::default()
                 });
             }
         };
         if let Some(damage) = damaged_file(directory, &manifest, &manifest.files).await? {
-            return Ok(Checked {
+            return Ok(RepositoryCheckResult {
                 newest: Some(manifest),
                 damage: Some(damage),
-                ..Checked::default()
+                ..RepositoryCheckResult::default()
             });
         }
         let from = manifest
@@ -201,26 +201,29 @@ impl Checker {
             .min(expected.archived_index.unwrap_or(u64::MAX));
         self.lengths.retain(|(last, _), _| *last >= from);
         self.oldest.set_backups(inventory.backups.readable);
-        let chain = Chain {
+        let chain = RestoreChain {
             names: names.collect(),
-            places: (0, 0),
+            cursors: (0, 0),
             segments: directory.segments_from(from).await?,
             manifest,
         };
-        self.judge(directory, (chain, true), expected, now_ms).await
+        self.evaluate_chain(directory, (chain, true), expected, now_ms)
+            .await
     }
 
     /// Works out how far `chain` can be restored and compares that with `expected`. Caches the chain if there is no
     /// damage. `is_survey` is true if the chain comes from a fresh listing.
-    async fn judge(
+    async fn evaluate_chain(
         &mut self,
         directory: &ClusterDirectory,
-        (chain, is_survey): (Chain, bool),
-        expected: &Expected,
+        (chain, is_survey): (RestoreChain, bool),
+        expected: &ExpectedContents,
         now_ms: u64,
-    ) -> Result<Checked> {
+    ) -> Result<RepositoryCheckResult> {
         let backup_index = chain.manifest.snapshot.index;
-        let broken = self.broken_segment(directory, &chain, is_survey).await?;
+        let broken = self
+            .find_damaged_segment(directory, &chain, is_survey)
+            .await?;
         let mut usable = chain.segments.clone();
         usable.retain(|segment| {
             broken
@@ -252,7 +255,7 @@ impl Checker {
                 index + 1
             )
         });
-        let checked = Checked {
+        let checked = RepositoryCheckResult {
             newest: Some(chain.manifest.clone()),
             restorable_index: Some(index),
             restorable_ms: chain.manifest.reached_ms(&usable, now_ms),
@@ -267,13 +270,13 @@ impl Checker {
     /// Checks the lengths of unconfirmed segments against their headers, up to `CHECKED_HEADERS_MAX`: first the
     /// segments whose length has changed, then the newest. Returns the earliest damaged segment and a description of
     /// the damage.
-    async fn broken_segment(
+    async fn find_damaged_segment(
         &mut self,
         directory: &ClusterDirectory,
-        chain: &Chain,
+        chain: &RestoreChain,
         is_survey: bool,
-    ) -> Result<Option<(Segment, String)>> {
-        let is_unconfirmed = |segment: &&Segment| {
+    ) -> Result<Option<(ArchiveSegment, String)>> {
+        let is_unconfirmed = |segment: &&ArchiveSegment| {
             segment.last > chain.manifest.snapshot.index
                 && self.lengths.get(&key(segment)) != Some(&segment.stored_bytes)
         };
@@ -302,16 +305,16 @@ impl Checker {
     }
 }
 
-impl Chain {
+impl RestoreChain {
     /// Returns true if the cached chain still matches the directory, as far as check number `turn` examines it. Each
     /// check covers the newest segments, and one page each of the files and of the older segments.
-    async fn is_there(&mut self, directory: &ClusterDirectory, turn: usize) -> Result<bool> {
+    async fn is_unchanged(&mut self, directory: &ClusterDirectory, turn: usize) -> Result<bool> {
         let is_thorough = !directory.store.is_metered() || turn.is_multiple_of(THOROUGH_EVERY);
         if is_thorough && !self.has_its_oldest_objects(directory).await? {
             return Ok(false);
         }
         let manifest = &self.manifest;
-        let (file, segment) = &mut self.places;
+        let (file, segment) = &mut self.cursors;
         let tried = manifest.files.get(turn % manifest.files.len());
         // Every check includes the newest segments, since those are the ones that a rollback or an unmounted share
         // loses.
@@ -355,7 +358,7 @@ impl ClusterDirectory {
 
     /// Returns true if the segments have their recorded lengths. Checks as many segments as one request covers,
     /// starting at position `place`, and advances `place` past them.
-    async fn has_segments(&self, segments: &[Segment], place: &mut usize) -> Result<bool> {
+    async fn has_segments(&self, segments: &[ArchiveSegment], place: &mut usize) -> Result<bool> {
         let objects = segments
             .iter()
             .map(|segment| (segment.name(), segment.stored_bytes));
@@ -412,6 +415,6 @@ async fn damaged_file<'a>(
     Ok(None)
 }
 
-const fn key(segment: &Segment) -> (u64, u64) {
+const fn key(segment: &ArchiveSegment) -> (u64, u64) {
     (segment.last, segment.first)
 }

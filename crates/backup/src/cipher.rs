@@ -96,16 +96,16 @@ impl Decrypter {
 
 /// A shared in-memory byte queue. Reading from an empty queue fails with `WouldBlock` until the queue is closed.
 #[derive(Clone, Default)]
-struct Pipe(Arc<Mutex<Queue>>);
+struct Pipe(Arc<Mutex<PipeBuffer>>);
 
 #[derive(Default)]
-struct Queue {
+struct PipeBuffer {
     bytes: VecDeque<u8>,
     is_closed: bool,
 }
 
 impl Pipe {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, PipeBuffer> {
         self.0.lock()
     }
 

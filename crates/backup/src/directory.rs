@@ -13,11 +13,11 @@ use crate::error::{Error, Result};
 use crate::inventory::Inventory;
 use crate::keys::{Identities, Recipients};
 use crate::limits::READS_MAX;
-use crate::manifest::{Manifest, Pending, is_id};
-use crate::reader::Reader;
-use crate::segment::{self, HEADER_BYTES, Header, LastEntry, Segment};
-use crate::store::{Listed, Store};
-use crate::writer::Writer;
+use crate::manifest::{Manifest, PendingBackup, is_id};
+use crate::reader::RepositoryReader;
+use crate::segment::{self, ArchiveSegment, ArchiveSegmentHeader, HEADER_BYTES, LastEntry};
+use crate::store::{ListedObject, StorageBackend};
+use crate::writer::RepositoryWriter;
 
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const FILES: &str = "files";
@@ -30,23 +30,23 @@ const PROBES: &str = "probes";
 /// objects.
 #[derive(Debug, Clone)]
 pub struct ClusterDirectory {
-    pub(crate) store: Store,
+    pub(crate) store: StorageBackend,
     id: Uuid,
     history: u64,
 }
 
 /// The finished backups of a cluster.
 #[derive(Debug, Default)]
-pub struct Backups {
+pub struct BackupListing {
     /// The backups whose manifests could be read, ordered by log index, then by number and id. The newest is last.
     pub readable: Vec<Manifest>,
     /// The backups whose manifests could not be read, ordered by id.
-    pub unreadable: Vec<Unreadable>,
+    pub unreadable: Vec<UnreadableManifest>,
 }
 
 /// A backup whose manifest is damaged or has a newer format.
 #[derive(Debug)]
-pub struct Unreadable {
+pub struct UnreadableManifest {
     /// The backup's id.
     pub id: String,
     /// Why the backup cannot be read.
@@ -65,7 +65,7 @@ pub struct Gap {
 }
 
 impl ClusterDirectory {
-    pub(crate) fn new(store: Store, id: Uuid) -> Self {
+    pub(crate) fn new(store: StorageBackend, id: Uuid) -> Self {
         Self {
             store,
             id,
@@ -93,18 +93,18 @@ impl ClusterDirectory {
     }
 
     /// Returns a writer for this directory that encrypts for `recipients`.
-    pub fn writer(&self, recipients: Recipients) -> Writer {
-        Writer::new(self.clone(), recipients)
+    pub fn writer(&self, recipients: Recipients) -> RepositoryWriter {
+        RepositoryWriter::new(self.clone(), recipients)
     }
 
     /// Returns a reader for this directory that decrypts with `identities`.
-    pub fn reader(&self, identities: Identities) -> Reader {
-        Reader::new(self.clone(), identities)
+    pub fn reader(&self, identities: Identities) -> RepositoryReader {
+        RepositoryReader::new(self.clone(), identities)
     }
 
     /// Reads all manifests.
-    pub async fn backups(&self) -> Result<Backups> {
-        let mut backups = Backups::default();
+    pub async fn backups(&self) -> Result<BackupListing> {
+        let mut backups = BackupListing::default();
         for ids in self.backup_ids().await?.chunks(READS_MAX) {
             let reads: Vec<_> = ids.iter().map(|id| self.manifest(id)).collect();
             for (id, result) in ids.iter().cloned().zip(join_all(reads).await) {
@@ -117,7 +117,7 @@ impl ClusterDirectory {
                         | Error::Damaged { .. }
                         | Error::Archived { .. }
                         | Error::NewerFormat { .. }),
-                    ) => backups.unreadable.push(Unreadable { id, error }),
+                    ) => backups.unreadable.push(UnreadableManifest { id, error }),
                     Err(error) => return Err(error),
                 }
             }
@@ -144,7 +144,7 @@ impl ClusterDirectory {
     }
 
     /// Returns the segment with the highest last index. `hint` shortens the listing, as for [`Self::archive_end`].
-    pub async fn last_segment(&self, hint: u64) -> Result<Option<Segment>> {
+    pub async fn last_segment(&self, hint: u64) -> Result<Option<ArchiveSegment>> {
         let mut segments = self.segments_from(hint).await?;
         if segments.is_empty() && hint > 0 {
             segments = self.segments_from(0).await?;
@@ -164,7 +164,7 @@ impl ClusterDirectory {
 
     /// Reads what a segment reveals about its last entry without a decryption key. Returns `None` if the segment is
     /// damaged, or was encrypted before version 0.4.
-    pub async fn last_entry(&self, segment: &Segment) -> Result<Option<LastEntry>> {
+    pub async fn last_entry(&self, segment: &ArchiveSegment) -> Result<Option<LastEntry>> {
         let name = self.object(LOG, &segment.name());
         let object = self.store.describe(&name);
         let id = self.id;
@@ -185,11 +185,14 @@ impl ClusterDirectory {
     }
 
     /// Reads a segment's header, and checks the length recorded there against the object's length.
-    pub(crate) async fn segment_header(&self, segment: &Segment) -> Result<Header> {
+    pub(crate) async fn segment_header(
+        &self,
+        segment: &ArchiveSegment,
+    ) -> Result<ArchiveSegmentHeader> {
         let name = self.object(LOG, &segment.name());
         let mut download = self.store.download(&name).await?;
         let start = download.read(HEADER_BYTES).await?;
-        Header::decode(&self.store.describe(&name), start, download.bytes)
+        ArchiveSegmentHeader::decode(&self.store.describe(&name), start, download.bytes)
     }
 
     /// Lists the backups, the segments and the gaps.
@@ -203,7 +206,7 @@ impl ClusterDirectory {
     }
 
     /// Lists the segments that end at `index` or later, ordered by last index.
-    pub(crate) async fn segments_from(&self, index: u64) -> Result<Vec<Segment>> {
+    pub(crate) async fn segments_from(&self, index: u64) -> Result<Vec<ArchiveSegment>> {
         let after = match index {
             0 => String::new(),
             index => format!("{index:020}"),
@@ -211,19 +214,23 @@ impl ClusterDirectory {
         let listed = self.store.list(&self.subdirectory(LOG), &after).await?;
         let segments = listed
             .iter()
-            .map(|object| Segment::parse(&object.name, object.bytes));
+            .map(|object| ArchiveSegment::parse(&object.name, object.bytes));
         Ok(segments.flatten().collect())
     }
 
     /// Lists the segments whose last index is in `first..=last`, ordered by last index.
-    pub(crate) async fn segments_between(&self, first: u64, last: u64) -> Result<Vec<Segment>> {
+    pub(crate) async fn segments_between(
+        &self,
+        first: u64,
+        last: u64,
+    ) -> Result<Vec<ArchiveSegment>> {
         let log = self.subdirectory(LOG);
         let after = format!("{first:020}");
         let before = format!("{:020}", last + 1);
         let listed = self.store.list_between(&log, &after, Some(&before)).await?;
         let segments = listed
             .iter()
-            .map(|object| Segment::parse(&object.name, object.bytes));
+            .map(|object| ArchiveSegment::parse(&object.name, object.bytes));
         Ok(segments.flatten().collect())
     }
 
@@ -233,7 +240,7 @@ impl ClusterDirectory {
 
     /// Reads the records of the backups that are in progress or were interrupted. Returns (backup id, record) pairs,
     /// ordered by id.
-    pub(crate) async fn pending(&self) -> Result<Vec<(String, Pending)>> {
+    pub(crate) async fn pending(&self) -> Result<Vec<(String, PendingBackup)>> {
         let mut pending = Vec::new();
         for id in self.ids(PENDING).await? {
             let name = self.object(PENDING, &json_name(&id));
@@ -271,7 +278,7 @@ impl ClusterDirectory {
         Ok(manifest)
     }
 
-    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<Listed>> {
+    pub(crate) async fn list(&self, directory: &str) -> Result<Vec<ListedObject>> {
         self.store.list(&self.subdirectory(directory), "").await
     }
 

@@ -8,14 +8,14 @@ use crate::error::{Error, Result, check_format};
 use crate::limits::FORMAT;
 
 #[derive(Serialize)]
-struct Versioned<'a, T> {
+struct VersionedDocument<'a, T> {
     format: u32,
     #[serde(flatten)]
     fields: &'a T,
 }
 
 #[derive(Deserialize)]
-struct Version {
+struct DocumentVersion {
     #[serde(default)]
     format: u64,
 }
@@ -23,7 +23,7 @@ struct Version {
 /// Encodes a struct as a JSON document. The first field is a checksum of all the bytes that follow that field.
 pub(crate) fn encode<T: Serialize>(fields: &T) -> Bytes {
     let format = FORMAT;
-    let text = serde_json::to_string_pretty(&Versioned { format, fields })
+    let text = serde_json::to_string_pretty(&VersionedDocument { format, fields })
         .expect("documents are structs with text keys");
     let rest = format!("{}\n", &text[1..]);
     (opening(rest.as_bytes()) + &rest).into()
@@ -39,7 +39,7 @@ pub(crate) fn decode<T: DeserializeOwned>(object: &str, bytes: &[u8]) -> Result<
         }
     };
     // Check the format version first, since a later format may use a different checksum.
-    let version: Version = serde_json::from_slice(bytes).map_err(invalid)?;
+    let version: DocumentVersion = serde_json::from_slice(bytes).map_err(invalid)?;
     check_format(object, version.format)?;
     match bytes.split_at_checked(opening(&[]).len()) {
         Some((start, rest)) if start == opening(rest).as_bytes() => {

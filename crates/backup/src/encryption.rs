@@ -3,7 +3,7 @@
 //! The answer comes from the newest objects themselves and not from a marker. It is therefore right for directories
 //! written by any version of Ordo, and changes once plaintext has been written deliberately.
 
-use crate::directory::{ClusterDirectory, Unreadable};
+use crate::directory::{ClusterDirectory, UnreadableManifest};
 use crate::error::Result;
 use crate::manifest::Manifest;
 use crate::repository::Repository;
@@ -59,7 +59,7 @@ impl ClusterDirectory {
         let unreadable = backups.unreadable.last();
         let unreadable =
             unreadable.filter(|unreadable| newest.is_none_or(|newest| newest.id < unreadable.id));
-        let reason = unreadable.map(|Unreadable { id, .. }| {
+        let reason = unreadable.map(|UnreadableManifest { id, .. }| {
             format!("the newest backup in {self}, {id}, is unreadable and may be encrypted")
         });
         Ok((

@@ -1,10 +1,10 @@
 //! The contents of a cluster's directory, and the choice of the backup and segments that a restore needs.
 
-use crate::directory::{Backups, Gap};
+use crate::directory::{BackupListing, Gap};
 use crate::error::{Error, Result};
 use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::manifest::{Manifest, SnapshotInfo, time_text};
-use crate::segment::Segment;
+use crate::segment::ArchiveSegment;
 
 /// The contents of a cluster's directory.
 #[derive(Debug)]
@@ -12,9 +12,9 @@ pub struct Inventory {
     /// The directory's path or URL.
     pub directory: String,
     /// The finished backups.
-    pub backups: Backups,
+    pub backups: BackupListing,
     /// The segments, ordered by their last index. They may overlap.
-    pub segments: Vec<Segment>,
+    pub segments: Vec<ArchiveSegment>,
     /// The gaps that the cluster has recorded.
     pub gaps: Vec<Gap>,
 }
@@ -36,7 +36,7 @@ pub struct RestorePlan {
     /// The backup to start from.
     pub manifest: Manifest,
     /// The segments that follow the backup without a gap, in log order.
-    pub segments: Vec<Segment>,
+    pub segments: Vec<ArchiveSegment>,
     /// Where the restore stops.
     pub until: Until,
 }
@@ -95,12 +95,12 @@ impl Inventory {
     /// idle cluster writes no entries.
     pub fn plan(&self, backup: Option<&str>, until: Until) -> Result<RestorePlan> {
         let manifest = match backup {
-            Some(id) => self.named(id, until)?,
-            None => self.newest(until)?,
+            Some(id) => self.backup_by_id(id, until)?,
+            None => self.newest_backup_until(until)?,
         };
         let mut index = manifest.snapshot.index;
         let mut time_ms = manifest.snapshot.wall_time_ms;
-        let mut later: Vec<&Segment> = self.segments.iter().collect();
+        let mut later: Vec<&ArchiveSegment> = self.segments.iter().collect();
         later.sort_by_key(|segment| (segment.first, std::cmp::Reverse(segment.last)));
         let mut segments = Vec::new();
         let mut is_complete = until == Until::Index(index);
@@ -139,7 +139,7 @@ impl Inventory {
         })
     }
 
-    fn named(&self, id: &str, until: Until) -> Result<&Manifest> {
+    fn backup_by_id(&self, id: &str, until: Until) -> Result<&Manifest> {
         if let Some(unreadable) = self
             .backups
             .unreadable
@@ -160,8 +160,8 @@ impl Inventory {
         }
     }
 
-    fn newest(&self, until: Until) -> Result<&Manifest> {
-        let Backups {
+    fn newest_backup_until(&self, until: Until) -> Result<&Manifest> {
+        let BackupListing {
             readable,
             unreadable,
         } = &self.backups;

@@ -28,8 +28,10 @@ mod segment;
 mod store;
 mod writer;
 
-pub use check::{Checked, Checker, Expected, Oldest};
-pub use directory::{Backups, ClusterDirectory, Gap, Unreadable};
+pub use check::{
+    ExpectedContents, OldestRestorePoint, RepositoryCheckResult, RestorabilityChecker,
+};
+pub use directory::{BackupListing, ClusterDirectory, Gap, UnreadableManifest};
 pub use error::{Error, Result, SourceError};
 pub use history::Fork;
 pub use inventory::{Inventory, RestorePlan, Span, Until};
@@ -38,12 +40,12 @@ pub use limits::{CLOCK_SKEW_MS_MAX, SEGMENT_BYTES_MAX};
 pub use location::Location;
 pub use log_reader::LogReader;
 pub use manifest::{ArchiveInfo, Manifest, SnapshotFile, SnapshotInfo, StoredFile, time_text};
-pub use mark::Mark;
+pub use mark::SupersededMark;
 pub use object_store;
-pub use progress::Progress;
-pub use prune::{Pruned, Retention};
-pub use reader::Reader;
-pub use repository::{Claim, Repository};
+pub use progress::TransferProgress;
+pub use prune::{BackupRetention, PruneSummary};
+pub use reader::RepositoryReader;
+pub use repository::{IncarnationClaim, Repository};
 pub use s3::S3Settings;
-pub use segment::{ENTRY_OVERHEAD_BYTES, Entry, LastEntry, Segment};
-pub use writer::{BackupOptions, Created, SnapshotSource, Writer};
+pub use segment::{ArchiveEntry, ArchiveSegment, ENTRY_OVERHEAD_BYTES, LastEntry};
+pub use writer::{BackupOptions, BackupResult, RepositoryWriter, SnapshotSource};

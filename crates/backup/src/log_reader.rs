@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::inventory::{RestorePlan, Until};
 use crate::keys::Identities;
 use crate::limits::{PREFETCH_BYTES, READS_MAX};
-use crate::segment::{self, Entry, Segment};
+use crate::segment::{self, ArchiveEntry, ArchiveSegment};
 use crate::store::joined;
 
 /// Reads the archived entries after a backup, in order and without duplicates, up to the end of the restore plan.
@@ -21,8 +21,8 @@ pub struct LogReader {
     until: Until,
     /// The index of the last entry returned; initially the backup's index.
     index: u64,
-    waiting: VecDeque<Segment>,
-    fetching: VecDeque<(Segment, JoinHandle<Result<Vec<Entry>>>)>,
+    waiting: VecDeque<ArchiveSegment>,
+    fetching: VecDeque<(ArchiveSegment, JoinHandle<Result<Vec<ArchiveEntry>>>)>,
 }
 
 impl LogReader {
@@ -43,7 +43,7 @@ impl LogReader {
 
     /// Returns the next non-empty batch of entries; `None` at the end. After an error, the next call retries the same
     /// segment.
-    pub async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
+    pub async fn next(&mut self) -> Result<Option<Vec<ArchiveEntry>>> {
         loop {
             self.prefetch();
             let Some((segment, task)) = self.fetching.front_mut() else {
@@ -66,7 +66,8 @@ impl LogReader {
             };
             self.fetching.pop_front();
             entries.retain(|entry| entry.index >= next);
-            let is_late = |entry: &Entry| self.until.is_before(entry.index, entry.wall_time_ms);
+            let is_late =
+                |entry: &ArchiveEntry| self.until.is_before(entry.index, entry.wall_time_ms);
             if let Some(end) = entries.iter().position(is_late) {
                 entries.truncate(end);
                 self.stop_fetching();
@@ -114,8 +115,8 @@ impl Drop for LogReader {
 pub(crate) async fn fetch(
     directory: ClusterDirectory,
     identities: Identities,
-    segment: Segment,
-) -> Result<Vec<Entry>> {
+    segment: ArchiveSegment,
+) -> Result<Vec<ArchiveEntry>> {
     let name = directory.object(LOG, &segment.name());
     let object = directory.store.describe(&name);
     let id = directory.id();

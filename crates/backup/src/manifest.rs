@@ -8,7 +8,7 @@ use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::limits::{CLOCK_SKEW_MS_MAX, FILE_NAME_BYTES_MAX, FILES_MAX};
-use crate::segment::Segment;
+use crate::segment::ArchiveSegment;
 
 /// A file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub struct StoredFile {
 
 /// The record of a backup in progress. A prune must keep the files that it names, and the log after its index.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Pending {
+pub(crate) struct PendingBackup {
     pub(crate) created_ms: u64,
     pub(crate) index: u64,
     /// The [`content_name`] of each file.
@@ -126,7 +126,7 @@ impl Manifest {
 
     /// Returns the wall time that a restore of this backup and the consecutive `segments` reaches. Times after
     /// `now_ms`, beyond the tolerated skew, come from a wrong clock and are ignored.
-    pub fn reached_ms(&self, segments: &[Segment], now_ms: u64) -> Option<u64> {
+    pub fn reached_ms(&self, segments: &[ArchiveSegment], now_ms: u64) -> Option<u64> {
         let is_past = |ms: &u64| (1..=now_ms.saturating_add(CLOCK_SKEW_MS_MAX)).contains(ms);
         let later = segments
             .iter()

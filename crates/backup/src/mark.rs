@@ -13,13 +13,13 @@ use crate::error::{Error, Result};
 use crate::limits::RESTORES_READ_MAX;
 use crate::manifest::time_text;
 use crate::repository::Repository;
-use crate::store::Store;
+use crate::store::StorageBackend;
 
 const MARKS: &str = "superseded";
 
 /// The record that a cluster is superseded, or the tombstone left when an operator removes that record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
+pub struct SupersededMark {
     /// The cluster that is marked.
     pub cluster_id: Uuid,
     /// The cluster that supersedes the marked cluster; `None` after a removal, or if the object is damaged.
@@ -31,7 +31,7 @@ pub struct Mark {
     pub written_ms: u64,
 }
 
-impl Mark {
+impl SupersededMark {
     /// Returns a phrase to follow the word "superseded", such as "by cluster ID at TIME".
     pub fn describe(&self) -> String {
         match self.successor_id {
@@ -43,7 +43,7 @@ impl Mark {
 
 impl ClusterDirectory {
     /// Reads the cluster's mark, which applies to all histories of the cluster. A damaged mark counts as set.
-    pub async fn mark(&self) -> Result<Option<Mark>> {
+    pub async fn mark(&self) -> Result<Option<SupersededMark>> {
         // Open the parent directories first, or a network file system could answer from its negative lookup cache.
         for directory in ["", MARKS] {
             self.store.modified(directory).await;
@@ -61,7 +61,7 @@ impl ClusterDirectory {
                 let exists = listed
                     .iter()
                     .any(|object| name == format!("{MARKS}/{}", object.name));
-                Ok(exists.then_some(Mark {
+                Ok(exists.then_some(SupersededMark {
                     cluster_id: self.id(),
                     successor_id: None,
                     is_removed: false,
@@ -89,7 +89,7 @@ impl ClusterDirectory {
     ///
     /// The tombstone is written even if there was no mark, since nodes may remember a mark that the repository has
     /// lost.
-    pub async fn remove_mark(&self, now_ms: u64) -> Result<Option<Mark>> {
+    pub async fn remove_mark(&self, now_ms: u64) -> Result<Option<SupersededMark>> {
         let before = self.mark().await?;
         // Mark the successors first: the tombstone erases the link to them, which a retry after a failure needs.
         if let Some(abandoned) = before.and_then(|mark| mark.successor_id) {
@@ -103,10 +103,10 @@ impl ClusterDirectory {
     async fn write_mark(
         &self,
         successor_id: Option<Uuid>,
-        before: Option<Mark>,
+        before: Option<SupersededMark>,
         now_ms: u64,
     ) -> Result<()> {
-        let mark = Mark {
+        let mark = SupersededMark {
             cluster_id: self.id(),
             successor_id,
             is_removed: successor_id.is_none(),
@@ -116,7 +116,7 @@ impl ClusterDirectory {
         self.store.put(&name, document::encode(&mark)).await?;
         // Files are readable only by their owner, so give the mark the owner of the cluster's directory. Otherwise the
         // nodes could not read a mark written by root.
-        if let Store::Directory(directory) = &self.store {
+        if let StorageBackend::Directory(directory) = &self.store {
             for written in [MARKS, &name] {
                 directory
                     .copy_owner(&self.id().to_string(), written)
@@ -134,7 +134,7 @@ impl ClusterDirectory {
 impl Repository {
     /// Returns true if the cluster has a directory or a mark in this repository. If not, the cluster's nodes probably
     /// use another repository.
-    pub async fn knows(&self, cluster_id: Uuid) -> Result<bool> {
+    pub async fn has_cluster(&self, cluster_id: Uuid) -> Result<bool> {
         Ok(self.clusters().await?.contains(&cluster_id)
             || self.cluster(cluster_id).mark().await?.is_some())
     }
@@ -178,14 +178,18 @@ impl Repository {
     /// Follows the marks from cluster `id` to the cluster that now serves in its place, which is `id` itself if
     /// unmarked. Returns `None` if a mark is unreadable.
     pub(crate) async fn last_successor(&self, id: Uuid) -> Result<Option<Uuid>> {
-        let last = self.chain(id, None).await?.pop();
+        let last = self.successor_chain(id, None).await?.pop();
         let unmarked = last.filter(|(_, mark)| mark.is_none_or(|mark| mark.is_removed));
         Ok(unmarked.map(|(id, _)| id))
     }
 
     /// Returns the cluster `old` and its successors in order, each with its mark, stopping before the cluster `end`.
-    async fn chain(&self, old: Uuid, end: Option<Uuid>) -> Result<Vec<(Uuid, Option<Mark>)>> {
-        let mut chain: Vec<(Uuid, Option<Mark>)> = Vec::new();
+    async fn successor_chain(
+        &self,
+        old: Uuid,
+        end: Option<Uuid>,
+    ) -> Result<Vec<(Uuid, Option<SupersededMark>)>> {
+        let mut chain: Vec<(Uuid, Option<SupersededMark>)> = Vec::new();
         let mut next = Some(old);
         while let Some(id) = next
             && Some(id) != end
@@ -204,7 +208,7 @@ impl Repository {
     }
 
     async fn mark_chain(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
-        let chain = self.chain(old, Some(new)).await?;
+        let chain = self.successor_chain(old, Some(new)).await?;
         // Mark from the end of the chain, so that a retry after a failure can still follow the links to the unmarked
         // rest.
         for (id, before) in chain.iter().rev() {

@@ -3,7 +3,7 @@
 
 use crate::directory::{BACKUPS, ClusterDirectory, FILES, GAPS, LOG, PENDING};
 use crate::error::{Error, Result};
-use crate::prune::Pruned;
+use crate::prune::PruneSummary;
 use crate::repository::Repository;
 
 impl ClusterDirectory {
@@ -35,7 +35,7 @@ impl ClusterDirectory {
     /// # Errors
     /// Nothing is deleted unless a successor or a later history has a backup in this repository, and the newest such
     /// backup has all its files.
-    pub async fn delete_obsolete(&self, dry_run: bool) -> Result<Pruned> {
+    pub async fn delete_obsolete(&self, dry_run: bool) -> Result<PruneSummary> {
         let repository = Repository::of(self.store.clone());
         let serving = repository.last_successor(self.id()).await?;
         let serving = repository.cluster(serving.unwrap_or(self.id()));
@@ -54,7 +54,7 @@ impl ClusterDirectory {
             )));
         };
         serving.check_backup(&newest).await?;
-        let mut deleted = Pruned::default();
+        let mut deleted = PruneSummary::default();
         // Delete the manifests first, so that an interrupted run leaves no backup with missing files.
         for directory in [BACKUPS, PENDING, FILES, LOG, GAPS] {
             let listed = self.list(directory).await?;

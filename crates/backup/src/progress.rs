@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The byte counters of an upload or a download. Clones share the counters.
 #[derive(Debug, Clone, Default)]
-pub struct Progress(Arc<Counts>);
+pub struct TransferProgress(Arc<TransferCounters>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct TransferCounters {
     done: AtomicU64,
     total: AtomicU64,
 }
 
-impl Progress {
+impl TransferProgress {
     /// Bytes transferred so far.
     pub fn done(&self) -> u64 {
         self.0.done.load(Ordering::Relaxed)

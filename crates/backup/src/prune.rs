@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::directory::{BACKUPS, ClusterDirectory, FILES, GAPS, Gap, LOG, PENDING, json_name};
 use crate::error::{Error, Result, check_length};
 use crate::limits::{ABANDONED_AFTER_MS, CLOCK_SKEW_MS_MAX};
-use crate::manifest::{Manifest, Pending, content_of};
-use crate::segment::Segment;
+use crate::manifest::{Manifest, PendingBackup, content_of};
+use crate::segment::ArchiveSegment;
 
 /// By how much the time between two scheduled backups may exceed the interval before a clock jump is suspected.
 const LATE_MS_MAX: u64 = 10_000;
@@ -21,7 +21,7 @@ const UNSCHEDULED_MS_MAX: u64 = 3_600_000;
 
 /// The retention policy for backups. A backup is kept if either rule keeps it, and the newest backup is always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Retention {
+pub struct BackupRetention {
     /// Keeps this many of the newest backups.
     pub keep: Option<u32>,
     /// The length of the period before now in which every point must stay restorable. The last backup before the period
@@ -31,7 +31,7 @@ pub struct Retention {
 
 /// What a prune deleted, or would delete in a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pruned {
+pub struct PruneSummary {
     /// The ids of the remaining backups, oldest first.
     pub kept: Vec<String>,
     /// The ids of the deleted backups, oldest first.
@@ -46,7 +46,7 @@ pub struct Pruned {
 
 /// The objects that a prune must keep because finished or pending backups need them.
 #[derive(Default)]
-struct Needed {
+struct ObjectsInUse {
     objects: BTreeSet<String>,
     /// The content names of the files of pending backups. A pending backup may reuse any upload of such a file.
     contents: BTreeSet<String>,
@@ -62,7 +62,12 @@ impl ClusterDirectory {
     ///
     /// # Errors
     /// Nothing is deleted if a manifest is unreadable, or if a file of the newest backup is missing or truncated.
-    pub async fn prune(&self, retention: Retention, now_ms: u64, dry_run: bool) -> Result<Pruned> {
+    pub async fn prune(
+        &self,
+        retention: BackupRetention,
+        now_ms: u64,
+        dry_run: bool,
+    ) -> Result<PruneSummary> {
         self.prune_with(retention, None, now_ms, dry_run).await
     }
 
@@ -70,21 +75,21 @@ impl ClusterDirectory {
     /// may be due to a clock jump, and counts as at most one interval.
     pub async fn prune_scheduled(
         &self,
-        retention: Retention,
+        retention: BackupRetention,
         interval_ms: u64,
         now_ms: u64,
-    ) -> Result<Pruned> {
+    ) -> Result<PruneSummary> {
         self.prune_with(retention, Some(interval_ms), now_ms, false)
             .await
     }
 
     async fn prune_with(
         &self,
-        retention: Retention,
+        retention: BackupRetention,
         interval_ms: Option<u64>,
         now_ms: u64,
         dry_run: bool,
-    ) -> Result<Pruned> {
+    ) -> Result<PruneSummary> {
         retention.check()?;
         let backups = self.all_manifests().await?;
         // Only files in this listing can be deleted, which protects the uploads of any backup that starts later.
@@ -105,7 +110,7 @@ impl ClusterDirectory {
         let ages_ms = ages_ms(&backups[..settled], interval_ms, now_ms);
         let (old, kept) = backups.split_at(retention.first_kept(&ages_ms));
 
-        let mut needed = Needed::default();
+        let mut needed = ObjectsInUse::default();
         needed.add_finished(kept);
         needed.add_pending(&pending);
         if !dry_run {
@@ -121,7 +126,7 @@ impl ClusterDirectory {
         files.retain(|name, _| !needed.has_file(name));
         let (segments, gaps) = self.unneeded_log(&needed).await?;
         let segment_bytes: u64 = segments.iter().map(|segment| segment.stored_bytes).sum();
-        let pruned = Pruned {
+        let pruned = PruneSummary {
             kept: kept.iter().map(|backup| backup.id.clone()).collect(),
             backups: old.iter().map(|backup| backup.id.clone()).collect(),
             files: files.len() as u64,
@@ -130,7 +135,7 @@ impl ClusterDirectory {
         };
         if !dry_run {
             self.delete(FILES, files.into_keys().collect()).await?;
-            let names = segments.iter().map(Segment::name).collect();
+            let names = segments.iter().map(ArchiveSegment::name).collect();
             self.delete(LOG, names).await?;
             let names = gaps.iter().map(Gap::name).collect();
             self.delete(GAPS, names).await?;
@@ -175,7 +180,7 @@ impl ClusterDirectory {
 
     /// Returns the segments and gap records that end at or before the index of every backup, except those that mark the
     /// end of the archive. Returns nothing until there is a finished backup.
-    async fn unneeded_log(&self, needed: &Needed) -> Result<(Vec<Segment>, Vec<Gap>)> {
+    async fn unneeded_log(&self, needed: &ObjectsInUse) -> Result<(Vec<ArchiveSegment>, Vec<Gap>)> {
         let Some(finished) = needed.finished_index else {
             return Ok(Default::default());
         };
@@ -189,7 +194,7 @@ impl ClusterDirectory {
     }
 }
 
-impl Retention {
+impl BackupRetention {
     fn check(self) -> Result<()> {
         let text = match (self.keep, self.keep_for_ms) {
             (None, None) => "a prune needs a number of backups to keep, or a time to keep them for",
@@ -240,7 +245,7 @@ fn ages_ms(backups: &[Manifest], interval_ms: Option<u64>, now_ms: u64) -> Vec<u
     ages_ms
 }
 
-impl Needed {
+impl ObjectsInUse {
     fn add_finished(&mut self, backups: &[Manifest]) {
         for backup in backups {
             let names = backup.files.iter().map(|file| backup.object_name(file));
@@ -250,7 +255,7 @@ impl Needed {
         self.finished_index = indexes.chain(self.finished_index).min();
     }
 
-    fn add_pending(&mut self, backups: &[(String, Pending)]) {
+    fn add_pending(&mut self, backups: &[(String, PendingBackup)]) {
         for (_, backup) in backups {
             self.contents.extend(backup.files.iter().cloned());
         }

@@ -18,42 +18,42 @@ use crate::keys::Identities;
 use crate::limits::DOWNLOADS_MAX;
 use crate::log_reader::{LogReader, fetch};
 use crate::manifest::{Manifest, StoredFile};
-use crate::progress::Progress;
-use crate::segment::{Entry, Segment};
+use crate::progress::TransferProgress;
+use crate::segment::{ArchiveEntry, ArchiveSegment};
 use crate::store::sync_directory;
 
 /// Reads the backups and the log of one cluster.
 #[derive(Debug, Clone)]
-pub struct Reader {
+pub struct RepositoryReader {
     directory: ClusterDirectory,
     identities: Identities,
 }
 
 /// The state shared by the concurrent file downloads of one backup.
-struct Transfer<'a> {
+struct BackupDownload<'a> {
     manifest: &'a Manifest,
     directory: &'a Path,
-    progress: &'a Progress,
+    progress: &'a TransferProgress,
     /// Set when one download fails, to stop the others. Dropping their futures would not do, since their blocking
     /// threads would go on writing.
     has_failed: AtomicBool,
 }
 
 /// A file that is being downloaded.
-struct Target {
+struct DownloadTarget {
     object: String,
     expected: StoredFile,
     decrypter: Option<Decrypter>,
     file: File,
-    path: Unfinished,
+    path: DeleteOnDrop,
     bytes: u64,
     crc32c: u32,
 }
 
 /// A guard that deletes the file at this path when dropped, unless `keep` was called.
-struct Unfinished(PathBuf);
+struct DeleteOnDrop(PathBuf);
 
-impl Reader {
+impl RepositoryReader {
     pub(crate) fn new(directory: ClusterDirectory, identities: Identities) -> Self {
         Self {
             directory,
@@ -78,7 +78,7 @@ impl Reader {
     }
 
     /// Downloads and decodes the entries of one segment.
-    pub async fn entries(&self, segment: Segment) -> Result<Vec<Entry>> {
+    pub async fn entries(&self, segment: ArchiveSegment) -> Result<Vec<ArchiveEntry>> {
         fetch(self.directory.clone(), self.identities.clone(), segment).await
     }
 
@@ -88,7 +88,7 @@ impl Reader {
         &self,
         manifest: &Manifest,
         directory: &Path,
-        progress: &Progress,
+        progress: &TransferProgress,
     ) -> Result<()> {
         let store = &self.directory.store;
         manifest.check().map_err(|what| {
@@ -97,7 +97,7 @@ impl Reader {
         })?;
         self.check_key(manifest)?;
         progress.start(manifest.bytes());
-        let transfer = Transfer {
+        let transfer = BackupDownload {
             manifest,
             directory,
             progress,
@@ -127,7 +127,7 @@ impl Reader {
         store
             .run(move || {
                 failure.map_or_else(|| sync_directory(&directory), Err)?;
-                finished.into_iter().for_each(Unfinished::keep);
+                finished.into_iter().for_each(DeleteOnDrop::keep);
                 Ok(())
             })
             .await
@@ -136,9 +136,9 @@ impl Reader {
     /// Downloads and verifies one file. Returns `None` if the download was stopped because another file failed.
     async fn download_file(
         &self,
-        transfer: &Transfer<'_>,
+        transfer: &BackupDownload<'_>,
         file: &StoredFile,
-    ) -> Result<Option<Unfinished>> {
+    ) -> Result<Option<DeleteOnDrop>> {
         let store = &self.directory.store;
         let manifest = transfer.manifest;
         let name = self.directory.object(FILES, &manifest.object_name(file));
@@ -149,7 +149,7 @@ impl Reader {
             (manifest.is_encrypted()).then(|| Decrypter::new(&object, &self.identities));
         let expected = file.clone();
         let path = transfer.directory.join(&file.name);
-        let create = move || Target::create(object, expected, decrypter, path);
+        let create = move || DownloadTarget::create(object, expected, decrypter, path);
         let mut target = store.run(create).await?;
         while !transfer.has_failed.load(Ordering::Relaxed) {
             let chunk = download.next().await?;
@@ -165,7 +165,7 @@ impl Reader {
     }
 }
 
-impl Target {
+impl DownloadTarget {
     fn create(
         object: String,
         expected: StoredFile,
@@ -179,7 +179,7 @@ impl Target {
             expected,
             decrypter,
             file: file.map_err(|error| Error::io("create", path.display(), &error))?,
-            path: Unfinished(path),
+            path: DeleteOnDrop(path),
             bytes: 0,
             crc32c: 0,
         })
@@ -200,7 +200,7 @@ impl Target {
         Ok(self)
     }
 
-    fn finish(self) -> Result<Unfinished> {
+    fn finish(self) -> Result<DeleteOnDrop> {
         if self.crc32c != self.expected.crc32c {
             return Err(Error::damaged(&self.object, "its checksum is wrong"));
         }
@@ -210,13 +210,13 @@ impl Target {
     }
 }
 
-impl Unfinished {
+impl DeleteOnDrop {
     fn keep(mut self) {
         self.0.clear();
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for DeleteOnDrop {
     fn drop(&mut self) {
         if !self.0.as_os_str().is_empty() {
             // Ignore a failure to clean up: the error that aborted the download is the one to report.
@@ -241,7 +241,8 @@ mod tests {
             uploaded_by: String::new(),
             stored_bytes: 4,
         };
-        let mut target = Target::create("object".to_owned(), expected, None, path.clone()).unwrap();
+        let mut target =
+            DownloadTarget::create("object".to_owned(), expected, None, path.clone()).unwrap();
         target.file = File::options().write(true).open("/dev/full").unwrap();
         let error = target.write("data".into(), false).err().unwrap();
         assert!(matches!(&error, Error::Full { object, .. } if object.ends_with("1.sst")));

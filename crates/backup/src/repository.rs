@@ -15,7 +15,7 @@ use crate::limits::{READS_MAX, RESTORES_READ_MAX};
 use crate::location::Location;
 use crate::manifest::time_text;
 use crate::s3::{RETRY, RETRY_IN_COMMANDS, S3Settings};
-use crate::store::{Bucket, Directory, Store};
+use crate::store::{BucketBackend, DirectoryBackend, StorageBackend};
 
 const CLAIMS: &str = "incarnations";
 /// Maximum number of clusters that an error message lists.
@@ -24,12 +24,12 @@ const CLUSTERS_SHOWN_MAX: usize = 20;
 /// A handle to a backup repository: a directory or bucket with the backups of one or more clusters.
 #[derive(Debug, Clone)]
 pub struct Repository {
-    store: Store,
+    store: StorageBackend,
 }
 
 /// A restore's claim on an incarnation number, which no other restore from the repository may then use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub struct IncarnationClaim {
     /// The new incarnation.
     pub incarnation: u64,
     /// The cluster that is restored.
@@ -56,10 +56,10 @@ impl Repository {
     fn open_with(location: &Location, settings: &S3Settings, retry: RetryConfig) -> Result<Self> {
         settings.check(location)?;
         let store = match location {
-            Location::Directory(path) => Store::Directory(Directory::new(path)?),
+            Location::Directory(path) => StorageBackend::Directory(DirectoryBackend::new(path)?),
             Location::S3 { bucket, prefix } => {
                 let (client, secrets) = settings.connect(bucket, retry)?;
-                Store::Bucket(Arc::new(Bucket {
+                StorageBackend::Bucket(Arc::new(BucketBackend {
                     store: Arc::new(client),
                     prefix: prefix.clone(),
                     url: location.to_string(),
@@ -74,7 +74,7 @@ impl Repository {
     /// Creates a repository on any object store, for simulations. The repository starts no threads, and uses randomness
     /// only to encrypt.
     pub fn on_store(store: Arc<dyn ObjectStore>) -> Self {
-        let store = Store::Bucket(Arc::new(Bucket {
+        let store = StorageBackend::Bucket(Arc::new(BucketBackend {
             store,
             prefix: String::new(),
             url: "store:".to_owned(),
@@ -84,7 +84,7 @@ impl Repository {
         Self { store }
     }
 
-    pub(crate) fn of(store: Store) -> Self {
+    pub(crate) fn of(store: StorageBackend) -> Self {
         Self { store }
     }
 
@@ -179,7 +179,7 @@ impl Repository {
     }
 
     /// Reads the claims of the latest restores and recoveries, oldest first. Damaged claims are skipped.
-    pub async fn restores(&self) -> Result<Vec<Claim>> {
+    pub async fn restores(&self) -> Result<Vec<IncarnationClaim>> {
         let numbers = self.claims().await?;
         let mut restores = Vec::new();
         let latest = &numbers[numbers.len().saturating_sub(RESTORES_READ_MAX)..];
@@ -198,13 +198,13 @@ impl Repository {
         Ok(restores)
     }
 
-    async fn read_claim(&self, incarnation: u64) -> Result<Claim> {
+    async fn read_claim(&self, incarnation: u64) -> Result<IncarnationClaim> {
         let name = claim_name(incarnation);
         document::decode(&self.store.describe(&name), &self.store.get(&name).await?)
     }
 
     /// Claims an incarnation. Returns false if it has been claimed before.
-    pub async fn claim(&self, claim: &Claim) -> Result<bool> {
+    pub async fn claim(&self, claim: &IncarnationClaim) -> Result<bool> {
         let name = claim_name(claim.incarnation);
         self.store.create(&name, document::encode(claim)).await
     }

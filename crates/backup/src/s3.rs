@@ -15,9 +15,9 @@ use crate::keys::{lines, read_settings};
 use crate::location::Location;
 
 const REGION_DEFAULT: &str = "us-east-1";
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the response to a request, and for each further chunk of a download.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
@@ -60,7 +60,7 @@ pub struct S3Settings {
 
 /// The properties of an S3 endpoint's URL that decide the TLS and proxy settings.
 #[derive(Clone, Copy)]
-struct Endpoint {
+struct S3Endpoint {
     is_http: bool,
     is_loopback: bool,
 }
@@ -84,7 +84,7 @@ impl S3Settings {
         let Some(url) = &self.endpoint else {
             return Ok(());
         };
-        let endpoint = Endpoint::parse(url)?;
+        let endpoint = S3Endpoint::parse(url)?;
         if endpoint.is_http && !endpoint.is_loopback && !self.allow_http {
             return invalid(format!(
                 "the S3 endpoint {url} is not encrypted; use https://, or allow it with --s3-allow-http (allow_http in a \
@@ -134,11 +134,11 @@ impl S3Settings {
 
     fn client_options(&self) -> Result<ClientOptions> {
         let mut options = ClientOptions::new()
-            .with_connect_timeout(CONNECT_WITHIN)
-            .with_read_timeout(ANSWER_WITHIN)
+            .with_connect_timeout(CONNECT_TIMEOUT)
+            .with_read_timeout(READ_TIMEOUT)
             .with_timeout_disabled();
         if let Some(url) = &self.endpoint {
-            let endpoint = Endpoint::parse(url)?;
+            let endpoint = S3Endpoint::parse(url)?;
             options = options
                 .with_allow_http(endpoint.is_http)
                 .with_no_system_certificates(endpoint.is_http);
@@ -165,7 +165,7 @@ impl S3Settings {
     }
 }
 
-impl Endpoint {
+impl S3Endpoint {
     /// Parses a URL strictly, because the S3 client panics on a URL that it cannot sign.
     fn parse(url: &str) -> Result<Self> {
         if url.contains(['@', '?']) {

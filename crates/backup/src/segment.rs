@@ -23,7 +23,7 @@ const HASH_MARK: char = 'H';
 
 /// A committed log entry, as stored in the archive.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct ArchiveEntry {
     /// The entry's log index.
     pub index: u64,
     /// The entry's wall time in milliseconds since 1970; 0 if it has none.
@@ -32,7 +32,7 @@ pub struct Entry {
     pub data: Bytes,
 }
 
-impl std::fmt::Debug for Entry {
+impl std::fmt::Debug for ArchiveEntry {
     /// Omits the data, which contains message payloads.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "entry {} of {} bytes", self.index, self.data.len())
@@ -43,7 +43,7 @@ impl std::fmt::Debug for Entry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LastEntry {
     /// The whole entry, from an unencrypted segment.
-    Plain(Entry),
+    Plain(ArchiveEntry),
     /// The entry's term and hash, from the header of an encrypted segment.
     Encrypted {
         /// The entry's term.
@@ -55,7 +55,7 @@ pub enum LastEntry {
 
 impl LastEntry {
     /// Returns true if the segment's last entry has the same data as `entry`.
-    pub fn is(&self, entry: &Entry) -> bool {
+    pub fn matches(&self, entry: &ArchiveEntry) -> bool {
         match self {
             Self::Plain(own) => own.data == entry.data,
             Self::Encrypted { hash, .. } => *hash == entry.hash(),
@@ -63,7 +63,7 @@ impl LastEntry {
     }
 }
 
-impl Entry {
+impl ArchiveEntry {
     /// Returns the first 60 bits of the data's SHA-256, which fit into the 15 hexadecimal digits of a
     /// pseudo-fingerprint.
     fn hash(&self) -> u64 {
@@ -73,7 +73,7 @@ impl Entry {
 
 /// A segment of the archived log, as described by its object's name and length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Segment {
+pub struct ArchiveSegment {
     /// The log index of the segment's first entry.
     pub first: u64,
     /// The log index of the segment's last entry.
@@ -86,7 +86,7 @@ pub struct Segment {
     pub stored_bytes: u64,
 }
 
-impl Segment {
+impl ArchiveSegment {
     /// The segment's object name in `log/`. The last index comes first, so that a listing that starts at an index
     /// returns every segment with that entry or a later one.
     pub(crate) fn name(&self) -> String {
@@ -117,11 +117,11 @@ impl Segment {
 }
 
 /// The information decoded from the first [`HEADER_BYTES`] of a segment.
-pub(crate) struct Header {
+pub(crate) struct ArchiveSegmentHeader {
     pub(crate) is_encrypted: bool,
 }
 
-impl Header {
+impl ArchiveSegmentHeader {
     /// Decodes the header from `start`, the beginning of an object whose total length is `bytes`. Checks the format
     /// version and the recorded length.
     pub(crate) fn decode(object: &str, mut start: Bytes, bytes: u64) -> Result<Self> {
@@ -143,10 +143,10 @@ impl Header {
 
 pub(crate) fn encode(
     cluster_id: Uuid,
-    entries: &[Entry],
+    entries: &[ArchiveEntry],
     last_term: u64,
     recipients: &Recipients,
-) -> Result<(Segment, Bytes)> {
+) -> Result<(ArchiveSegment, Bytes)> {
     let body = encode_entries(entries)?;
     let mut encrypter = Encrypter::new(recipients);
     let body = [encrypter.push(body), encrypter.finish()];
@@ -167,7 +167,7 @@ pub(crate) fn encode(
             .map(|entry| entry.wall_time_ms)
             .filter(|ms| *ms > 0)
     };
-    let segment = Segment {
+    let segment = ArchiveSegment {
         first: entries[0].index,
         last: entries[entries.len() - 1].index,
         earliest_ms: times().min().unwrap_or(0),
@@ -194,11 +194,11 @@ pub(crate) fn encode(
     Ok((segment, bytes.into()))
 }
 
-fn encode_entries(entries: &[Entry]) -> Result<Bytes> {
+fn encode_entries(entries: &[ArchiveEntry]) -> Result<Bytes> {
     if entries.is_empty() {
         return Err(Error::Invalid("a segment needs an entry".to_owned()));
     }
-    let is_break = |pair: &&[Entry]| pair[0].index.checked_add(1) != Some(pair[1].index);
+    let is_break = |pair: &&[ArchiveEntry]| pair[0].index.checked_add(1) != Some(pair[1].index);
     if let Some([before, after]) = entries.windows(2).find(is_break) {
         return Err(Error::Invalid(format!(
             "a segment's entries must be consecutive, but {} follows {}",
@@ -225,10 +225,10 @@ fn encode_entries(entries: &[Entry]) -> Result<Bytes> {
 pub(crate) fn decode(
     object: &str,
     cluster_id: Uuid,
-    segment: &Segment,
+    segment: &ArchiveSegment,
     bytes: Bytes,
     identities: &Identities,
-) -> Result<Vec<Entry>> {
+) -> Result<Vec<ArchiveEntry>> {
     let (mut fingerprints, mut body) = open(object, cluster_id, segment, bytes)?;
     fingerprints.retain(|fingerprint| !fingerprint.starts_with([TERM_MARK, HASH_MARK]));
     identities.check(object, &fingerprints)?;
@@ -243,7 +243,7 @@ pub(crate) fn decode(
 pub(crate) fn last_entry(
     object: &str,
     cluster_id: Uuid,
-    segment: &Segment,
+    segment: &ArchiveSegment,
     bytes: Bytes,
 ) -> Result<Option<LastEntry>> {
     let (fingerprints, body) = open(object, cluster_id, segment, bytes)?;
@@ -271,7 +271,7 @@ fn malformed(object: &str) -> Error {
 fn open(
     object: &str,
     cluster_id: Uuid,
-    segment: &Segment,
+    segment: &ArchiveSegment,
     bytes: Bytes,
 ) -> Result<(Vec<String>, Bytes)> {
     let mut rest = check_frame(object, bytes)?;
@@ -297,7 +297,7 @@ fn open(
 
 /// Checks a segment's format version, length and checksum, and returns the bytes after those fields.
 fn check_frame(object: &str, bytes: Bytes) -> Result<Bytes> {
-    Header::decode(object, bytes.clone(), bytes.len() as u64)?;
+    ArchiveSegmentHeader::decode(object, bytes.clone(), bytes.len() as u64)?;
     let checksum = (&bytes[CHECKED_FROM - 4..]).get_u32_le();
     if crc32c::crc32c(&bytes[CHECKED_FROM..]) == checksum {
         Ok(bytes.slice(CHECKED_FROM + 8..))
@@ -306,13 +306,13 @@ fn check_frame(object: &str, bytes: Bytes) -> Result<Bytes> {
     }
 }
 
-fn decode_entries(segment: &Segment, mut body: Bytes) -> Option<Vec<Entry>> {
+fn decode_entries(segment: &ArchiveSegment, mut body: Bytes) -> Option<Vec<ArchiveEntry>> {
     let mut entries = Vec::new();
     for index in segment.first..=segment.last {
         let length = body.try_get_u32_le().ok()? as usize;
         let wall_time_ms = body.try_get_u64_le().ok()?;
         let data = (length <= body.len()).then(|| body.split_to(length))?;
-        entries.push(Entry {
+        entries.push(ArchiveEntry {
             index,
             wall_time_ms,
             data,

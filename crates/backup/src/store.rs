@@ -12,8 +12,8 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 
-pub(crate) use bucket::{Bucket, root_cause};
-pub(crate) use directory::{Directory, sync_directory};
+pub(crate) use bucket::{BucketBackend, root_cause};
+pub(crate) use directory::{DirectoryBackend, sync_directory};
 
 use crate::error::{Error, Result, check_length};
 use crate::limits::{CHUNK_BYTES, LISTED_MAX, OBJECT_BYTES_MAX, PAGE_OBJECTS};
@@ -21,13 +21,13 @@ use crate::limits::{CHUNK_BYTES, LISTED_MAX, OBJECT_BYTES_MAX, PAGE_OBJECTS};
 /// The storage backend of a repository. An object appears completely or not at all, and is durable once the write has
 /// returned.
 #[derive(Clone)]
-pub(crate) enum Store {
-    Directory(Directory),
-    Bucket(Arc<Bucket>),
+pub(crate) enum StorageBackend {
+    Directory(DirectoryBackend),
+    Bucket(Arc<BucketBackend>),
 }
 
 /// An object in a listing.
-pub(crate) struct Listed {
+pub(crate) struct ListedObject {
     /// The object's name within the listed directory.
     pub(crate) name: String,
     pub(crate) bytes: u64,
@@ -40,12 +40,12 @@ pub(crate) struct Download {
 }
 
 /// An object that is being written. Dropping the upload discards the data written so far.
-pub(crate) enum Upload {
-    Directory(directory::Upload),
-    Bucket(bucket::Upload),
+pub(crate) enum ObjectUpload {
+    Directory(directory::FileUpload),
+    Bucket(bucket::BucketUpload),
 }
 
-impl Store {
+impl StorageBackend {
     /// Returns the human-readable path or URL of an object, or of the repository if `name` is empty.
     pub(crate) fn describe(&self, name: &str) -> String {
         match self {
@@ -75,7 +75,7 @@ impl Store {
 
     /// Lists the objects in a directory whose names sort after `after`, ordered by name. A missing directory counts as
     /// empty.
-    pub(crate) async fn list(&self, subdirectory: &str, after: &str) -> Result<Vec<Listed>> {
+    pub(crate) async fn list(&self, subdirectory: &str, after: &str) -> Result<Vec<ListedObject>> {
         self.list_between(subdirectory, after, None).await
     }
 
@@ -86,7 +86,7 @@ impl Store {
         subdirectory: &str,
         after: &str,
         before: Option<&str>,
-    ) -> Result<Vec<Listed>> {
+    ) -> Result<Vec<ListedObject>> {
         let mut listed = match self {
             Self::Directory(directory) => directory.list(subdirectory, after, before).await?,
             Self::Bucket(bucket) => {
@@ -202,10 +202,10 @@ impl Store {
     }
 
     /// Starts to write an object, which will replace any existing object of that name.
-    pub(crate) async fn upload(&self, name: &str) -> Result<Upload> {
+    pub(crate) async fn upload(&self, name: &str) -> Result<ObjectUpload> {
         Ok(match self {
-            Self::Directory(directory) => Upload::Directory(directory.upload(name).await?),
-            Self::Bucket(bucket) => Upload::Bucket(bucket.upload(name)),
+            Self::Directory(directory) => ObjectUpload::Directory(directory.upload(name).await?),
+            Self::Bucket(bucket) => ObjectUpload::Bucket(bucket.upload(name)),
         })
     }
 
@@ -243,7 +243,7 @@ impl Store {
     }
 }
 
-impl std::fmt::Debug for Store {
+impl std::fmt::Debug for StorageBackend {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.describe(""))
     }
@@ -271,7 +271,7 @@ impl Download {
     }
 }
 
-impl Upload {
+impl ObjectUpload {
     pub(crate) async fn write(&mut self, chunk: Bytes) -> Result<()> {
         match self {
             Self::Directory(upload) => upload.write(chunk).await,

@@ -15,12 +15,12 @@ use crate::error::{Error, Result, SourceError};
 use crate::keys::Recipients;
 use crate::limits::ID_ATTEMPTS_MAX;
 use crate::manifest::{
-    ArchiveInfo, Manifest, Pending, SnapshotFile, SnapshotInfo, StoredFile, check_names,
+    ArchiveInfo, Manifest, PendingBackup, SnapshotFile, SnapshotInfo, StoredFile, check_names,
     content_name, id_at,
 };
-use crate::progress::Progress;
-use crate::segment::{Entry, Segment};
-use crate::store::Upload;
+use crate::progress::TransferProgress;
+use crate::segment::{ArchiveEntry, ArchiveSegment};
+use crate::store::ObjectUpload;
 use crate::{document, segment};
 
 /// The CRC-32C of any file that ends with the CRC-32C of its preceding bytes, as a snapshot's own manifest does. This
@@ -48,14 +48,14 @@ pub struct BackupOptions {
     /// Whether to upload every file, even one that an earlier backup already has.
     pub full: bool,
     /// Receives the number of bytes uploaded. Reused files are not counted.
-    pub progress: Progress,
+    pub progress: TransferProgress,
     /// The state of the cluster's log archive, to be recorded in the manifest.
     pub archive: Option<ArchiveInfo>,
 }
 
 /// The result of a successful backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Created {
+pub struct BackupResult {
     /// The new backup's manifest.
     pub manifest: Manifest,
     /// The number of files that were uploaded.
@@ -70,12 +70,12 @@ pub struct Created {
 
 /// Writes backups and log segments to the directory of one cluster.
 #[derive(Debug, Clone)]
-pub struct Writer {
+pub struct RepositoryWriter {
     directory: ClusterDirectory,
     recipients: Recipients,
 }
 
-impl Writer {
+impl RepositoryWriter {
     pub(crate) fn new(directory: ClusterDirectory, recipients: Recipients) -> Self {
         Self {
             directory,
@@ -95,7 +95,11 @@ impl Writer {
 
     /// Archives consecutive entries as one segment, which may overlap existing segments. `last_term` is the Raft term
     /// of the last entry.
-    pub async fn append(&self, entries: Vec<Entry>, last_term: u64) -> Result<Segment> {
+    pub async fn append(
+        &self,
+        entries: Vec<ArchiveEntry>,
+        last_term: u64,
+    ) -> Result<ArchiveSegment> {
         let store = &self.directory.store;
         let id = self.directory.id();
         let recipients = self.recipients.clone();
@@ -130,7 +134,7 @@ impl Writer {
         info: SnapshotInfo,
         now_ms: u64,
         options: &BackupOptions,
-    ) -> Result<Created> {
+    ) -> Result<BackupResult> {
         let files = source.files();
         check_names(files.iter().map(|file| file.name.as_str()))
             .map_err(|what| Error::Invalid(format!("the snapshot is invalid: {what}")))?;
@@ -154,7 +158,7 @@ impl Writer {
         let (uploaded_files, uploaded_bytes) = uploaded.fold((0, 0), |(count, bytes), file| {
             (count + 1, bytes + file.bytes)
         });
-        Ok(Created {
+        Ok(BackupResult {
             uploaded_files,
             uploaded_bytes,
             reused_files: manifest.files.len() as u64 - uploaded_files,
@@ -166,7 +170,7 @@ impl Writer {
     /// Reserves a backup id by writing the pending record, which tells prunes which files to keep. This must happen
     /// before the files to reuse are chosen.
     async fn begin(&self, files: &[SnapshotFile], index: u64, now_ms: u64) -> Result<String> {
-        let pending = document::encode(&Pending {
+        let pending = document::encode(&PendingBackup {
             created_ms: now_ms,
             index,
             files: files.iter().map(|file| self.content_name(file)).collect(),
@@ -210,7 +214,7 @@ impl Writer {
         let is_new = |file: &&SnapshotFile| !reusable.contains_key(&self.content_name(file));
         let lengths = files.iter().filter(is_new).map(|file| file.bytes);
         options.progress.start(lengths.fold(0, u64::saturating_add));
-        let mut pace = Pace {
+        let mut pace = UploadThrottle {
             options,
             due: Instant::now(),
         };
@@ -299,8 +303,8 @@ impl Writer {
         &self,
         source: &mut dyn SnapshotSource,
         file: &SnapshotFile,
-        upload: &mut Upload,
-        pace: &mut Pace<'_>,
+        upload: &mut ObjectUpload,
+        pace: &mut UploadThrottle<'_>,
     ) -> Result<u64> {
         let store = &self.directory.store;
         let recipients = self.recipients.clone();
@@ -419,13 +423,13 @@ impl Writer {
 }
 
 /// Reports the progress of an upload, and enforces the rate limit.
-struct Pace<'a> {
+struct UploadThrottle<'a> {
     options: &'a BackupOptions,
     /// The earliest time at which the rate limit allows the bytes read so far.
     due: Instant,
 }
 
-impl Pace<'_> {
+impl UploadThrottle<'_> {
     async fn advance(&mut self, bytes: u64) {
         self.options.progress.advance(bytes);
         if let Some(rate) = self.options.rate {

@@ -10,13 +10,13 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 /// Timeout for the nodes to confirm a restorable backup. They check the repository every 10 s.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A backup repository in a temporary directory, which is removed on drop.
-pub struct Backups(TempDir);
+pub struct TempBackupRepository(TempDir);
 
-impl Backups {
+impl TempBackupRepository {
     /// Creates the repository under the directory `within`, or under the system's temporary directory for `None`.
     pub fn create(within: Option<&Path>) -> Result<Self> {
         let within = within.map_or_else(std::env::temp_dir, Path::to_owned);
@@ -29,7 +29,7 @@ impl Backups {
 
     /// Returns the `[backup]` table for the nodes' TOML configuration. The private key is discarded, because the
     /// benchmark never reads the backups.
-    pub fn table(&self) -> String {
+    pub fn config_table(&self) -> String {
         let to = self.0.path();
         let key = ordo_backup::generate_key().recipient;
         format!("\n[backup]\nto = {to:?}\nrecipients = [{key:?}]\n")
@@ -43,10 +43,10 @@ impl Backups {
             let status = admin.cluster_status().await;
             let status = status.context("reading the status of the backups")?;
             let problem = problem_in(&status.backup.unwrap_or_default());
-            if problem.is_none() || start.elapsed() > CONFIRMED_WITHIN {
+            if problem.is_none() || start.elapsed() > CONFIRMATION_TIMEOUT {
                 return Ok(problem);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use ordo_client::{Delivery, SkipReason, Uuid};
 
-use super::workload::Workload;
+use super::workload::BenchWorkload;
 
 /// Checks the deliveries of one interface against the workload.
 #[derive(Debug)]
-pub struct Checker {
+pub struct DeliveryChecker {
     interface: usize,
     /// The sequence of the last delivery; 0 before the first.
     last: u64,
@@ -14,16 +14,16 @@ pub struct Checker {
 
 /// The content of a delivery, reduced to the parts that are checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arrived {
+pub enum DeliveredItem {
     /// A message, with the message number read from its payload; `None` if the payload has the wrong size.
     Message(Option<u64>),
     /// A skip marker, with the reason for skipping.
     Skip(SkipReason),
 }
 
-impl Arrived {
+impl DeliveredItem {
     /// Extracts the message number or the skip reason from a delivery.
-    pub fn of(delivery: &Delivery, workload: &Workload) -> Self {
+    pub fn of(delivery: &Delivery, workload: &BenchWorkload) -> Self {
         match delivery.skip_reason() {
             None => Self::Message(workload.number_in(delivery.payload())),
             Some(reason) => Self::Skip(reason),
@@ -31,7 +31,7 @@ impl Arrived {
     }
 }
 
-impl Checker {
+impl DeliveryChecker {
     /// Creates a checker for the interface with this index, which expects sequence 1 first.
     pub fn new(interface: usize) -> Self {
         Self { interface, last: 0 }
@@ -43,10 +43,10 @@ impl Checker {
     /// The delivery has an unexpected sequence, id, payload or skip reason. The text describes the mismatch.
     pub fn check(
         &mut self,
-        workload: &Workload,
+        workload: &BenchWorkload,
         sequence: u64,
         message_id: Uuid,
-        arrived: Arrived,
+        arrived: DeliveredItem,
     ) -> Result<(), String> {
         let expected = self.last + 1;
         // Continue from the received sequence, so that a gap is reported only once.
@@ -62,15 +62,15 @@ impl Checker {
             return Err(format!("{name}: {sequence} has another message's id"));
         }
         match (arrived, workload.fails(number)) {
-            (Arrived::Message(found), false) if found == Some(number) => Ok(()),
-            (Arrived::Skip(SkipReason::Attempts), true) => Ok(()),
-            (Arrived::Message(_), false) => {
+            (DeliveredItem::Message(found), false) if found == Some(number) => Ok(()),
+            (DeliveredItem::Skip(SkipReason::Attempts), true) => Ok(()),
+            (DeliveredItem::Message(_), false) => {
                 Err(format!("{name}: {sequence} has the wrong payload"))
             }
-            (Arrived::Message(_), true) => Err(format!(
+            (DeliveredItem::Message(_), true) => Err(format!(
                 "{name}: {sequence} was delivered although it should fail every attempt"
             )),
-            (Arrived::Skip(reason), _) => Err(format!(
+            (DeliveredItem::Skip(reason), _) => Err(format!(
                 "{name}: {sequence} was skipped as {}",
                 reason.as_str_name()
             )),
@@ -86,8 +86,8 @@ mod tests {
     const INTERFACE: usize = 1;
 
     /// Messages of which some fail, and the first two sequences of the second interface at which one does not and one does.
-    fn workload() -> (Workload, u64, u64) {
-        let workload = Workload::new(7, INTERFACES, 16, 300);
+    fn workload() -> (BenchWorkload, u64, u64) {
+        let workload = BenchWorkload::new(7, INTERFACES, 16, 300);
         let first = |fails| {
             let mut sequences = 1..;
             let found = sequences
@@ -100,26 +100,30 @@ mod tests {
     }
 
     /// Checks one delivery of the second interface after those before it.
-    fn check(workload: &Workload, sequence: u64, arrived: Arrived) -> Result<(), String> {
-        let mut checker = Checker::new(INTERFACE);
+    fn check(
+        workload: &BenchWorkload,
+        sequence: u64,
+        arrived: DeliveredItem,
+    ) -> Result<(), String> {
+        let mut checker = DeliveryChecker::new(INTERFACE);
         checker.last = sequence - 1;
         let id = workload.message_id(workload.number(INTERFACE, sequence));
         checker.check(workload, sequence, id, arrived)
     }
 
-    fn right(workload: &Workload, sequence: u64) -> Arrived {
+    fn right(workload: &BenchWorkload, sequence: u64) -> DeliveredItem {
         let number = workload.number(INTERFACE, sequence);
         if workload.fails(number) {
-            Arrived::Skip(SkipReason::Attempts)
+            DeliveredItem::Skip(SkipReason::Attempts)
         } else {
-            Arrived::Message(Some(number))
+            DeliveredItem::Message(Some(number))
         }
     }
 
     #[test]
     fn everything_in_its_place_is_right() {
         let (workload, ..) = workload();
-        let mut checker = Checker::new(INTERFACE);
+        let mut checker = DeliveryChecker::new(INTERFACE);
         for sequence in 1..=100 {
             let id = workload.message_id(workload.number(INTERFACE, sequence));
             let arrived = right(&workload, sequence);
@@ -130,7 +134,7 @@ mod tests {
     #[test]
     fn a_gap_and_a_repeat_are_one_problem_each() {
         let (workload, ..) = workload();
-        let mut checker = Checker::new(INTERFACE);
+        let mut checker = DeliveryChecker::new(INTERFACE);
         let results = [1, 2, 4, 5, 5, 6].map(|sequence| {
             let id = workload.message_id(workload.number(INTERFACE, sequence));
             let arrived = right(&workload, sequence);
@@ -149,9 +153,9 @@ mod tests {
             Some(0),
             None,
         ] {
-            assert!(check(&workload, passes, Arrived::Message(wrong)).is_err());
+            assert!(check(&workload, passes, DeliveredItem::Message(wrong)).is_err());
         }
-        let mut checker = Checker::new(INTERFACE);
+        let mut checker = DeliveryChecker::new(INTERFACE);
         let other = workload.message_id(workload.number(INTERFACE, 2));
         let arrived = right(&workload, 1);
         assert!(checker.check(&workload, 1, other, arrived).is_err());
@@ -160,11 +164,11 @@ mod tests {
     #[test]
     fn only_the_chosen_ones_are_skipped_and_all_of_them() {
         let (workload, passes, fails) = workload();
-        let skip = Arrived::Skip;
+        let skip = DeliveredItem::Skip;
         assert!(check(&workload, passes, skip(SkipReason::Attempts)).is_err());
         assert!(check(&workload, fails, skip(SkipReason::Losses)).is_err());
         let number = workload.number(INTERFACE, fails);
-        assert!(check(&workload, fails, Arrived::Message(Some(number))).is_err());
+        assert!(check(&workload, fails, DeliveredItem::Message(Some(number))).is_err());
         assert!(check(&workload, fails, skip(SkipReason::Attempts)).is_ok());
     }
 }

@@ -3,7 +3,7 @@
 use ordo_format::{Card, Row};
 use serde::Serialize;
 
-use super::report::{Report, decimals, rounded};
+use super::report::{Report, format_figure, rounded};
 
 /// The result of `ordo bench --tls`, which compares plaintext and secure clusters.
 #[derive(Debug, Serialize)]
@@ -51,7 +51,7 @@ pub fn order(pairs: u32) -> impl Iterator<Item = bool> {
 }
 
 /// Returns the label for secure or plaintext runs.
-pub fn side(secure: bool) -> &'static str {
+pub fn cluster_label(secure: bool) -> &'static str {
     if secure { "TLS and roles" } else { "plaintext" }
 }
 
@@ -120,8 +120,8 @@ impl Row for FiguresRow {
             figures.e2e_p50_ms,
             figures.cpu_us_per_msg,
         ];
-        let figures = figures.map(|figure| figure.map(decimals).unwrap_or_default());
-        let names = [run.clone(), side(*secure).to_owned()];
+        let figures = figures.map(|figure| figure.map(format_figure).unwrap_or_default());
+        let names = [run.clone(), cluster_label(*secure).to_owned()];
         names.into_iter().chain(figures).collect()
     }
 }
@@ -130,7 +130,9 @@ impl Card for Comparison {
     fn properties(&self) -> Vec<(&'static str, String)> {
         let problems = self.runs.iter().zip(1..).flat_map(|(run, number)| {
             let problems = run.report.problems.iter();
-            problems.map(move |problem| format!("\nrun {number} ({}): {problem}", side(run.secure)))
+            problems.map(move |problem| {
+                format!("\nrun {number} ({}): {problem}", cluster_label(run.secure))
+            })
         });
         let result = if self.ok {
             format!("all {} runs were correct", self.runs.len())

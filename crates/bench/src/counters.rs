@@ -11,7 +11,7 @@ use hyper_util::rt::TokioExecutor;
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// An HTTP client that scrapes the `/metrics` page of each node.
-pub struct Counters {
+pub struct MetricsScraper {
     client: Client<HttpConnector, Body>,
     pages: Vec<Uri>,
 }
@@ -19,7 +19,7 @@ pub struct Counters {
 /// Counter values of all nodes, either summed or per node. A value is `None` if a node runs an older version that lacks
 /// the counter, or if no metrics address was given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct NodeCounterValues {
     /// Number of log entries proposed.
     pub entries: Option<u64>,
     /// Number of commands in the proposed log entries.
@@ -32,7 +32,7 @@ pub struct Counts {
     pub compaction_bytes: Vec<Option<u64>>,
 }
 
-impl Counters {
+impl MetricsScraper {
     /// Creates a scraper for the nodes with these HTTP (health and metrics) addresses.
     pub fn at(addresses: &[String]) -> Result<Self> {
         let pages = addresses.iter().map(|address| {
@@ -51,14 +51,14 @@ impl Counters {
     }
 
     /// Reads all nodes' counters.
-    pub async fn read(&self) -> Result<Counts> {
+    pub async fn read(&self) -> Result<NodeCounterValues> {
         if self.pages.is_empty() {
-            return Ok(Counts::default());
+            return Ok(NodeCounterValues::default());
         }
         let pages = self.pages.iter().map(|page| self.page(page));
         let pages = try_join_all(pages).await?;
         let sum = |name| -> Option<u64> { pages.iter().map(|page| value(page, name)).sum() };
-        Ok(Counts {
+        Ok(NodeCounterValues {
             entries: sum("ordo_proposals_total"),
             commands: sum("ordo_commands_total"),
             log_syncs: sum("ordo_log_syncs_total"),
@@ -84,7 +84,7 @@ impl Counters {
     }
 }
 
-impl Counts {
+impl NodeCounterValues {
     /// Returns the increase of each counter since the reading `before`.
     pub fn since(&self, before: &Self) -> Self {
         let since = |now: Option<u64>, before: Option<u64>| {
@@ -130,21 +130,21 @@ mod tests {
 
     #[test]
     fn what_one_node_does_not_count_is_not_known() {
-        let before = Counts {
+        let before = NodeCounterValues {
             entries: Some(5),
             commands: Some(7),
             log_syncs: None,
             written_bytes: vec![Some(100), None],
             compaction_bytes: vec![None, Some(10)],
         };
-        let now = Counts {
+        let now = NodeCounterValues {
             entries: Some(8),
             commands: Some(17),
             log_syncs: Some(3),
             written_bytes: vec![Some(150), Some(1)],
             compaction_bytes: vec![Some(2), Some(40)],
         };
-        let expected = Counts {
+        let expected = NodeCounterValues {
             entries: Some(3),
             commands: Some(10),
             log_syncs: None,

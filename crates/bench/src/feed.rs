@@ -19,13 +19,13 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::latency::Latencies;
-use super::progress::Progress;
+use super::progress::BenchProgress;
 use super::schedule::Schedule;
-use super::workload::{Payloads, Workload};
+use super::workload::{BenchWorkload, PayloadGenerator};
 
 /// Maximum number of messages that are enqueued before their receipts are passed, as one batch, to the task that awaits
 /// them.
-const TOGETHER_MAX: usize = 256;
+const BATCH_MAX: usize = 256;
 /// Minimum sleep of the sending thread. Messages that fall due within it are sent together, so that a high rate does
 /// not keep a core spinning.
 const PAUSE_MIN: Duration = Duration::from_micros(500);
@@ -36,12 +36,12 @@ const FULL_PAUSE: Duration = Duration::from_millis(2);
 
 /// A message that was enqueued in a producer. As a future, it resolves to the message's number and the result of the
 /// send.
-struct Sent {
+struct NumberedReceipt {
     number: u64,
     receipt: Receipt,
 }
 
-impl Future for Sent {
+impl Future for NumberedReceipt {
     type Output = (u64, Result<Accepted, SendError>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut TaskContext<'_>) -> Poll<Self::Output> {
@@ -53,29 +53,29 @@ impl Future for Sent {
 }
 
 /// Handle to the thread and task that send the messages of one benchmark step. Dropping the handle stops both.
-pub struct Feed {
-    answers: JoinHandle<Answers>,
+pub struct LoadGenerator {
+    answers: JoinHandle<IngestMeasurements>,
     stop: DropGuard,
 }
 
 /// Measurements of the cluster's responses to the messages sent in one step.
 #[derive(Default)]
-pub struct Answers {
+pub struct IngestMeasurements {
     /// Time from when each message was due until the producer learned that it was durable on a quorum.
     pub latencies: Latencies,
     /// Number of messages that were accepted.
     pub accepted: u64,
     /// Time from the start of the step until the last message was accepted.
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
 /// The inputs that the sending thread needs for one step.
-pub struct Source {
+pub struct LoadContext {
     /// The producers. Interface `i` is served by producer `i % producers.len()`.
     pub producers: Arc<[Producer]>,
-    pub workload: Arc<Workload>,
+    pub workload: Arc<BenchWorkload>,
     pub schedule: Arc<Schedule>,
-    pub progress: Arc<Progress>,
+    pub progress: Arc<BenchProgress>,
     /// Maximum number of messages in flight.
     pub in_flight_max: u64,
     /// True if a message stops counting as in flight once it is accepted (`--mode ingest`), rather than once its
@@ -83,10 +83,10 @@ pub struct Source {
     pub done_when_accepted: bool,
 }
 
-impl Feed {
+impl LoadGenerator {
     /// Starts sending the scheduled messages. The caller creates `payloads` before the schedule's clock starts, because
     /// that takes several milliseconds.
-    pub fn start(source: Source, mut payloads: Payloads) -> Result<Self> {
+    pub fn start(source: LoadContext, mut payloads: PayloadGenerator) -> Result<Self> {
         let stop = CancellationToken::new();
         let (sent, receipts) = mpsc::unbounded_channel();
         let source = Arc::new(source);
@@ -105,20 +105,20 @@ impl Feed {
 
     /// Waits for the outstanding responses and returns the measurements. If `cut` is true, stops at once instead of
     /// waiting.
-    pub async fn end(self, cut: bool) -> Result<Answers> {
+    pub async fn end(self, cut: bool) -> Result<IngestMeasurements> {
         let Self { answers, stop } = self;
         let _until_answered = (!cut).then_some(stop);
         Ok(answers.await?)
     }
 }
 
-impl Source {
+impl LoadContext {
     /// Sends each scheduled message once it is due and the in-flight limit allows, and passes the receipts to `sent`.
     /// Runs on the sending thread.
     fn send(
         &self,
-        payloads: &mut Payloads,
-        sent: &UnboundedSender<Vec<Sent>>,
+        payloads: &mut PayloadGenerator,
+        sent: &UnboundedSender<Vec<NumberedReceipt>>,
         stop: &CancellationToken,
     ) {
         let schedule = &self.schedule;
@@ -129,16 +129,16 @@ impl Source {
         while next < schedule.end() && !stop.is_cancelled() {
             let now = schedule.elapsed();
             let due = schedule.due_by(now);
-            let allowed = Progress::read(&self.progress.done) + self.in_flight_max;
+            let allowed = BenchProgress::read(&self.progress.done) + self.in_flight_max;
             let mut together = Vec::new();
-            while next < due.min(allowed) && together.len() < TOGETHER_MAX {
-                schedule.sending(next, schedule.elapsed());
+            while next < due.min(allowed) && together.len() < BATCH_MAX {
+                schedule.record_send(next, schedule.elapsed());
                 let payload = refused.take().unwrap_or_else(|| payloads.make(next));
                 let message = Message::new(payload.clone()).with_id(self.workload.message_id(next));
                 let interface = self.workload.interface(next);
                 let producer = &self.producers[interface % self.producers.len()];
                 match producer.try_enqueue(&self.workload.names()[interface], message) {
-                    Ok(receipt) => together.push(Sent {
+                    Ok(receipt) => together.push(NumberedReceipt {
                         number: next,
                         receipt,
                     }),
@@ -148,7 +148,7 @@ impl Source {
                     }
                     Err(error) => {
                         self.progress
-                            .wrong(format!("message {next} was not sent: {error}"));
+                            .record_problem(format!("message {next} was not sent: {error}"));
                         return;
                     }
                 }
@@ -169,7 +169,12 @@ impl Source {
     }
 
     /// Checks that message `number` was accepted with the expected sequence, and records its latency or the failure.
-    fn answered(&self, answers: &mut Answers, number: u64, answer: Result<Accepted, SendError>) {
+    fn record_response(
+        &self,
+        answers: &mut IngestMeasurements,
+        number: u64,
+        answer: Result<Accepted, SendError>,
+    ) {
         let name = &self.workload.names()[self.workload.interface(number)];
         let expected = self.workload.sequence(number);
         match answer {
@@ -178,30 +183,30 @@ impl Source {
                 let latency = now.saturating_sub(self.schedule.due(number));
                 answers.latencies.record(latency);
                 answers.accepted += 1;
-                answers.took = now;
+                answers.elapsed = now;
                 if self.done_when_accepted {
-                    Progress::count(&self.progress.done, 1);
+                    BenchProgress::count(&self.progress.done, 1);
                 }
             }
             Ok(Accepted { sequence, .. }) => {
                 let text = format!("{name}: {expected} was accepted as {sequence}");
-                self.progress.wrong(text);
+                self.progress.record_problem(text);
             }
             Err(error) => self
                 .progress
-                .wrong(format!("{name}: {expected} was not accepted: {error}")),
+                .record_problem(format!("{name}: {expected} was not accepted: {error}")),
         }
     }
 }
 
 /// Awaits the receipts and records each result, until all messages have a response or `stop` is cancelled.
 async fn collect(
-    source: Arc<Source>,
-    mut receipts: UnboundedReceiver<Vec<Sent>>,
+    source: Arc<LoadContext>,
+    mut receipts: UnboundedReceiver<Vec<NumberedReceipt>>,
     stop: CancellationToken,
-) -> Answers {
-    let mut answers = Answers::default();
-    let mut waiting: FuturesUnordered<Sent> = FuturesUnordered::new();
+) -> IngestMeasurements {
+    let mut answers = IngestMeasurements::default();
+    let mut waiting: FuturesUnordered<NumberedReceipt> = FuturesUnordered::new();
     let mut all_sent = false;
     while !all_sent || !waiting.is_empty() {
         tokio::select! {
@@ -212,11 +217,11 @@ async fn collect(
                 None => all_sent = true,
             },
             Some((number, answer)) = waiting.next(), if !waiting.is_empty() => {
-                source.answered(&mut answers, number, answer);
+                source.record_response(&mut answers, number, answer);
                 // Responses arrive in bursts. Drain the ready ones here, because an iteration of the outer loop costs
                 // more than recording one.
                 while let Some(Some((number, answer))) = waiting.next().now_or_never() {
-                    source.answered(&mut answers, number, answer);
+                    source.record_response(&mut answers, number, answer);
                 }
             }
         }

@@ -1,25 +1,25 @@
 //! The identities under which the benchmark's producers, workers and consumers call the cluster.
 
 use anyhow::{Context, Result};
-use ordo_cli_support::nodes::{Nodes, Security};
+use ordo_cli_support::nodes::{LocalClusterSecurity, Nodes};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, Cluster};
 
-use super::scenario::Scenario;
-use super::workload::Workload;
+use super::scenario::BenchScenario;
+use super::workload::BenchWorkload;
 
 /// The only destination of the benchmark's interfaces.
 const DESTINATION: &str = "default";
 
 /// The cluster clients for the producer, worker and consumer roles.
-pub struct Identities {
+pub struct RoleClients {
     pub producer: Cluster,
     /// One client per stage, in stage order.
     pub workers: Vec<Cluster>,
     pub consumer: Cluster,
 }
 
-impl Identities {
+impl RoleClients {
     /// Uses the same client for all roles and stages.
     pub fn shared(cluster: &Cluster, stages: u32) -> Self {
         Self {
@@ -33,10 +33,10 @@ impl Identities {
     /// worker's token is valid for all stages. The interfaces must already exist.
     pub async fn create(
         nodes: &Nodes,
-        security: &Security,
+        security: &LocalClusterSecurity,
         admin: &Admin,
-        workload: &Workload,
-        scenario: &Scenario,
+        workload: &BenchWorkload,
+        scenario: &BenchScenario,
     ) -> Result<Self> {
         let client = async |role: Role, stage: String, destination: &str| {
             let grant = RoleGrant {

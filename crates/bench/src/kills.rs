@@ -9,21 +9,21 @@ use ordo_client::Cluster;
 use tokio::time::{Instant, sleep};
 
 use super::latency::Latencies;
-use super::progress::Progress;
+use super::progress::BenchProgress;
 
 /// Time from the restart of a node until the next kill, long enough for the node to catch up.
 const PAUSE: Duration = Duration::from_secs(3);
 /// Time after a kill in which progress is ignored, because data that the killed leader had sent may still arrive. No
 /// new leader is elected this quickly.
-const ECHO: Duration = Duration::from_millis(100);
-const LOOK_EVERY: Duration = Duration::from_millis(1);
+const GRACE_AFTER_KILL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Kills and restarts the leader `times` times, and records in `standstills` the time from each kill until a checkpoint
 /// advances again. Returns only on error: after the last kill it stays pending while the measurement continues.
 pub async fn kill_leaders(
     nodes: &mut Nodes,
     cluster: &Cluster,
-    progress: &Progress,
+    progress: &BenchProgress,
     times: u32,
     standstills: &mut Latencies,
 ) -> Result<Infallible> {
@@ -32,10 +32,10 @@ pub async fn kill_leaders(
         let leader = nodes.leader_other_than(0, cluster).await?;
         let killed = Instant::now();
         nodes.kill(leader).await?;
-        sleep(ECHO).await;
-        let before = Progress::read(&progress.done);
-        while Progress::read(&progress.done) == before {
-            sleep(LOOK_EVERY).await;
+        sleep(GRACE_AFTER_KILL).await;
+        let before = BenchProgress::read(&progress.done);
+        while BenchProgress::read(&progress.done) == before {
+            sleep(POLL_INTERVAL).await;
         }
         standstills.record(killed.elapsed());
         nodes.start(leader)?;

@@ -36,7 +36,7 @@ use anyhow::Result;
 use futures_util::future::LocalBoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use ordo_cli_support::args::Global;
-use ordo_cli_support::nodes::Interrupted;
+use ordo_cli_support::nodes::InterruptedError;
 use ordo_cli_support::output::Output;
 use ordo_cli_support::shutdown::Signals;
 use rand::RngExt;
@@ -45,11 +45,11 @@ use comparison::{Comparison, Run};
 use latency::Latencies;
 use preload::Preload;
 use report::Report;
-use scenario::Scenario;
-use step::Clients;
+use scenario::BenchScenario;
+use step::BenchClients;
 use sweep::Sweep;
-use target::Target;
-use workload::Workload;
+use target::BenchCluster;
+use workload::BenchWorkload;
 
 /// Arguments of `ordo bench`.
 #[derive(Clone, Debug, clap::Args)]
@@ -61,19 +61,19 @@ use workload::Workload;
 )]
 pub struct Args {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<BenchSubcommand>,
     #[command(flatten)]
-    scenario: Scenario,
+    scenario: BenchScenario,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum What {
+enum BenchSubcommand {
     /// Measure this machine's limits: disk syncs and writes, loopback TCP and memory copies.
     Limits(limits::Args),
 }
 
 /// The result of a benchmark: a single run, a `--sweep` over rates, or a `--tls` comparison.
-enum Measured {
+enum BenchResult {
     Once(Report),
     Sweep(Sweep),
     Comparison(Comparison),
@@ -88,14 +88,14 @@ pub fn run(global: &Global, args: Args) -> LocalBoxFuture<'_, Result<ExitCode>> 
 
 async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     let output = Output::new(global.output);
-    if let Some(What::Limits(args)) = args.what {
+    if let Some(BenchSubcommand::Limits(args)) = args.what {
         output.card(&args.measure().await?)?;
         return Ok(ExitCode::SUCCESS);
     }
     let scenario = args.scenario;
     scenario.check()?;
     let mut signals = Signals::new()?;
-    let workload = Arc::new(Workload::new(
+    let workload = Arc::new(BenchWorkload::new(
         rand::rng().random_range(1..=u32::MAX),
         scenario.interfaces as usize,
         scenario.payload,
@@ -103,10 +103,10 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     ));
     let bar = bar();
     let mut on_a_cluster = async |secure| {
-        let mut target = Target::new(global, &scenario, secure)?;
+        let mut target = BenchCluster::new(global, &scenario, secure)?;
         let measured = tokio::select! {
             measured = measure(&scenario, &workload, &mut target, &bar) => measured,
-            () = signals.arrived() => Err(Interrupted.into()),
+            () = signals.recv() => Err(InterruptedError.into()),
         };
         bar.set_message("cleaning up");
         anyhow::Ok((measured, target.end(&workload).await))
@@ -118,13 +118,13 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     };
     bar.finish_and_clear();
     let judged = measured.and_then(|measured| match measured {
-        Measured::Once(report) => output.card(&report).map(|()| report.ok),
-        Measured::Sweep(sweep) => output.card(&sweep).map(|()| sweep.is_ok()),
-        Measured::Comparison(comparison) => output.card(&comparison).map(|()| comparison.ok),
+        BenchResult::Once(report) => output.card(&report).map(|()| report.ok),
+        BenchResult::Sweep(sweep) => output.card(&sweep).map(|()| sweep.is_ok()),
+        BenchResult::Comparison(comparison) => output.card(&comparison).map(|()| comparison.ok),
     });
     let is_interrupted = judged
         .as_ref()
-        .is_err_and(|error| error.is::<Interrupted>());
+        .is_err_and(|error| error.is::<InterruptedError>());
     if !matches!(judged, Ok(true))
         && !is_interrupted
         && let Ok(last_words) = &ended
@@ -146,16 +146,16 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
 async fn compare(
     pairs: u32,
     bar: &ProgressBar,
-    mut on_a_cluster: impl AsyncFnMut(bool) -> Result<(Result<Measured>, Result<String>)>,
-) -> Result<(Result<Measured>, Result<String>)> {
+    mut on_a_cluster: impl AsyncFnMut(bool) -> Result<(Result<BenchResult>, Result<String>)>,
+) -> Result<(Result<BenchResult>, Result<String>)> {
     let mut runs = Vec::new();
     let mut ended = Ok(String::new());
     for (secure, number) in comparison::order(pairs).zip(1..) {
-        let side = comparison::side(secure);
+        let side = comparison::cluster_label(secure);
         bar.set_prefix(format!("run {number} of {}, {side}  ", 2 * pairs));
         let measured;
         (measured, ended) = on_a_cluster(secure).await?;
-        let Ok(Measured::Once(report)) = measured else {
+        let Ok(BenchResult::Once(report)) = measured else {
             return Ok((measured, ended));
         };
         let is_ok = report.ok && ended.is_ok();
@@ -164,15 +164,15 @@ async fn compare(
             break;
         }
     }
-    Ok((Ok(Measured::Comparison(Comparison::of(runs))), ended))
+    Ok((Ok(BenchResult::Comparison(Comparison::of(runs))), ended))
 }
 
 async fn measure(
-    scenario: &Scenario,
-    workload: &Arc<Workload>,
-    target: &mut Target,
+    scenario: &BenchScenario,
+    workload: &Arc<BenchWorkload>,
+    target: &mut BenchCluster,
     bar: &ProgressBar,
-) -> Result<Measured> {
+) -> Result<BenchResult> {
     let limits = if scenario.limits {
         bar.set_message("measuring the machine's limits");
         Some(limits::measure(scenario.data_dir.clone()).await?)
@@ -181,20 +181,20 @@ async fn measure(
     };
     bar.set_message("starting the nodes");
     target.start().await?;
-    let mut clients = Clients::start(target, workload, scenario, bar).await?;
+    let mut clients = BenchClients::start(target, workload, scenario, bar).await?;
     if scenario.sweep {
         let sweep = Sweep::run(&mut clients, scenario, bar).await?;
-        return Ok(Measured::Sweep(sweep));
+        return Ok(BenchResult::Sweep(sweep));
     }
     let mut preload = None;
     if let Some(messages) = scenario.preload {
         bar.set_message("preloading");
-        let step = clients.step(messages, 0, bar).await?;
-        let took = step.took();
+        let step = clients.run_step(messages, 0, bar).await?;
+        let took = step.elapsed();
         let mut report = Report::of(step, None, scenario.payload);
         if !report.ok {
             report.problems.insert(0, "during --preload:".to_owned());
-            return Ok(Measured::Once(report));
+            return Ok(BenchResult::Once(report));
         }
         bar.set_message("waiting for compactions to settle");
         let quiet = Duration::from_secs(scenario.settle);
@@ -204,14 +204,14 @@ async fn measure(
     let progress = clients.progress();
     let mut standstills = Latencies::default();
     let mut step = tokio::select! {
-        step = clients.step(scenario.messages, scenario.rate, bar) => step?,
+        step = clients.run_step(scenario.messages, scenario.rate, bar) => step?,
         Err(error) = target.kill_leaders(&progress, scenario.kills, &mut standstills) => return Err(error),
     };
     step.problems.extend(target.backup_problem().await?);
     let mut report = Report::of(step, limits, scenario.payload);
     report.preload = preload;
-    report.after_kills(scenario.kills, &standstills);
-    Ok(Measured::Once(report))
+    report.add_kill_gaps(scenario.kills, &standstills);
+    Ok(BenchResult::Once(report))
 }
 
 fn bar() -> ProgressBar {

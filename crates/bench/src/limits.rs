@@ -13,11 +13,11 @@ use ordo_format::{Card, Row};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use super::report::{decimals, rounded};
-use super::step::Step;
+use super::report::{format_figure, rounded};
+use super::step::StepMeasurements;
 
 /// Duration of each timed measurement loop.
-const MEASURED_FOR: Duration = Duration::from_secs(1);
+const MEASUREMENT_TIME: Duration = Duration::from_secs(1);
 const MIB: usize = 1 << 20;
 /// Size of the file used to measure synced writes, equal to the size of a Raft log segment.
 const SEGMENT_BYTES: usize = 64 * MIB;
@@ -99,13 +99,13 @@ impl Limits {
     ///
     /// A disk limits both syncs and bytes: `sync_4k_s` is compared with the number of log syncs, and `sync_256k_s` with
     /// the written bytes in units of 256 KiB. `memcpy_mib_s` is compared with the payload bytes alone.
-    pub fn reached(&self, step: &Step, payload_bytes: usize) -> Vec<Reached> {
+    pub fn utilization(&self, step: &StepMeasurements, payload_bytes: usize) -> Vec<Reached> {
         let mib = |bytes: f64| bytes / MIB as f64;
-        let seconds = step.took().as_secs_f64().max(f64::EPSILON);
-        let usage = &step.used.usage;
-        let written: u64 = step.used.counts.written_bytes.iter().flatten().sum();
+        let seconds = step.elapsed().as_secs_f64().max(f64::EPSILON);
+        let usage = &step.resources.usage;
+        let written: u64 = step.resources.counts.written_bytes.iter().flatten().sum();
         let written = written as f64 / seconds;
-        let syncs = step.used.counts.log_syncs.unwrap_or(0) as f64 / seconds;
+        let syncs = step.resources.counts.log_syncs.unwrap_or(0) as f64 / seconds;
         let payloads = (step.messages * payload_bytes as u64) as f64 / seconds;
         let reached = [
             ("sync_4k_s", self.sync_4k_s, syncs),
@@ -141,7 +141,7 @@ fn syncs(directory: &Path, bytes: usize) -> io::Result<f64> {
     let data = vec![0x5a; bytes];
     let start = Instant::now();
     let mut count = 0;
-    while start.elapsed() < MEASURED_FOR {
+    while start.elapsed() < MEASUREMENT_TIME {
         file.write_all_at(&data, (count * bytes % SEGMENT_BYTES) as u64)?;
         file.sync_data()?;
         count += 1;
@@ -169,7 +169,7 @@ fn loopback() -> io::Result<f64> {
     let start = Instant::now();
     let sending = thread::spawn(move || -> io::Result<()> {
         let data = vec![0x5a; LARGE_BYTES];
-        while start.elapsed() < MEASURED_FOR {
+        while start.elapsed() < MEASUREMENT_TIME {
             sender.write_all(&data)?;
         }
         Ok(())
@@ -194,7 +194,7 @@ fn memcpy() -> f64 {
     let mut target = vec![0; SEGMENT_BYTES];
     let start = Instant::now();
     let mut copies = 0;
-    while start.elapsed() < MEASURED_FOR {
+    while start.elapsed() < MEASUREMENT_TIME {
         target.copy_from_slice(std::hint::black_box(&source));
         std::hint::black_box(&mut target);
         copies += 1;
@@ -204,7 +204,7 @@ fn memcpy() -> f64 {
 
 impl Card for Limits {
     fn properties(&self) -> Vec<(&'static str, String)> {
-        let rate = |value, unit: &str| format!("{} {unit} per second", decimals(value));
+        let rate = |value, unit: &str| format!("{} {unit} per second", format_figure(value));
         vec![
             ("fdatasync of 4 KiB", rate(self.sync_4k_s, "appends")),
             ("fdatasync of 256 KiB", rate(self.sync_256k_s, "appends")),
@@ -220,9 +220,9 @@ impl Row for Reached {
     fn cells(&self) -> Vec<String> {
         vec![
             self.limit.to_owned(),
-            decimals(self.machine),
-            decimals(self.used),
-            decimals(100.0 * self.fraction),
+            format_figure(self.machine),
+            format_figure(self.used),
+            format_figure(100.0 * self.fraction),
         ]
     }
 }

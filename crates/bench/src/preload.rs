@@ -7,11 +7,11 @@ use anyhow::Result;
 use serde::Serialize;
 use tokio::time::sleep;
 
-use super::report::{decimals, rounded};
-use super::target::{Meter, Reading};
+use super::report::{format_figure, rounded};
+use super::target::{Meter, MeterReading};
 
 /// Number of consecutive samples in which the nodes must be idle. Together the samples span the `--settle` time.
-const LOOKS: u32 = 4;
+const QUIET_SAMPLES: u32 = 4;
 /// Fraction of a core at which a node counts as busy. CPU usage is needed to detect a running compaction, whose bytes
 /// are counted only when it ends.
 const BUSY_SHARE: f64 = 0.25;
@@ -41,9 +41,9 @@ impl Preload {
         took: Duration,
     ) -> Result<Self> {
         let start = Instant::now();
-        let pause = quiet / LOOKS;
+        let pause = quiet / QUIET_SAMPLES;
         let mut quiet_looks = 0;
-        while quiet_looks < LOOKS && (quiet_looks > 0 || start.elapsed() < BUSY_MAX) {
+        while quiet_looks < QUIET_SAMPLES && (quiet_looks > 0 || start.elapsed() < BUSY_MAX) {
             let begin = meter.begin().await?;
             sleep(pause).await;
             quiet_looks = if is_quiet(&meter.end(&begin).await?, pause) {
@@ -55,7 +55,7 @@ impl Preload {
         Ok(Self {
             messages,
             msgs_s: rounded(messages as f64 / took.as_secs_f64().max(f64::EPSILON)),
-            settled: quiet_looks == LOOKS,
+            settled: quiet_looks == QUIET_SAMPLES,
             waited_s: rounded(start.elapsed().as_secs_f64()),
         })
     }
@@ -65,18 +65,18 @@ impl Preload {
         format!(
             "{} messages at {} per second; compactions {} after {} s",
             indicatif::HumanCount(self.messages),
-            decimals(self.msgs_s),
+            format_figure(self.msgs_s),
             if self.settled {
                 "had settled"
             } else {
                 "had NOT settled"
             },
-            decimals(self.waited_s)
+            format_figure(self.waited_s)
         )
     }
 }
 
-fn is_quiet(used: &Reading, within: Duration) -> bool {
+fn is_quiet(used: &MeterReading, within: Duration) -> bool {
     let compacted: u64 = used.counts.compaction_bytes.iter().flatten().sum();
     let busy = within.mul_f64(BUSY_SHARE);
     compacted == 0 && used.usage.nodes().all(|node| node.cpu < busy)
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_node_that_compacts_or_is_busy_has_not_settled() {
-        let mut used = step().used;
+        let mut used = step().resources;
         let second = Duration::from_secs(1);
         assert!(!is_quiet(&used, second));
         used.counts.compaction_bytes = vec![Some(0)];

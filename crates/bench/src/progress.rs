@@ -9,7 +9,7 @@ const NAMED_MAX: usize = 10;
 
 /// The message counters of a benchmark run, cumulative over all steps, and the checks that have failed.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct BenchProgress {
     /// Number of interfaces for which the benchmark's consumer has received a grant.
     pub granted: AtomicU64,
     /// Number of messages delivered to the consumer.
@@ -28,7 +28,7 @@ struct Problems {
     more: u64,
 }
 
-impl Progress {
+impl BenchProgress {
     /// Adds `messages` to one of the counters.
     pub fn count(counter: &AtomicU64, messages: u64) {
         counter.fetch_add(messages, Ordering::Relaxed);
@@ -40,7 +40,7 @@ impl Progress {
     }
 
     /// Records a failed check, which makes the run fail.
-    pub fn wrong(&self, problem: String) {
+    pub fn record_problem(&self, problem: String) {
         let mut problems = self.problems();
         if problems.named.len() < NAMED_MAX {
             problems.named.push(problem);
@@ -50,7 +50,7 @@ impl Progress {
     }
 
     /// Returns true if a problem was recorded since the last call of `take_problems`.
-    pub fn is_wrong(&self) -> bool {
+    pub fn has_problems(&self) -> bool {
         !self.problems().named.is_empty()
     }
 

@@ -10,9 +10,9 @@ const PARTS: usize = 4;
 #[derive(Debug)]
 pub struct Quarters {
     /// Number of messages per quarter.
-    each: f64,
+    messages_per_quarter: f64,
     /// The previous sample: seconds since the start of the step, and number of completed messages.
-    last: (f64, f64),
+    last_sample: (f64, f64),
     /// Seconds from the start to the end of each finished quarter.
     ends: Vec<f64>,
 }
@@ -20,20 +20,20 @@ pub struct Quarters {
 impl Quarters {
     pub fn of(messages: u64) -> Self {
         Self {
-            each: messages as f64 / PARTS as f64,
-            last: (0.0, 0.0),
+            messages_per_quarter: messages as f64 / PARTS as f64,
+            last_sample: (0.0, 0.0),
             ends: Vec::new(),
         }
     }
 
     /// Records that `done` messages were complete at `now`. The end of a quarter is interpolated linearly between two
     /// samples.
-    pub fn look(&mut self, now: Duration, done: u64) {
+    pub fn record_sample(&mut self, now: Duration, done: u64) {
         let now = now.as_secs_f64();
         let done = done as f64;
-        let (before, done_before) = std::mem::replace(&mut self.last, (now, done));
+        let (before, done_before) = std::mem::replace(&mut self.last_sample, (now, done));
         for quarter in self.ends.len() + 1..=PARTS {
-            let end = self.each * quarter as f64;
+            let end = self.messages_per_quarter * quarter as f64;
             if end <= done {
                 let part = (end - done_before) / (done - done_before);
                 self.ends.push(before + part * (now - before));
@@ -45,7 +45,8 @@ impl Quarters {
     pub fn rates(&self) -> Vec<f64> {
         let starts = std::iter::once(&0.0).chain(&self.ends);
         let times = starts.zip(&self.ends).map(|(start, end)| end - start);
-        let rates = times.map(|seconds| rounded(self.each / seconds.max(f64::EPSILON)));
+        let rates =
+            times.map(|seconds| rounded(self.messages_per_quarter / seconds.max(f64::EPSILON)));
         rates.collect()
     }
 }
@@ -58,10 +59,10 @@ mod tests {
     fn each_quarter_has_its_own_rate_also_if_several_end_between_two_looks() {
         let mut quarters = Quarters::of(400);
         for (seconds, done) in [(0, 0), (1, 200), (2, 200), (3, 300)] {
-            quarters.look(Duration::from_secs(seconds), done);
+            quarters.record_sample(Duration::from_secs(seconds), done);
         }
         assert_eq!(quarters.rates(), [200.0, 200.0, 50.0]);
-        quarters.look(Duration::from_secs(13), 400);
+        quarters.record_sample(Duration::from_secs(13), 400);
         assert_eq!(quarters.rates(), [200.0, 200.0, 50.0, 10.0]);
     }
 }

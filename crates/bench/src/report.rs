@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::latency::{Latencies, LatencySummary};
 use super::limits::{Limits, Reached};
 use super::preload::Preload;
-use super::step::Step;
+use super::step::StepMeasurements;
 use super::usage::ProcessUsage;
 
 /// The results of one benchmark step. Per-message figures for CPU time and bytes are divided by the number of messages
@@ -71,24 +71,25 @@ pub struct Report {
     pub limits: Vec<Reached>,
 }
 
-impl Step {
+impl StepMeasurements {
     /// Returns the time from the start of the step until the last checkpoint, or with `--mode ingest` until the last
     /// message was accepted.
-    pub fn took(&self) -> Duration {
-        let received = self.received.as_ref();
-        received.map_or(self.answers.took, |received| received.took)
+    pub fn elapsed(&self) -> Duration {
+        let received = self.deliveries.as_ref();
+        received.map_or(self.ingest.elapsed, |received| received.elapsed)
     }
 }
 
 impl Report {
     /// Computes the figures of a step, and checks that every message was accepted and, if there is a consumer,
     /// delivered or skipped.
-    pub fn of(step: Step, limits: Option<Limits>, payload_bytes: usize) -> Self {
-        let limits = limits.map_or_else(Vec::new, |limits| limits.reached(&step, payload_bytes));
+    pub fn of(step: StepMeasurements, limits: Option<Limits>, payload_bytes: usize) -> Self {
+        let limits =
+            limits.map_or_else(Vec::new, |limits| limits.utilization(&step, payload_bytes));
         let messages = step.messages as f64;
         let per_msg = |count: Option<u64>| count.map(|count| rounded(count as f64 / messages));
-        let usage = &step.used.usage;
-        let counts = &step.used.counts;
+        let usage = &step.resources.usage;
+        let counts = &step.resources.counts;
         let nodes = |value: fn(&ProcessUsage) -> Option<f64>| {
             let nodes = usage.nodes();
             let values = nodes.filter_map(|node| Some((node.name.clone(), rounded(value(node)?))));
@@ -102,35 +103,35 @@ impl Report {
         };
         let of_each = |cpu: Duration| rounded(cpu.as_secs_f64() * 1e6 / messages);
         let processes = usage.processes.iter();
-        let seconds = step.took().as_secs_f64().max(f64::EPSILON);
+        let seconds = step.elapsed().as_secs_f64().max(f64::EPSILON);
         let percent = |cpu: Duration| rounded(100.0 * cpu.as_secs_f64() / seconds);
         let commands = counts.commands.zip(counts.entries);
         let mut problems = step.problems;
         let arrived = step.delivered + step.skipped;
-        let accepted = step.answers.accepted;
+        let accepted = step.ingest.accepted;
         let sent = step.messages;
         if accepted != sent {
             problems.push(format!("{accepted} of {sent} messages were accepted"));
         }
-        if step.received.is_some() && arrived != sent {
+        if step.deliveries.is_some() && arrived != sent {
             problems.push(format!("{arrived} deliveries arrived for {sent} messages"));
         }
         Self {
             options: step.options,
             preload: None,
             e2e_msgs_s: step
-                .received
+                .deliveries
                 .as_ref()
-                .map(|received| a_second(arrived, received.took)),
-            acked_msgs_s: a_second(accepted, step.answers.took),
+                .map(|received| per_second(arrived, received.elapsed)),
+            acked_msgs_s: per_second(accepted, step.ingest.elapsed),
             quarters_msgs_s: step.quarters,
-            ack_latency: step.answers.latencies.summary(),
+            ack_latency: step.ingest.latencies.summary(),
             delivery_latency: step
-                .received
+                .deliveries
                 .as_ref()
                 .and_then(|received| received.arrivals.summary()),
             e2e_latency: step
-                .received
+                .deliveries
                 .and_then(|received| received.latencies.summary()),
             standstill: None,
             machine_cpu_us_per_msg: of_each(usage.machine_cpu),
@@ -159,7 +160,7 @@ impl Report {
 
     /// Adds the delivery gaps measured after leader kills. Fails the report if the run ended before all `kills` were
     /// measured.
-    pub fn after_kills(&mut self, kills: u32, standstills: &Latencies) {
+    pub fn add_kill_gaps(&mut self, kills: u32, standstills: &Latencies) {
         let seen = standstills.count();
         if seen < u64::from(kills) {
             self.ok = false;
@@ -171,7 +172,7 @@ impl Report {
     }
 }
 
-fn a_second(messages: u64, time: Duration) -> f64 {
+fn per_second(messages: u64, time: Duration) -> f64 {
     rounded(messages as f64 / time.as_secs_f64().max(f64::EPSILON))
 }
 
@@ -181,7 +182,7 @@ pub fn rounded(value: f64) -> f64 {
 }
 
 /// Formats a figure for display, with about three significant digits, or as a whole number from 100 up.
-pub fn decimals(value: f64) -> String {
+pub fn format_figure(value: f64) -> String {
     match value {
         0.0..0.995 => format!("{value:.3}"),
         0.995..9.95 => format!("{value:.2}"),
@@ -191,10 +192,10 @@ pub fn decimals(value: f64) -> String {
 }
 
 /// Formats a map from process name to figure as a comma-separated list followed by `unit`.
-fn each(values: &BTreeMap<String, f64>, unit: &str) -> String {
+fn format_per_process(values: &BTreeMap<String, f64>, unit: &str) -> String {
     let values = values
         .iter()
-        .map(|(name, value)| format!("{name} {}", decimals(*value)));
+        .map(|(name, value)| format!("{name} {}", format_figure(*value)));
     let values: Vec<_> = values.collect();
     if values.is_empty() {
         String::new()
@@ -219,7 +220,7 @@ impl Row for LatencyRow {
             p999_ms,
             max_ms,
         } = *summary;
-        let figures = [p50_ms, p90_ms, p99_ms, p999_ms, max_ms].map(decimals);
+        let figures = [p50_ms, p90_ms, p99_ms, p999_ms, max_ms].map(format_figure);
         std::iter::once((*what).to_owned()).chain(figures).collect()
     }
 }
@@ -227,11 +228,13 @@ impl Row for LatencyRow {
 impl Card for Report {
     fn properties(&self) -> Vec<(&'static str, String)> {
         let figure = |value: Option<f64>, unit: &str| {
-            value.map_or_else(String::new, |value| format!("{} {unit}", decimals(value)))
+            value.map_or_else(String::new, |value| {
+                format!("{} {unit}", format_figure(value))
+            })
         };
         let delivered = HumanCount(self.delivered);
         let skipped = HumanCount(self.skipped);
-        let quarters = self.quarters_msgs_s.iter().map(|rate| decimals(*rate));
+        let quarters = self.quarters_msgs_s.iter().map(|rate| format_figure(*rate));
         let quarters = quarters.reduce(|earlier, rate| format!("{earlier}, {rate}"));
         vec![
             (
@@ -262,18 +265,27 @@ impl Card for Report {
                 "CPU",
                 format!(
                     "{} µs per message on the whole machine, {} of them in these processes",
-                    decimals(self.machine_cpu_us_per_msg),
-                    decimals(self.cpu_us_per_msg.values().sum())
+                    format_figure(self.machine_cpu_us_per_msg),
+                    format_figure(self.cpu_us_per_msg.values().sum())
                 ),
             ),
-            ("per process", each(&self.cpu_us_per_msg, "µs per message")),
-            ("load", each(&self.core_percent, "percent of a core")),
-            ("disk", each(&self.disk_bytes_per_msg, "bytes per message")),
+            (
+                "per process",
+                format_per_process(&self.cpu_us_per_msg, "µs per message"),
+            ),
+            (
+                "load",
+                format_per_process(&self.core_percent, "percent of a core"),
+            ),
+            (
+                "disk",
+                format_per_process(&self.disk_bytes_per_msg, "bytes per message"),
+            ),
             (
                 "compaction",
-                each(&self.compaction_bytes_per_msg, "bytes per message"),
+                format_per_process(&self.compaction_bytes_per_msg, "bytes per message"),
             ),
-            ("memory", each(&self.rss_mib, "MiB")),
+            ("memory", format_per_process(&self.rss_mib, "MiB")),
             ("entries", figure(self.entries_per_msg, "per message")),
             ("commands", figure(self.commands_per_entry, "per entry")),
             (
@@ -305,16 +317,16 @@ impl Card for Report {
 #[cfg(test)]
 pub(crate) mod tests {
 
-    use super::super::counters::Counts;
-    use super::super::feed::Answers;
+    use super::super::counters::NodeCounterValues;
+    use super::super::feed::IngestMeasurements;
     use super::super::latency::Latencies;
-    use super::super::sink::Received;
-    use super::super::target::Reading;
-    use super::super::usage::{BENCH, Usage};
+    use super::super::sink::DeliveryMeasurements;
+    use super::super::target::MeterReading;
+    use super::super::usage::{BENCH, MachineUsage};
     use super::*;
 
     /// 1,000 messages in two seconds, of which ten fail.
-    pub(crate) fn step() -> Step {
+    pub(crate) fn step() -> StepMeasurements {
         let process = |name: &str, ms| ProcessUsage {
             name: name.to_owned(),
             cpu: Duration::from_millis(ms),
@@ -324,29 +336,29 @@ pub(crate) mod tests {
         latencies.record(Duration::from_millis(5));
         let mut arrivals = Latencies::default();
         arrivals.record(Duration::from_millis(2));
-        Step {
+        StepMeasurements {
             options: Vec::new(),
             messages: 1_000,
             quarters: vec![500.0; 4],
-            answers: Answers {
+            ingest: IngestMeasurements {
                 latencies: latencies.clone(),
                 accepted: 1_000,
-                took: Duration::from_secs(1),
+                elapsed: Duration::from_secs(1),
             },
-            received: Some(Received {
+            deliveries: Some(DeliveryMeasurements {
                 arrivals,
                 latencies,
-                took: Duration::from_secs(2),
+                elapsed: Duration::from_secs(2),
             }),
             delivered: 990,
             skipped: 10,
-            used: Reading {
-                usage: Usage {
+            resources: MeterReading {
+                usage: MachineUsage {
                     machine_cpu: Duration::from_millis(100),
                     loopback_bytes: 0,
                     processes: vec![process("node1", 30), process(BENCH, 20)],
                 },
-                counts: Counts {
+                counts: NodeCounterValues {
                     entries: Some(50),
                     commands: Some(5_000),
                     log_syncs: None,
@@ -391,12 +403,12 @@ pub(crate) mod tests {
 
     #[test]
     fn what_is_missing_or_was_not_accepted_makes_a_run_wrong() {
-        let missing = Step {
+        let missing = StepMeasurements {
             delivered: 989,
             ..step()
         };
         let mut refused = step();
-        refused.answers.accepted = 999;
+        refused.ingest.accepted = 999;
         let mut wrong = step();
         wrong
             .problems
@@ -410,7 +422,7 @@ pub(crate) mod tests {
 
     #[test]
     fn figures_have_about_three_digits() {
-        let texts = [0.0, 0.01234, 0.9999, 12.34, 99.96, 250_000.4].map(decimals);
+        let texts = [0.0, 0.01234, 0.9999, 12.34, 99.96, 250_000.4].map(format_figure);
         assert_eq!(texts, ["0.000", "0.012", "1.00", "12.3", "100", "250,000"]);
     }
 }

@@ -22,7 +22,7 @@ const IN_FLIGHT: u64 = 50_000;
 const IN_FLIGHT_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct Scenario {
+pub struct BenchScenario {
     /// Number of messages.
     #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=300_000_000))]
     pub messages: u64,
@@ -151,7 +151,7 @@ pub enum Mode {
     Ingest,
 }
 
-impl Scenario {
+impl BenchScenario {
     /// Rejects combinations of options that cannot work, before a cluster is started.
     pub fn check(&self) -> Result<(), UsageError> {
         if self.chained && (self.stages == 1 || self.mode == Mode::Ingest) {
@@ -232,7 +232,7 @@ mod tests {
         args: crate::Args,
     }
 
-    fn scenario(line: &[&str]) -> Result<Scenario, clap::Error> {
+    fn scenario(line: &[&str]) -> Result<BenchScenario, clap::Error> {
         Ok(Line::try_parse_from([&["bench"], line].concat())?
             .args
             .scenario)
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn the_projects_measure_is_the_default() {
         let scenario = scenario(&[]).unwrap();
-        let Scenario {
+        let BenchScenario {
             interfaces,
             payload,
             stages,

@@ -14,11 +14,11 @@ pub struct Schedule {
     start: Instant,
     first: u64,
     end: u64,
-    pace: Pace,
+    pace: SendPacing,
 }
 
 #[derive(Debug)]
-enum Pace {
+enum SendPacing {
     /// A fixed number of messages is due per second.
     Rate(u64),
     /// A message is due as soon as the in-flight limit lets it be sent. Holds each message's send time, in nanoseconds
@@ -31,8 +31,8 @@ impl Schedule {
     /// each message is due as soon as it can be sent.
     pub fn begin(first: u64, count: u64, rate: u64) -> Self {
         let pace = match rate {
-            0 => Pace::AsFastAsPossible((0..count).map(|_| AtomicU64::new(0)).collect()),
-            rate => Pace::Rate(rate),
+            0 => SendPacing::AsFastAsPossible((0..count).map(|_| AtomicU64::new(0)).collect()),
+            rate => SendPacing::Rate(rate),
         };
         Self {
             start: Instant::now(),
@@ -60,18 +60,18 @@ impl Schedule {
     /// Returns the exclusive upper bound of the message numbers that are due by `now`.
     pub fn due_by(&self, now: Duration) -> u64 {
         match self.pace {
-            Pace::Rate(rate) => {
+            SendPacing::Rate(rate) => {
                 let due = now.as_nanos() * u128::from(rate) / u128::from(NANOS) + 1;
                 u64::try_from(due).map_or(self.end, |due| self.end.min(self.first + due))
             }
-            Pace::AsFastAsPossible(_) => self.end,
+            SendPacing::AsFastAsPossible(_) => self.end,
         }
     }
 
     /// Records `now` as the due time of message `number`, which is about to be sent. Does nothing if the schedule has a
     /// fixed rate.
-    pub fn sending(&self, number: u64, now: Duration) {
-        if let Pace::AsFastAsPossible(sent) = &self.pace {
+    pub fn record_send(&self, number: u64, now: Duration) {
+        if let SendPacing::AsFastAsPossible(sent) = &self.pace {
             let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
             // Relaxed ordering suffices: the time is read only after the message or its response has been received,
             // which happens after this store.
@@ -83,8 +83,8 @@ impl Schedule {
     pub fn due(&self, number: u64) -> Duration {
         let place = number - self.first;
         Duration::from_nanos(match &self.pace {
-            Pace::Rate(rate) => place * NANOS / rate,
-            Pace::AsFastAsPossible(sent) => sent[place as usize].load(Ordering::Relaxed),
+            SendPacing::Rate(rate) => place * NANOS / rate,
+            SendPacing::AsFastAsPossible(sent) => sent[place as usize].load(Ordering::Relaxed),
         })
     }
 }
@@ -119,7 +119,7 @@ mod tests {
     fn without_a_rate_a_message_is_due_when_it_is_sent() {
         let schedule = Schedule::begin(5, 3, 0);
         assert_eq!(schedule.due_by(Duration::ZERO), 8);
-        schedule.sending(6, Duration::from_millis(20));
+        schedule.record_send(6, Duration::from_millis(20));
         assert_eq!(schedule.due(6), Duration::from_millis(20));
     }
 }

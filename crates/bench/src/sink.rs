@@ -13,16 +13,16 @@ use ordo_client::{Checkpoint, Cluster, ConsumeError, Consumer, Subscription};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::checker::{Arrived, Checker};
+use super::checker::{DeliveredItem, DeliveryChecker};
 use super::latency::Latencies;
-use super::progress::Progress;
+use super::progress::BenchProgress;
 use super::schedule::Schedule;
-use super::workload::Workload;
+use super::workload::BenchWorkload;
 
 /// Receives, checks and acknowledges the deliveries of all interfaces until dropped.
-pub struct Sink {
+pub struct DeliverySink {
     checkpoints: Arc<Mutex<Checkpoints>>,
-    arrivals: Arc<Mutex<Arrivals>>,
+    arrivals: Arc<Mutex<ArrivalLatencies>>,
     receiving: JoinHandle<Result<(), ConsumeError>>,
     /// Kept only so that the consumers stay open until the sink is dropped.
     _consumers: Vec<Consumer>,
@@ -31,8 +31,8 @@ pub struct Sink {
 /// Tracks the checkpoints that the cluster has committed. A message counts as complete only once a checkpoint covers
 /// it, because until then it may be delivered again.
 struct Checkpoints {
-    workload: Arc<Workload>,
-    progress: Arc<Progress>,
+    workload: Arc<BenchWorkload>,
+    progress: Arc<BenchProgress>,
     /// The highest checkpoint of each interface, by index; `None` until the consumer has the grant.
     recorded: Vec<Option<u64>>,
     /// The schedule of the current step, from which `latencies` and `last` are measured.
@@ -43,28 +43,28 @@ struct Checkpoints {
 }
 
 /// The schedule of the current step, and the latencies with which its messages reached the consumer.
-struct Arrivals {
+struct ArrivalLatencies {
     schedule: Arc<Schedule>,
     latencies: Latencies,
 }
 
 /// Measurements of the deliveries in one step.
-pub struct Received {
+pub struct DeliveryMeasurements {
     /// Time from when each message was due to be sent until the consumer received it. Skip markers are excluded.
     pub arrivals: Latencies,
     /// Time from when each message was due to be sent until a checkpoint that covers it was durable on a quorum.
     /// Messages selected to fail are excluded, because their latency is dominated by retry backoff.
     pub latencies: Latencies,
     /// Time from the start of the step until the last checkpoint was committed.
-    pub took: Duration,
+    pub elapsed: Duration,
 }
 
-impl Sink {
+impl DeliverySink {
     /// Starts `consumers` consumers, and divides the subscriptions to all interfaces among them.
     pub fn start(
         cluster: &Cluster,
-        workload: &Arc<Workload>,
-        progress: &Arc<Progress>,
+        workload: &Arc<BenchWorkload>,
+        progress: &Arc<BenchProgress>,
         consumers: u32,
     ) -> Result<Self> {
         let checkpoints = Arc::new(Mutex::new(Checkpoints {
@@ -75,7 +75,9 @@ impl Sink {
             latencies: Latencies::default(),
             last: Duration::ZERO,
         }));
-        let arrivals = Arc::new(Mutex::new(Arrivals::of(Arc::new(Schedule::begin(0, 0, 0)))));
+        let arrivals = Arc::new(Mutex::new(ArrivalLatencies::of(Arc::new(Schedule::begin(
+            0, 0, 0,
+        )))));
         let consumers = (1..=consumers).map(|number| {
             // The callback must not block the consumer's task. This lock is safe to take there, because it is only held
             // briefly.
@@ -113,7 +115,7 @@ impl Sink {
 
     /// Resets the measurements for the step with this schedule. All deliveries of the previous step must have arrived.
     pub fn begin(&self, schedule: &Arc<Schedule>) {
-        *self.arrivals.lock() = Arrivals::of(Arc::clone(schedule));
+        *self.arrivals.lock() = ArrivalLatencies::of(Arc::clone(schedule));
         let mut checkpoints = self.checkpoints.lock();
         checkpoints.schedule = Arc::clone(schedule);
         checkpoints.latencies = Latencies::default();
@@ -121,17 +123,17 @@ impl Sink {
     }
 
     /// Takes the measurements made since the last call of `begin`.
-    pub fn received(&self) -> Received {
+    pub fn take_measurements(&self) -> DeliveryMeasurements {
         let mut checkpoints = self.checkpoints.lock();
-        Received {
+        DeliveryMeasurements {
             arrivals: std::mem::take(&mut self.arrivals.lock().latencies),
             latencies: std::mem::take(&mut checkpoints.latencies),
-            took: checkpoints.last,
+            elapsed: checkpoints.last,
         }
     }
 
     /// Describes up to ten interfaces whose checkpoint does not yet cover all of their messages numbered below `end`.
-    pub fn missing(&self, end: u64) -> Vec<String> {
+    pub fn describe_missing(&self, end: u64) -> Vec<String> {
         let checkpoints = self.checkpoints.lock();
         let workload = &checkpoints.workload;
         let behind = checkpoints.recorded.iter().enumerate();
@@ -161,7 +163,7 @@ impl Sink {
     }
 }
 
-impl Drop for Sink {
+impl Drop for DeliverySink {
     fn drop(&mut self) {
         self.receiving.abort();
     }
@@ -173,7 +175,7 @@ impl Checkpoints {
             return;
         };
         let Some(before) = self.recorded[interface].replace(checkpoint.sequence) else {
-            Progress::count(&self.progress.granted, 1);
+            BenchProgress::count(&self.progress.granted, 1);
             return;
         };
         // A new grant may report a checkpoint that was already counted.
@@ -190,11 +192,11 @@ impl Checkpoints {
             }
         }
         self.last = now;
-        Progress::count(&self.progress.done, checkpoint.sequence - before);
+        BenchProgress::count(&self.progress.done, checkpoint.sequence - before);
     }
 }
 
-impl Arrivals {
+impl ArrivalLatencies {
     fn of(schedule: Arc<Schedule>) -> Self {
         Self {
             schedule,
@@ -216,27 +218,27 @@ impl Arrivals {
 async fn receive(
     mut subscription: Subscription,
     interface: usize,
-    workload: Arc<Workload>,
-    progress: Arc<Progress>,
-    arrivals: Arc<Mutex<Arrivals>>,
+    workload: Arc<BenchWorkload>,
+    progress: Arc<BenchProgress>,
+    arrivals: Arc<Mutex<ArrivalLatencies>>,
 ) -> Result<(), ConsumeError> {
-    let mut checker = Checker::new(interface);
+    let mut checker = DeliveryChecker::new(interface);
     while let Some(delivery) = subscription.next().await {
         let delivery = delivery?;
-        let arrived = Arrived::of(&delivery, &workload);
+        let arrived = DeliveredItem::of(&delivery, &workload);
         let sequence = delivery.sequence();
         let message_id = delivery.message_id();
         if let Err(problem) = checker.check(&workload, sequence, message_id, arrived) {
-            progress.wrong(problem);
+            progress.record_problem(problem);
         }
-        if let Arrived::Message(Some(number)) = arrived {
+        if let DeliveredItem::Message(Some(number)) = arrived {
             arrivals.lock().record(number);
         }
         let counter = match arrived {
-            Arrived::Message(_) => &progress.delivered,
-            Arrived::Skip(_) => &progress.skipped,
+            DeliveredItem::Message(_) => &progress.delivered,
+            DeliveredItem::Skip(_) => &progress.skipped,
         };
-        Progress::count(counter, 1);
+        BenchProgress::count(counter, 1);
         delivery.ack();
     }
     Ok(())

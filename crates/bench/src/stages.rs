@@ -11,8 +11,8 @@ use ordo_client::proto::{InterfaceConfig, StageConfig};
 use ordo_client::{Admin, Assignment, Cluster, Outcome, Worker};
 use tokio::time::sleep;
 
-use super::scenario::{Mode, Scenario};
-use super::workload::Workload;
+use super::scenario::{BenchScenario, Mode};
+use super::workload::BenchWorkload;
 
 /// Maximum number of concurrent admin calls: half of a node's limit per connection.
 const CALLS_MAX: usize = 512;
@@ -27,8 +27,8 @@ pub const DEDUP_MESSAGES: u32 = 1_000;
 /// Creates all interfaces of the workload, with concurrent calls.
 pub async fn create_interfaces(
     admin: &Admin,
-    workload: &Workload,
-    scenario: &Scenario,
+    workload: &BenchWorkload,
+    scenario: &BenchScenario,
 ) -> Result<()> {
     let config = interface_config(workload, scenario);
     let names = workload.names().iter();
@@ -48,7 +48,7 @@ pub async fn create_interfaces(
 }
 
 /// Deletes all interfaces with this run's prefix, discarding their messages.
-pub async fn delete_interfaces(admin: &Admin, workload: &Workload) -> Result<()> {
+pub async fn delete_interfaces(admin: &Admin, workload: &BenchWorkload) -> Result<()> {
     let interfaces = admin.all_interfaces(&workload.prefix()).await?;
     let calls = interfaces
         .iter()
@@ -57,7 +57,7 @@ pub async fn delete_interfaces(admin: &Admin, workload: &Workload) -> Result<()>
     Ok(calls.try_for_each(|()| ready(Ok(()))).await?)
 }
 
-fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig {
+fn interface_config(workload: &BenchWorkload, scenario: &BenchScenario) -> InterfaceConfig {
     let stages = (1..=scenario.stages).map(|number| StageConfig {
         name: workload.stage(number),
         max_attempts: scenario.tries,
@@ -82,8 +82,8 @@ fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig
 /// stages, every worker serves all stages.
 pub fn start_workers(
     clusters: &[Cluster],
-    workload: &Arc<Workload>,
-    scenario: &Scenario,
+    workload: &Arc<BenchWorkload>,
+    scenario: &BenchScenario,
 ) -> Result<Vec<Worker>> {
     let places =
         (1..=scenario.stages).flat_map(|stage| (1..=scenario.workers).map(move |n| (stage, n)));

@@ -9,30 +9,30 @@ use indicatif::ProgressBar;
 use ordo_client::{Producer, Worker};
 use tokio::time::sleep;
 
-use super::feed::{Answers, Feed, Source};
-use super::progress::Progress;
+use super::feed::{IngestMeasurements, LoadContext, LoadGenerator};
+use super::progress::BenchProgress;
 use super::quarters::Quarters;
-use super::scenario::{Mode, Scenario};
+use super::scenario::{BenchScenario, Mode};
 use super::schedule::Schedule;
-use super::sink::{Received, Sink};
+use super::sink::{DeliveryMeasurements, DeliverySink};
 use super::stages::{DEDUP_MESSAGES, create_interfaces, start_workers};
-use super::target::{Meter, Reading, Target};
-use super::workload::Workload;
+use super::target::{BenchCluster, Meter, MeterReading};
+use super::workload::BenchWorkload;
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time without progress after which a step is aborted.
-const STANDSTILL_MAX: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time without progress after which a step is aborted once a check has failed. The timeout is short because, for
 /// example, a refused message will never be delivered.
-const STANDSTILL_WHEN_WRONG: Duration = Duration::from_secs(2);
+const STALL_TIMEOUT_AFTER_PROBLEM: Duration = Duration::from_secs(2);
 
 /// The producers, workers, consumers and resource meter of a benchmark run, which are reused for all steps.
-pub struct Clients {
-    workload: Arc<Workload>,
-    progress: Arc<Progress>,
+pub struct BenchClients {
+    workload: Arc<BenchWorkload>,
+    progress: Arc<BenchProgress>,
     producers: Arc<[Producer]>,
     /// The consumers; `None` with `--mode ingest`.
-    sink: Option<Sink>,
+    sink: Option<DeliverySink>,
     _workers: Vec<Worker>,
     meter: Meter,
     in_flight_max: u64,
@@ -42,35 +42,35 @@ pub struct Clients {
 }
 
 /// The raw measurements of one benchmark step, from which the report is computed.
-pub struct Step {
+pub struct StepMeasurements {
     /// The options that the report lists; see [`BenchScenario::options`].
     pub options: Vec<&'static str>,
     pub messages: u64,
     /// Completed messages per second, for each quarter of the step's messages.
     pub quarters: Vec<f64>,
-    pub answers: Answers,
+    pub ingest: IngestMeasurements,
     /// Measurements of the deliveries; `None` with `--mode ingest`.
-    pub received: Option<Received>,
+    pub deliveries: Option<DeliveryMeasurements>,
     pub delivered: u64,
     pub skipped: u64,
-    pub used: Reading,
+    pub resources: MeterReading,
     /// Descriptions of the checks that failed; empty if all passed.
     pub problems: Vec<String>,
 }
 
-impl Clients {
+impl BenchClients {
     /// Creates all interfaces, and starts the producers, workers and consumers. Returns once the consumers hold every
     /// grant.
     pub async fn start(
-        target: &Target,
-        workload: &Arc<Workload>,
-        scenario: &Scenario,
+        target: &BenchCluster,
+        workload: &Arc<BenchWorkload>,
+        scenario: &BenchScenario,
         bar: &ProgressBar,
     ) -> Result<Self> {
         bar.set_message(format!("creating {} interfaces", scenario.interfaces));
         create_interfaces(target.admin(), workload, scenario).await?;
         let identities = target.identities(workload, scenario).await?;
-        let progress = Arc::new(Progress::default());
+        let progress = Arc::new(BenchProgress::default());
         let producer = |_| {
             identities
                 .producer
@@ -84,8 +84,12 @@ impl Clients {
         let (workers, sink) = match scenario.mode {
             Mode::E2e => {
                 let workers = start_workers(&identities.workers, workload, scenario)?;
-                let sink =
-                    Sink::start(&identities.consumer, workload, &progress, scenario.clients)?;
+                let sink = DeliverySink::start(
+                    &identities.consumer,
+                    workload,
+                    &progress,
+                    scenario.clients,
+                )?;
                 (workers, Some(sink))
             }
             Mode::Ingest => (Vec::new(), None),
@@ -102,12 +106,12 @@ impl Clients {
             next: 0,
         };
         bar.set_message("subscribing to them");
-        clients.subscribed().await?;
+        clients.wait_for_grants().await?;
         Ok(clients)
     }
 
     /// Returns the run's shared progress counters.
-    pub fn progress(&self) -> Arc<Progress> {
+    pub fn progress(&self) -> Arc<BenchProgress> {
         Arc::clone(&self.progress)
     }
 
@@ -116,37 +120,42 @@ impl Clients {
         &self.meter
     }
 
-    async fn subscribed(&mut self) -> Result<()> {
+    async fn wait_for_grants(&mut self) -> Result<()> {
         let Some(sink) = &mut self.sink else {
             return Ok(());
         };
         let progress = Arc::clone(&self.progress);
-        let mut patience = Patience::new();
+        let mut patience = StallDetector::new();
         let all = self.workload.names().len() as u64;
         loop {
-            let granted = Progress::read(&progress.granted);
+            let granted = BenchProgress::read(&progress.granted);
             if granted == all {
                 return Ok(());
             }
             if let Some(failure) = sink.failure().await {
                 return Err(failure.context("subscribing"));
             }
-            if patience.is_over(granted, STANDSTILL_MAX) {
+            if patience.is_stalled(granted, STALL_TIMEOUT) {
                 bail!("only {granted} of {all} interfaces were assigned to the consumer");
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Sends `messages` messages at `rate` per second (0 for as fast as possible), waits until all are complete or the
     /// run stalls, and returns the measurements.
-    pub async fn step(&mut self, messages: u64, rate: u64, bar: &ProgressBar) -> Result<Step> {
+    pub async fn run_step(
+        &mut self,
+        messages: u64,
+        rate: u64,
+        bar: &ProgressBar,
+    ) -> Result<StepMeasurements> {
         bar.set_length(messages);
         bar.set_position(0);
         bar.reset_elapsed();
-        let counted = |progress: &Progress| {
-            let delivered = Progress::read(&progress.delivered);
-            (delivered, Progress::read(&progress.skipped))
+        let counted = |progress: &BenchProgress| {
+            let delivered = BenchProgress::read(&progress.delivered);
+            (delivered, BenchProgress::read(&progress.skipped))
         };
         let (delivered, skipped) = counted(&self.progress);
         let payloads = self.workload.payloads();
@@ -156,7 +165,7 @@ impl Clients {
         if let Some(sink) = &self.sink {
             sink.begin(&schedule);
         }
-        let source = Source {
+        let source = LoadContext {
             producers: Arc::clone(&self.producers),
             workload: Arc::clone(&self.workload),
             schedule: Arc::clone(&schedule),
@@ -164,39 +173,39 @@ impl Clients {
             in_flight_max: self.in_flight_max,
             done_when_accepted: self.sink.is_none(),
         };
-        let feed = Feed::start(source, payloads)?;
+        let feed = LoadGenerator::start(source, payloads)?;
         let mut quarters = Quarters::of(messages);
-        let complete = self.done(&schedule, &mut quarters, bar).await?;
+        let complete = self.wait_until_done(&schedule, &mut quarters, bar).await?;
         let used = self.meter.end(&begin).await;
         let used = used.context("reading the cluster's resource usage")?;
         let answers = feed.end(!complete).await?;
         let now = counted(&self.progress);
-        Ok(Step {
+        Ok(StepMeasurements {
             options: self.options.clone(),
             messages,
             quarters: quarters.rates(),
-            answers,
-            received: self.sink.as_ref().map(Sink::received),
+            ingest: answers,
+            deliveries: self.sink.as_ref().map(DeliverySink::take_measurements),
             delivered: now.0 - delivered,
             skipped: now.1 - skipped,
-            used,
+            resources: used,
             problems: self.progress.take_problems(),
         })
     }
 
     /// Waits until all messages of the schedule are complete. Returns false if progress stalls first.
-    async fn done(
+    async fn wait_until_done(
         &mut self,
         schedule: &Schedule,
         quarters: &mut Quarters,
         bar: &ProgressBar,
     ) -> Result<bool> {
-        let mut patience = Patience::new();
+        let mut patience = StallDetector::new();
         loop {
-            let done = Progress::read(&self.progress.done);
+            let done = BenchProgress::read(&self.progress.done);
             let of_step = done.saturating_sub(schedule.first());
             bar.set_position(of_step);
-            quarters.look(schedule.elapsed(), of_step);
+            quarters.record_sample(schedule.elapsed(), of_step);
             if done >= schedule.end() {
                 return Ok(true);
             }
@@ -205,34 +214,34 @@ impl Clients {
             {
                 return Err(failure.context("receiving"));
             }
-            let limit = if self.progress.is_wrong() {
-                STANDSTILL_WHEN_WRONG
+            let limit = if self.progress.has_problems() {
+                STALL_TIMEOUT_AFTER_PROBLEM
             } else {
-                STANDSTILL_MAX
+                STALL_TIMEOUT
             };
-            if patience.is_over(done, limit) {
+            if patience.is_stalled(done, limit) {
                 let missing = schedule.end() - done;
                 self.progress
-                    .wrong(format!("the run stalled with {missing} messages missing"));
+                    .record_problem(format!("the run stalled with {missing} messages missing"));
                 let named = self
                     .sink
                     .iter()
-                    .flat_map(|sink| sink.missing(schedule.end()));
-                named.for_each(|problem| self.progress.wrong(problem));
+                    .flat_map(|sink| sink.describe_missing(schedule.end()));
+                named.for_each(|problem| self.progress.record_problem(problem));
                 return Ok(false);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Detects that a counter has stopped changing.
-struct Patience {
+struct StallDetector {
     count: u64,
     since: Instant,
 }
 
-impl Patience {
+impl StallDetector {
     fn new() -> Self {
         Self {
             count: 0,
@@ -241,7 +250,7 @@ impl Patience {
     }
 
     /// Records the counter's current value, and returns true if the value has not changed for longer than `limit`.
-    fn is_over(&mut self, count: u64, limit: Duration) -> bool {
+    fn is_stalled(&mut self, count: u64, limit: Duration) -> bool {
         if count != self.count {
             (self.count, self.since) = (count, Instant::now());
         }

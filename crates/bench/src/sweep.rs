@@ -9,9 +9,9 @@ use ordo_format::{Card, Row};
 use plotters::prelude::*;
 use serde::Serialize;
 
-use super::report::{Report, decimals};
-use super::scenario::Scenario;
-use super::step::Clients;
+use super::report::{Report, format_figure};
+use super::scenario::BenchScenario;
+use super::step::BenchClients;
 
 /// Size of the plot in pixels.
 const SIZE: (u32, u32) = (960, 600);
@@ -39,39 +39,39 @@ pub struct AtRate {
 }
 
 /// One curve of the latency plot, with the function that reads its value in milliseconds from a report.
-struct Line {
+struct PlotSeries {
     label: &'static str,
     colour: RGBColor,
     value: fn(&Report) -> Option<f64>,
 }
 
-const LINES: [Line; 6] = [
-    Line {
+const PLOT_SERIES: [PlotSeries; 6] = [
+    PlotSeries {
         label: "acknowledged, p99.9",
         colour: RGBColor(150, 0, 30),
         value: |report| report.e2e_latency.map(|latency| latency.p999_ms),
     },
-    Line {
+    PlotSeries {
         label: "acknowledged, p99",
         colour: RGBColor(230, 80, 40),
         value: |report| report.e2e_latency.map(|latency| latency.p99_ms),
     },
-    Line {
+    PlotSeries {
         label: "acknowledged, p50",
         colour: RGBColor(240, 170, 60),
         value: |report| report.e2e_latency.map(|latency| latency.p50_ms),
     },
-    Line {
+    PlotSeries {
         label: "delivered, p50",
         colour: RGBColor(60, 150, 80),
         value: |report| report.delivery_latency.map(|latency| latency.p50_ms),
     },
-    Line {
+    PlotSeries {
         label: "accepted, p99",
         colour: RGBColor(30, 60, 160),
         value: |report| report.ack_latency.map(|latency| latency.p99_ms),
     },
-    Line {
+    PlotSeries {
         label: "accepted, p50",
         colour: RGBColor(90, 160, 220),
         value: |report| report.ack_latency.map(|latency| latency.p50_ms),
@@ -81,12 +81,12 @@ const LINES: [Line; 6] = [
 impl Sweep {
     /// Measures the maximum rate, then the latencies at fixed rates up to that maximum, and draws the plot.
     pub async fn run(
-        clients: &mut Clients,
-        scenario: &Scenario,
+        clients: &mut BenchClients,
+        scenario: &BenchScenario,
         bar: &ProgressBar,
     ) -> Result<Self> {
         bar.set_message("as fast as possible");
-        let step = clients.step(scenario.messages, 0, bar).await?;
+        let step = clients.run_step(scenario.messages, 0, bar).await?;
         let fastest = Report::of(step, None, scenario.payload);
         let highest = fastest.e2e_msgs_s.unwrap_or(fastest.acked_msgs_s);
         let mut sweep = Self {
@@ -99,7 +99,7 @@ impl Sweep {
                 return Ok(sweep);
             }
             bar.set_message(format!("{rate} messages per second"));
-            let step = clients.step(rate * scenario.seconds, rate, bar).await?;
+            let step = clients.run_step(rate * scenario.seconds, rate, bar).await?;
             let report = Report::of(step, None, scenario.payload);
             sweep.rates.push(AtRate { rate, report });
         }
@@ -128,7 +128,7 @@ fn rates(highest: f64) -> Vec<u64> {
 /// Draws latencies against rates, both on logarithmic scales.
 fn plot(path: &Path, rates: &[AtRate]) -> Result<()> {
     let mut all = Vec::new();
-    for line in LINES {
+    for line in PLOT_SERIES {
         let values = rates.iter().filter_map(|run| (line.value)(&run.report));
         all.extend(values.map(|ms| ms.max(MS_MIN)));
     }
@@ -151,14 +151,14 @@ fn plot(path: &Path, rates: &[AtRate]) -> Result<()> {
         .configure_mesh()
         .x_desc("messages per second")
         .y_desc("latency in ms")
-        .x_label_formatter(&|rate| decimals(*rate))
-        .y_label_formatter(&|ms| decimals(*ms))
+        .x_label_formatter(&|rate| format_figure(*rate))
+        .y_label_formatter(&|ms| format_figure(*ms))
         .draw()?;
-    for Line {
+    for PlotSeries {
         label,
         colour,
         value,
-    } in LINES
+    } in PLOT_SERIES
     {
         let points = rates.iter().filter_map(|run| {
             let ms = value(&run.report)?;
@@ -210,8 +210,10 @@ impl Row for AtRate {
         let figures = figures.chain([report.machine_cpu_us_per_msg]);
         let delivered = report
             .delivery_latency
-            .map(|latency| decimals(latency.p50_ms));
-        let cells = figures.map(decimals).chain([delivered.unwrap_or_default()]);
+            .map(|latency| format_figure(latency.p50_ms));
+        let cells = figures
+            .map(format_figure)
+            .chain([delivered.unwrap_or_default()]);
         cells.collect()
     }
 }

@@ -4,55 +4,60 @@ use std::convert::Infallible;
 
 use anyhow::{Context, Result};
 use ordo_cli_support::args::Global;
-use ordo_cli_support::nodes::{Nodes, Setup};
+use ordo_cli_support::nodes::{LocalNodesOptions, Nodes};
 use ordo_client::{Admin, Cluster};
 use ordo_wire::limits::METRICS_CACHED_FOR;
 
-use super::backups::Backups;
-use super::counters::{Counters, Counts};
-use super::identities::Identities;
+use super::backups::TempBackupRepository;
+use super::counters::{MetricsScraper, NodeCounterValues};
+use super::identities::RoleClients;
 use super::kills::kill_leaders;
 use super::latency::Latencies;
-use super::progress::Progress;
-use super::scenario::Scenario;
+use super::progress::BenchProgress;
+use super::scenario::BenchScenario;
 use super::stages::delete_interfaces;
-use super::usage::{Processes, Usage};
-use super::workload::Workload;
+use super::usage::{MachineUsage, Processes};
+use super::workload::BenchWorkload;
 
 /// The cluster under test, with its node processes and backup repository if the benchmark owns them.
-pub struct Target {
+pub struct BenchCluster {
     cluster: Cluster,
     admin: Admin,
     /// The nodes that the benchmark starts; `None` with `--existing`.
     nodes: Option<Nodes>,
     /// The repository for `--backup`. Declared after `nodes`, so that it is removed only after the nodes have exited.
-    backups: Option<Backups>,
+    backups: Option<TempBackupRepository>,
 }
 
 /// Measures a cluster's resource usage, from `/proc` and the nodes' metrics.
 pub struct Meter {
     processes: Processes,
-    counters: Counters,
+    counters: MetricsScraper,
 }
 
 /// Resource usage and node counters, either as totals so far or as the difference over an interval.
-pub struct Reading {
-    pub usage: Usage,
-    pub counts: Counts,
+pub struct MeterReading {
+    pub usage: MachineUsage,
+    pub counts: NodeCounterValues,
 }
 
-impl Target {
+impl BenchCluster {
     /// Creates a client for the existing cluster, or configures three new nodes without starting them.
-    pub fn new(global: &Global, scenario: &Scenario, secure: bool) -> Result<Self> {
+    pub fn new(global: &Global, scenario: &BenchScenario, secure: bool) -> Result<Self> {
         let within = scenario.data_dir.as_deref();
-        let backups = scenario.backup.then(|| Backups::create(within));
+        let backups = scenario
+            .backup
+            .then(|| TempBackupRepository::create(within));
         let backups = backups.transpose()?;
-        let setup = Setup {
-            within: scenario.data_dir.clone(),
+        let setup = LocalNodesOptions {
+            parent_directory: scenario.data_dir.clone(),
             program: scenario.ordo.clone(),
             secure,
-            tables: backups.as_ref().map(Backups::table).unwrap_or_default(),
-            ..Setup::default()
+            tables: backups
+                .as_ref()
+                .map(TempBackupRepository::config_table)
+                .unwrap_or_default(),
+            ..LocalNodesOptions::default()
         };
         let nodes = (!scenario.existing).then(|| Nodes::configure(setup));
         let nodes = nodes.transpose().context("preparing three nodes")?;
@@ -80,7 +85,7 @@ impl Target {
     /// Kills the leader `times` times; see [`kill_leaders`]. Stays pending forever with `--existing`.
     pub async fn kill_leaders(
         &mut self,
-        progress: &Progress,
+        progress: &BenchProgress,
         times: u32,
         standstills: &mut Latencies,
     ) -> Result<Infallible> {
@@ -92,13 +97,17 @@ impl Target {
 
     /// Returns the clients for the producer, worker and consumer roles. On a secure cluster each has its own token. The
     /// workload's interfaces must already exist.
-    pub async fn identities(&self, workload: &Workload, scenario: &Scenario) -> Result<Identities> {
+    pub async fn identities(
+        &self,
+        workload: &BenchWorkload,
+        scenario: &BenchScenario,
+    ) -> Result<RoleClients> {
         if let Some(nodes) = &self.nodes
             && let Some(security) = nodes.security()
         {
-            return Identities::create(nodes, security, &self.admin, workload, scenario).await;
+            return RoleClients::create(nodes, security, &self.admin, workload, scenario).await;
         }
-        Ok(Identities::shared(&self.cluster, scenario.stages))
+        Ok(RoleClients::shared(&self.cluster, scenario.stages))
     }
 
     /// Returns a description of the failure if `--backup` was given and the backups did not work.
@@ -114,7 +123,7 @@ impl Target {
     }
 
     /// Creates a meter for the nodes' processes and metrics endpoints.
-    pub fn meter(&self, scenario: &Scenario) -> Result<Meter> {
+    pub fn meter(&self, scenario: &BenchScenario) -> Result<Meter> {
         let (pids, pages) = match &self.nodes {
             // A killed node loses its counters, so the nodes are not measured with `--kills`.
             Some(_) if scenario.kills > 0 => (Vec::new(), Vec::new()),
@@ -123,16 +132,16 @@ impl Target {
         };
         Ok(Meter {
             processes: Processes::find(&pids)?,
-            counters: Counters::at(&pages)?,
+            counters: MetricsScraper::at(&pages)?,
         })
     }
 
     /// Stops the benchmark's own nodes, or deletes its interfaces from an existing cluster. Returns the problems that
     /// its own nodes logged, if any.
-    pub async fn end(self, workload: &Workload) -> Result<String> {
+    pub async fn end(self, workload: &BenchWorkload) -> Result<String> {
         match self.nodes {
             Some(nodes) => {
-                let last_words = nodes.last_words();
+                let last_words = nodes.recent_log_problems();
                 nodes.end().await;
                 Ok(last_words)
             }
@@ -153,22 +162,22 @@ impl Target {
 impl Meter {
     /// Takes the reading at the start of a step. The metrics are scraped first, so that the cost of scraping is not
     /// charged to the step.
-    pub async fn begin(&self) -> Result<Reading> {
+    pub async fn begin(&self) -> Result<MeterReading> {
         let counts = self.counters.read().await?;
         // Wait for the nodes' cached metrics page to expire. Otherwise a short step would read the same page at its
         // end, and appear to cost nothing.
         tokio::time::sleep(METRICS_CACHED_FOR).await;
-        Ok(Reading {
+        Ok(MeterReading {
             usage: self.processes.usage()?,
             counts,
         })
     }
 
     /// Takes the reading at the end of a step, and returns the difference from `begin`.
-    pub async fn end(&self, begin: &Reading) -> Result<Reading> {
+    pub async fn end(&self, begin: &MeterReading) -> Result<MeterReading> {
         let usage = self.processes.usage()?;
         let counts = self.counters.read().await?;
-        Ok(Reading {
+        Ok(MeterReading {
             usage: usage.since(&begin.usage),
             counts: counts.since(&begin.counts),
         })

@@ -13,7 +13,7 @@ pub const BENCH: &str = "bench";
 
 /// Resource usage, either as totals so far or as the difference over an interval.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Usage {
+pub struct MachineUsage {
     /// Busy time of all cores, including unrelated processes. Time stolen by a hypervisor is excluded.
     pub machine_cpu: Duration,
     /// Bytes sent over loopback.
@@ -33,7 +33,7 @@ pub struct ProcessUsage {
     pub rss_bytes: u64,
 }
 
-impl Usage {
+impl MachineUsage {
     /// Returns the usage since the reading `before`. Resident memory is the current value, not a difference.
     pub fn since(&self, before: &Self) -> Self {
         let processes = self.processes.iter().zip(&before.processes);
@@ -69,7 +69,7 @@ impl Processes {
         )
     }
 
-    pub fn usage(&self) -> anyhow::Result<Usage> {
+    pub fn usage(&self) -> anyhow::Result<MachineUsage> {
         match *self {}
     }
 }

@@ -15,26 +15,26 @@ pub const NUMBER_BYTES: usize = 8;
 const SLAB_BYTES: usize = 1 << 20;
 /// Number of offsets in the random filler at which a payload's bytes may start. There are enough that payloads cannot
 /// be compressed against each other.
-const FILLER_PLACES: usize = 1 << 20;
+const FILLER_OFFSETS: usize = 1 << 20;
 
 /// The parameters of a benchmark run from which all of its messages are derived.
 #[derive(Debug)]
-pub struct Workload {
+pub struct BenchWorkload {
     /// A random, nonzero id that separates this run from others on the same cluster. The id is part of the interface
     /// names, stage names and message ids.
-    run: u32,
+    run_id: u32,
     names: Vec<String>,
     payload_bytes: usize,
     fail_permille: u64,
 }
 
-impl Workload {
+impl BenchWorkload {
     /// Creates a workload whose payloads have `payload_bytes` bytes, and in which `fail_permille` of every thousand
     /// messages fail.
     pub fn new(run: u32, interfaces: usize, payload_bytes: usize, fail_permille: u64) -> Self {
         let names = (0..interfaces).map(|index| format!("{}{index:05}", prefix(run)));
         Self {
-            run,
+            run_id: run,
             names: names.collect(),
             payload_bytes,
             fail_permille,
@@ -43,7 +43,7 @@ impl Workload {
 
     /// Returns the prefix of this run's interface and stage names.
     pub fn prefix(&self) -> String {
-        prefix(self.run)
+        prefix(self.run_id)
     }
 
     /// Returns the name of stage `number`, counted from 1. The name has this run's prefix, so that other programs'
@@ -88,7 +88,10 @@ impl Workload {
     pub fn message_id(&self, number: u64) -> Uuid {
         // The run id is never 0, so no message id is nil. Multiplying by an odd constant scatters the ids like a hash,
         // but without collisions.
-        Uuid::from_u64_pair(self.run.into(), number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+        Uuid::from_u64_pair(
+            self.run_id.into(),
+            number.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+        )
     }
 
     /// Reads the message number from the start of a payload; `None` if the payload does not have this workload's size.
@@ -98,10 +101,10 @@ impl Workload {
     }
 
     /// Creates the generator of this workload's payloads.
-    pub fn payloads(&self) -> Payloads {
-        let mut filler = vec![0; FILLER_PLACES + self.payload_bytes];
-        StdRng::seed_from_u64(self.run.into()).fill_bytes(&mut filler);
-        Payloads {
+    pub fn payloads(&self) -> PayloadGenerator {
+        let mut filler = vec![0; FILLER_OFFSETS + self.payload_bytes];
+        StdRng::seed_from_u64(self.run_id.into()).fill_bytes(&mut filler);
+        PayloadGenerator {
             filler,
             slab: BytesMut::new(),
             payload_bytes: self.payload_bytes,
@@ -114,19 +117,19 @@ fn prefix(run: u32) -> String {
 }
 
 /// Generates payloads, splitting many of them off one allocation.
-pub struct Payloads {
+pub struct PayloadGenerator {
     filler: Vec<u8>,
     slab: BytesMut,
     payload_bytes: usize,
 }
 
-impl Payloads {
+impl PayloadGenerator {
     /// Generates the payload of message `number`: the number, followed by random bytes.
     pub fn make(&mut self, number: u64) -> Bytes {
         if self.slab.capacity() < self.payload_bytes {
             self.slab = BytesMut::with_capacity(SLAB_BYTES.max(self.payload_bytes));
         }
-        let from = xxh3_64(&number.to_be_bytes()) as usize % FILLER_PLACES;
+        let from = xxh3_64(&number.to_be_bytes()) as usize % FILLER_OFFSETS;
         self.slab.put_u64(number);
         let rest = self.payload_bytes - NUMBER_BYTES;
         self.slab.extend_from_slice(&self.filler[from..from + rest]);
@@ -143,7 +146,7 @@ mod tests {
 
     #[test]
     fn messages_go_to_the_interfaces_in_turn_and_have_dense_sequences_there() {
-        let workload = Workload::new(7, 3, 16, 0);
+        let workload = BenchWorkload::new(7, 3, 16, 0);
         let places = (0..7).map(|number| (workload.interface(number), workload.sequence(number)));
         let expected = [(0, 1), (1, 1), (2, 1), (0, 2), (1, 2), (2, 2), (0, 3)];
         assert_eq!(places.collect::<Vec<_>>(), expected);
@@ -154,7 +157,7 @@ mod tests {
 
     #[test]
     fn interfaces_are_known_by_their_names() {
-        let workload = Workload::new(7, 100_000, 16, 0);
+        let workload = BenchWorkload::new(7, 100_000, 16, 0);
         for index in [0, 42, 99_999] {
             let name = &workload.names()[index];
             assert!(name.starts_with(&workload.prefix()));
@@ -167,7 +170,7 @@ mod tests {
     #[test]
     fn payloads_have_their_size_say_their_number_and_differ_in_the_rest() {
         for payload_bytes in [NUMBER_BYTES, 256, 3 << 20] {
-            let workload = Workload::new(7, 3, payload_bytes, 0);
+            let workload = BenchWorkload::new(7, 3, payload_bytes, 0);
             let mut payloads = workload.payloads();
             let made = [0, 1, 1 << 40].map(|number| (number, payloads.make(number)));
             for (number, payload) in &made {
@@ -183,7 +186,7 @@ mod tests {
     #[test]
     fn as_many_fail_as_were_asked_for_on_all_interfaces_alike() {
         // As many interfaces as would let every message of some fail if each thousandth one did.
-        let workload = Workload::new(7, 1_000, 16, 10);
+        let workload = BenchWorkload::new(7, 1_000, 16, 10);
         let failing: Vec<u64> = (0..1_000_000)
             .filter(|number| workload.fails(*number))
             .collect();
@@ -194,8 +197,8 @@ mod tests {
         );
         let interfaces = failing.iter().map(|number| workload.interface(*number));
         assert!(interfaces.collect::<BTreeSet<_>>().len() > 990);
-        let none = Workload::new(7, 3, 16, 0);
-        let all = Workload::new(7, 3, 16, 1_000);
+        let none = BenchWorkload::new(7, 3, 16, 0);
+        let all = BenchWorkload::new(7, 3, 16, 1_000);
         assert!((0..1_000).all(|number| !none.fails(number) && all.fails(number)));
     }
 }

@@ -23,7 +23,7 @@ const ADDRESSES_DEFAULT: [&str; 3] = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0
 
 /// The addresses and credentials that apply to a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Connection {
+pub struct ConnectionSettings {
     /// The addresses and credentials, merged from the flags, the environment, the stored context and the defaults.
     pub settings: Context,
     /// Name of the stored context that was used, if any.
@@ -35,7 +35,7 @@ pub struct Connection {
     pub min_incarnation: u32,
 }
 
-impl Connection {
+impl ConnectionSettings {
     /// Reads the credential files and creates the client, which connects on first use.
     pub fn connect(&self) -> Result<Cluster> {
         let builder = Cluster::builder().addresses(&self.settings.addresses);
@@ -70,7 +70,7 @@ fn flag_of(setting: &str) -> &str {
 impl Global {
     /// Resolves the connection settings from the flags, the environment and the stored context. Reads the context file,
     /// but no credential file.
-    pub fn connection(&self) -> Result<Connection> {
+    pub fn connection(&self) -> Result<ConnectionSettings> {
         self.connection_in(&Environment::of_process())
     }
 
@@ -105,8 +105,11 @@ impl Global {
     /// Builds a context from the flags and the environment, ignoring stored contexts, and validates the addresses and
     /// credential files.
     pub fn new_context(&self) -> Result<Context> {
-        let connection = Connection {
-            settings: merged(self.given(&Environment::of_process())?, Context::default()),
+        let connection = ConnectionSettings {
+            settings: merged(
+                self.explicit_settings(&Environment::of_process())?,
+                Context::default(),
+            ),
             context: None,
             skipped_context: None,
             min_incarnation: incarnation::FIRST,
@@ -115,8 +118,8 @@ impl Global {
         Ok(connection.settings)
     }
 
-    fn connection_in(&self, environment: &Environment) -> Result<Connection> {
-        let given = self.given(environment)?;
+    fn connection_in(&self, environment: &Environment) -> Result<ConnectionSettings> {
+        let given = self.explicit_settings(environment)?;
         let contexts = environment.contexts()?;
         let name = or_else(&self.context, || environment.text("ORDO_CONTEXT"))?;
         let name = name.or_else(|| contexts.current.clone());
@@ -132,7 +135,7 @@ impl Global {
             Some(_) => (name, None),
             None => (None, name),
         };
-        Ok(Connection {
+        Ok(ConnectionSettings {
             settings: merged(given, stored.unwrap_or_default()),
             context,
             skipped_context,
@@ -146,7 +149,7 @@ impl Global {
     }
 
     /// Collects the settings from the flags, falling back to the environment for each flag that is absent.
-    fn given(&self, environment: &Environment) -> Result<Context> {
+    fn explicit_settings(&self, environment: &Environment) -> Result<Context> {
         let path = |flag, variable| or_else(flag, || environment.path(variable));
         let given = Context {
             addresses: self.cluster.clone(),

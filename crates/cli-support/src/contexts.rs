@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result};
 use ordo_client::{Credentials, Secret};
 use serde::{Deserialize, Serialize};
 
-use crate::exit::{Conflict, NotFound, UsageError};
+use crate::exit::{ConflictError, NotFoundError, UsageError};
 
 const NAME_CHARS_MAX: usize = 64;
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -104,7 +104,7 @@ impl Contexts {
     /// Returns the context with this name, or a `NotFoundError`.
     pub fn get(&self, name: &str) -> Result<&Context> {
         let missing = || {
-            NotFound(format!(
+            NotFoundError(format!(
                 "there is no context {name:?}; see `ordo context list`"
             ))
         };
@@ -147,7 +147,7 @@ impl ContextFile {
         }
         let text = std::fs::read_to_string(&self.path).map_err(|error| invalid(&error))?;
         let contexts: Contexts =
-            toml::from_str(&text).map_err(|error| invalid(&without_values(&error, &text)))?;
+            toml::from_str(&text).map_err(|error| invalid(&describe_parse_error(&error, &text)))?;
         contexts.check().map_err(|text| invalid(&text))?;
         let mode = metadata.permissions().mode() & 0o777;
         let has_token = contexts
@@ -184,7 +184,7 @@ impl ContextFile {
         context.check().map_err(UsageError)?;
         self.change(|all| {
             if !replace && all.contexts.contains_key(name) {
-                return Err(Conflict(format!("the context {name:?} already exists")).into());
+                return Err(ConflictError(format!("the context {name:?} already exists")).into());
             }
             if all.contexts.is_empty() {
                 all.current = Some(name.to_owned());
@@ -248,7 +248,7 @@ impl ContextFile {
 
 /// Describes a TOML parse error by its line number. The parser's own description would quote the line, which may hold a
 /// token.
-fn without_values(error: &toml::de::Error, text: &str) -> String {
+fn describe_parse_error(error: &toml::de::Error, text: &str) -> String {
     let before = text.bytes().take(error.span().map_or(0, |span| span.start));
     let line = 1 + before.filter(|byte| *byte == b'\n').count();
     match error.message() {

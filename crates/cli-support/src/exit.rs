@@ -28,23 +28,23 @@ pub struct UsageError(pub String);
 /// An error for a command that names an object that does not exist.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct NotFound(pub String);
+pub struct NotFoundError(pub String);
 
 /// An error for a command that conflicts with the current state.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Conflict(pub String);
+pub struct ConflictError(pub String);
 
 /// A transient error: the command could not start its work, and can be retried.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct Unavailable(pub String);
+pub struct UnavailableError(pub String);
 
 /// An error for a command that stopped partway and is not safe to retry, because a retry would repeat the completed
 /// part.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub struct DoneInPart {
+pub struct PartialFailureError {
     /// A description of how far the command got.
     pub text: String,
     /// The error that stopped the command.
@@ -64,16 +64,16 @@ impl Exit {
         if cause.is::<UsageError>() || cause.is::<ConfigError>() {
             return Some(Self::Usage);
         }
-        if cause.is::<NotFound>() {
+        if cause.is::<NotFoundError>() {
             return Some(Self::NotFound);
         }
-        if cause.is::<Conflict>() {
+        if cause.is::<ConflictError>() {
             return Some(Self::Conflict);
         }
-        if cause.is::<Unavailable>() {
+        if cause.is::<UnavailableError>() {
             return Some(Self::Unavailable);
         }
-        if cause.is::<DoneInPart>() {
+        if cause.is::<PartialFailureError>() {
             return Some(Self::Failure);
         }
         if let Some(error) = cause.downcast_ref::<CallError>() {
@@ -202,7 +202,7 @@ mod tests {
             .context("while y")
             .unwrap_err();
         assert_eq!(Exit::of(&error), Exit::Usage);
-        let error = Err::<(), _>(NotFound("x".into()))
+        let error = Err::<(), _>(NotFoundError("x".into()))
             .context("while y")
             .unwrap_err();
         assert_eq!(Exit::of(&error), Exit::NotFound);

@@ -9,7 +9,7 @@ use crate::output;
 
 /// Lists the `.hl7` files of a directory, ordered by name. Hidden entries are skipped silently, and other entries with
 /// a note on standard error. Fails if there is no `.hl7` file.
-pub fn files_of(directory: &Path) -> Result<VecDeque<PathBuf>> {
+pub fn list_hl7_files(directory: &Path) -> Result<VecDeque<PathBuf>> {
     let entries = std::fs::read_dir(directory).with_context(|| directory.display().to_string())?;
     let mut files = Vec::new();
     let mut others = Vec::new();

@@ -11,10 +11,10 @@ mod process;
 mod security;
 
 pub use console::Console;
-pub use node::Node;
+pub use node::LocalNode;
 pub use ports::{free_addresses, reserve};
 pub use process::Process;
-pub use security::{CertificateFiles, Security};
+pub use security::{CertificateFiles, LocalClusterSecurity};
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -30,12 +30,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use self::node::START_MAX;
-use self::ports::Claims;
+use self::ports::PortClaims;
 use crate::connection::TOKEN_VARIABLE;
 
 const COUNT: u64 = 3;
 /// Slightly more than the grace period in which a new leader lets workers reconnect before it assigns work.
-const NEW_LEADER: Duration = Duration::from_millis(250);
+const NEW_LEADER_GRACE: Duration = Duration::from_millis(250);
 /// The ports for the nodes, which lie below the ephemeral port range. Otherwise a node that restarts might find its
 /// port taken by an outgoing connection, even by that of a peer that is trying to reach the node.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
@@ -43,16 +43,16 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// An error for a command that a signal interrupted while it was running its own local cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted; stopped all processes and removed their files")]
-pub struct Interrupted;
+pub struct InterruptedError;
 
 /// Options for a local cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Setup {
+pub struct LocalNodesOptions {
     /// Whether the nodes keep running after this process exits.
     pub keep: bool,
     /// The directory in which the cluster's temporary directory is created. `None` means the system's temporary
     /// directory.
-    pub within: Option<PathBuf>,
+    pub parent_directory: Option<PathBuf>,
     /// The `ordo` executable that the nodes run. `None` means the current executable.
     pub program: Option<PathBuf>,
     /// Whether the nodes require access control, and TLS on the client and peer ports.
@@ -64,14 +64,14 @@ pub struct Setup {
 /// A local cluster of three node processes, with their files in a temporary directory.
 pub struct Nodes {
     directory: TempDir,
-    nodes: Vec<Node>,
-    setup: Setup,
-    security: Option<Security>,
-    _claims: Claims,
+    nodes: Vec<LocalNode>,
+    setup: LocalNodesOptions,
+    security: Option<LocalClusterSecurity>,
+    _claims: PortClaims,
 }
 
 /// The processes and files of a local cluster that was left running.
-pub struct Left {
+pub struct DetachedNodes {
     /// The process ids of the nodes.
     pub pids: Vec<u32>,
     /// The directory with the nodes' configurations, data and logs.
@@ -80,8 +80,11 @@ pub struct Left {
 
 impl Nodes {
     /// Chooses ports and writes the nodes' configurations, without starting any process.
-    pub fn configure(setup: Setup) -> Result<Self> {
-        let within = setup.within.clone().unwrap_or_else(std::env::temp_dir);
+    pub fn configure(setup: LocalNodesOptions) -> Result<Self> {
+        let within = setup
+            .parent_directory
+            .clone()
+            .unwrap_or_else(std::env::temp_dir);
         let directory = tempfile::Builder::new()
             .prefix("ordo-nodes-")
             .tempdir_in(&within)
@@ -89,7 +92,7 @@ impl Nodes {
         let count = 3 * COUNT as usize;
         let mut random = rand::rng();
         let ports = (0..100 * count).map(|_| random.random_range(PORTS));
-        let mut claims = Claims::default();
+        let mut claims = PortClaims::default();
         let ports = ports.filter(|port| claims.claim(*port));
         let Some(addresses) = free_addresses(ports, count) else {
             bail!(
@@ -100,9 +103,9 @@ impl Nodes {
         };
         let security = setup
             .secure
-            .then(|| Security::create(directory.path()))
+            .then(|| LocalClusterSecurity::create(directory.path()))
             .transpose()?;
-        let nodes = Node::all_at(&addresses, directory.path());
+        let nodes = LocalNode::all_at(&addresses, directory.path());
         for node in &nodes {
             let tables = security
                 .as_ref()
@@ -120,13 +123,13 @@ impl Nodes {
     }
 
     /// Returns the cluster's CA and admin certificate, or `None` if the cluster runs without TLS and access control.
-    pub fn security(&self) -> Option<&Security> {
+    pub fn security(&self) -> Option<&LocalClusterSecurity> {
         self.security.as_ref()
     }
 
     /// Returns the credentials of the initial admin, or empty credentials if the cluster runs without access control.
     pub fn credentials(&self) -> Credentials {
-        let admin = self.security().map(Security::admin);
+        let admin = self.security().map(LocalClusterSecurity::admin);
         admin.map(CertificateFiles::credentials).unwrap_or_default()
     }
 
@@ -165,7 +168,7 @@ impl Nodes {
 
     /// Returns the process ids of the running nodes, ordered by node id.
     pub fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().filter_map(Node::pid).collect()
+        self.nodes.iter().filter_map(LocalNode::pid).collect()
     }
 
     /// Starts all nodes, initializes the cluster and waits for a leader. Returns the leader's node id.
@@ -186,7 +189,7 @@ impl Nodes {
         let leader = self.leader_other_than(0, cluster).await?;
         // Wait out the new leader's grace period, so that a demo or benchmark does not see it as a delay of its first
         // messages.
-        sleep(NEW_LEADER).await;
+        sleep(NEW_LEADER_GRACE).await;
         Ok(leader)
     }
 
@@ -253,17 +256,17 @@ impl Nodes {
     }
 
     /// Leaves the nodes running and keeps their directory. The cluster must have been configured with `keep`.
-    pub fn leave(self) -> Left {
-        Left {
+    pub fn detach(self) -> DetachedNodes {
+        DetachedNodes {
             pids: self.pids(),
             directory: self.directory.keep(),
         }
     }
 
     /// Returns the last warnings, errors and panics from each node's log, as text for an error report.
-    pub fn last_words(&self) -> String {
+    pub fn recent_log_problems(&self) -> String {
         let words = self.nodes.iter().filter_map(|node| {
-            let lines = complaints(&node.output());
+            let lines = problem_lines(&node.output());
             (!lines.is_empty()).then(|| format!("node {} wrote:\n{}", node.id, lines.join("\n")))
         });
         words.collect::<Vec<_>>().join("\n")
@@ -276,7 +279,7 @@ impl Nodes {
         }
     }
 
-    fn node(&mut self, id: u64) -> &mut Node {
+    fn node(&mut self, id: u64) -> &mut LocalNode {
         self.nodes
             .iter_mut()
             .find(|node| node.id == id)
@@ -291,7 +294,7 @@ async fn kill(mut process: Process) -> std::io::Result<()> {
 }
 
 /// Returns the last 8 lines of a node's log that report a warning, an error or a panic.
-fn complaints(log: &str) -> Vec<String> {
+fn problem_lines(log: &str) -> Vec<String> {
     let mut lines: Vec<_> = log
         .lines()
         .filter(|line| {
@@ -336,7 +339,7 @@ mod tests {
 
     #[test]
     fn the_configuration_is_one_that_serve_takes() {
-        let nodes = Nodes::configure(Setup::default()).unwrap();
+        let nodes = Nodes::configure(LocalNodesOptions::default()).unwrap();
         let mut addresses = BTreeSet::new();
         for node in &nodes.nodes {
             let environment = std::iter::empty();
@@ -350,9 +353,9 @@ mod tests {
 
     #[test]
     fn secure_nodes_have_a_valid_configuration_and_usable_certificates() {
-        let setup = Setup {
+        let setup = LocalNodesOptions {
             secure: true,
-            ..Setup::default()
+            ..LocalNodesOptions::default()
         };
         let nodes = Nodes::configure(setup).unwrap();
         for node in &nodes.nodes {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Signals that follow a signal within this time are ignored as duplicates. For example, the `timeout` program signals
 /// its child, and then the whole process group.
-const SAME_WITHIN: Duration = Duration::from_millis(250);
+const DEBOUNCE: Duration = Duration::from_millis(250);
 
 /// A listener for SIGINT and SIGTERM. The signals are caught from the moment this value is created.
 pub struct Signals {
@@ -31,15 +31,15 @@ impl Signals {
     }
 
     /// Waits for the next signal, ignoring duplicates of the previous one.
-    pub async fn arrived(&mut self) {
-        self.settled().await;
+    pub async fn recv(&mut self) {
+        self.wait_for_debounce().await;
         self.next().await;
-        self.ignored_until = Some(Instant::now() + SAME_WITHIN);
+        self.ignored_until = Some(Instant::now() + DEBOUNCE);
     }
 
     /// Waits until the debounce period of the last signal is over. Call this before telling the user what a second
     /// signal does, because an earlier signal would be ignored.
-    pub async fn settled(&mut self) {
+    pub async fn wait_for_debounce(&mut self) {
         if let Some(deadline) = self.ignored_until {
             while timeout_at(deadline, self.next()).await.is_ok() {}
             self.ignored_until = None;

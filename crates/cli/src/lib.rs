@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use clap::CommandFactory;
 use clap::error::ErrorKind;
-use ordo_cli_support::connection::Connection;
+use ordo_cli_support::connection::ConnectionSettings;
 use ordo_cli_support::{args, exit, output};
 use ordo_client::Reason;
 use ordo_format::{escape, values};
@@ -39,8 +39,9 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             let words = std::env::args_os();
-            let checked = commands::status::check_misused(&error, &Cli::command(), words);
-            return checked.unwrap_or_else(|| misused(&error));
+            let checked =
+                commands::status::report_check_usage_error(&error, &Cli::command(), words);
+            return checked.unwrap_or_else(|| report_usage_error(&error));
         }
     };
     let is_check = matches!(&cli.command, Command::Status(args) if args.check);
@@ -48,7 +49,7 @@ pub fn main() -> ExitCode {
     let global = cli.global.clone();
     let code = match run(cli) {
         Ok(code) => code,
-        Err(error) if is_check => commands::status::check_failed(&error),
+        Err(error) if is_check => commands::status::report_check_error(&error),
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             let status = exit_status(&error);
@@ -70,7 +71,7 @@ pub fn main() -> ExitCode {
 
 /// Prints the help page or the usage error that clap produced. Special characters are escaped, because the error may
 /// quote an argument.
-fn misused(error: &clap::Error) -> ExitCode {
+fn report_usage_error(error: &clap::Error) -> ExitCode {
     if matches!(
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
@@ -112,7 +113,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Serve(_) | Command::Gateway(_) | Command::Web(_)
     );
     if serves || is_service {
-        stderr::unblock().context("starting the thread for log lines")?;
+        stderr::start_writer_thread().context("starting the thread for log lines")?;
     }
     logs::init(&cli.global, default)?;
     if let Command::Serve(args) = cli.command {
@@ -125,7 +126,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
     }
     let result = runtime.block_on(cli.run());
     if serves {
-        ordo_node::serve::leave(runtime);
+        ordo_node::serve::shut_down_runtime(runtime);
     }
     result
 }
@@ -144,7 +145,7 @@ fn serve(args: commands::serve::Args) -> Result<()> {
     let runtime = runtime.context("starting the runtime")?;
     supervisor::reload_on_hangup(&runtime).context("catching SIGHUP")?;
     let result = runtime.block_on(commands::serve::run(args, config));
-    ordo_node::serve::leave(runtime);
+    ordo_node::serve::shut_down_runtime(runtime);
     result
 }
 
@@ -173,7 +174,7 @@ fn exit_status(error: &anyhow::Error) -> u8 {
 /// Returns a hint to append to an error message, or an empty string. The hint names the addresses tried if no node was
 /// reached, the command to run if the feature level is too low, or the options that may be missing if credentials were
 /// refused.
-fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
+fn hint(error: &anyhow::Error, connection: Option<&ConnectionSettings>) -> String {
     const RAISE: &str = "ordo cluster level raise";
     let Some(refusal) = error.chain().find_map(views::refusal_of) else {
         return String::new();
@@ -232,7 +233,7 @@ mod tests {
         let error = commands::needs_reader("exporting");
         assert_eq!(exit_status(&error), 6);
         assert_eq!(hint(&error, None), "");
-        let connection = Connection {
+        let connection = ConnectionSettings {
             settings: Default::default(),
             context: None,
             skipped_context: Some("prod".to_owned()),

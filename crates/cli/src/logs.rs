@@ -24,7 +24,7 @@ pub fn init(global: &Global, default: &str) -> Result<()> {
         .map_err(|error| UsageError(format!("--log: invalid filter {filter:?}: {error}")))?;
     let logs = fmt::fmt()
         .with_env_filter(filter)
-        .with_writer(Lines(global.log_format, Level::INFO));
+        .with_writer(LogLineWriter(global.log_format, Level::INFO));
     match global.log_format {
         LogFormat::Text => logs
             .with_ansi(io::stderr().is_terminal())
@@ -52,9 +52,9 @@ impl<'a> FormatFields<'a> for EscapedFields {
 }
 
 /// Writes complete log lines to standard error, in the given format. The level selects the journal priority.
-struct Lines(LogFormat, Level);
+struct LogLineWriter(LogFormat, Level);
 
-impl MakeWriter<'_> for Lines {
+impl MakeWriter<'_> for LogLineWriter {
     type Writer = Self;
 
     fn make_writer(&self) -> Self {
@@ -66,7 +66,7 @@ impl MakeWriter<'_> for Lines {
     }
 }
 
-impl Write for Lines {
+impl Write for LogLineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line);
         let text = match self.0 {

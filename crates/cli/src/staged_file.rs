@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use tempfile::NamedTempFile;
 
-use crate::exit::{Conflict, UsageError};
+use crate::exit::{ConflictError, UsageError};
 
 /// Bytes written up front to reserve disk space, so that a full disk is detected early. This is more than a token or
 /// cursor needs.
@@ -81,9 +81,9 @@ impl StagedFile {
 }
 
 /// Fails if anything exists at `path`, even a dangling symlink.
-pub fn ensure_absent(path: &Path) -> Result<(), Conflict> {
+pub fn ensure_absent(path: &Path) -> Result<(), ConflictError> {
     match path.symlink_metadata() {
-        Ok(_) => Err(Conflict(format!(
+        Ok(_) => Err(ConflictError(format!(
             "{path:?} already exists; use --force to replace it"
         ))),
         Err(_) => Ok(()),

@@ -13,11 +13,11 @@ const DRAINED_WITHIN: Duration = Duration::from_secs(2);
 const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// The output that awaits the writer thread, or `None` if that thread has not been started.
-static QUEUE: Mutex<Option<Queue>> = Mutex::new(None);
+static QUEUE: Mutex<Option<StderrQueue>> = Mutex::new(None);
 static CHANGED: Condvar = Condvar::new();
 
 #[derive(Default)]
-struct Queue {
+struct StderrQueue {
     bytes: Vec<u8>,
     /// True while bytes are queued or being written.
     is_busy: bool,
@@ -27,8 +27,8 @@ struct Queue {
 }
 
 /// Starts the writer thread. Until then, [`write()`] writes to standard error directly and may block.
-pub fn unblock() -> io::Result<()> {
-    *lock() = Some(Queue::default());
+pub fn start_writer_thread() -> io::Result<()> {
+    *lock() = Some(StderrQueue::default());
     let thread = std::thread::Builder::new().name("ordo-stderr".to_owned());
     thread.spawn(run).map(drop).inspect_err(|_| *lock() = None)
 }
@@ -57,8 +57,9 @@ pub fn drain() {
     await_written(lock(), DRAINED_WITHIN);
 }
 
-fn await_written(mut guard: MutexGuard<'_, Option<Queue>>, limit: Duration) {
-    let is_busy = |queue: &mut Option<Queue>| queue.as_ref().is_some_and(|queue| queue.is_busy);
+fn await_written(mut guard: MutexGuard<'_, Option<StderrQueue>>, limit: Duration) {
+    let is_busy =
+        |queue: &mut Option<StderrQueue>| queue.as_ref().is_some_and(|queue| queue.is_busy);
     CHANGED.wait_while_for(&mut guard, is_busy, limit);
     if let Some(queue) = guard.as_mut() {
         queue.is_blocked = queue.is_busy;
@@ -69,7 +70,7 @@ fn run() {
     let mut guard = lock();
     while let Some(queue) = guard.as_mut() {
         if queue.bytes.is_empty() {
-            *queue = Queue::default();
+            *queue = StderrQueue::default();
             CHANGED.notify_all();
             CHANGED.wait(&mut guard);
             continue;
@@ -85,6 +86,6 @@ fn run() {
     }
 }
 
-fn lock() -> MutexGuard<'static, Option<Queue>> {
+fn lock() -> MutexGuard<'static, Option<StderrQueue>> {
     QUEUE.lock()
 }

@@ -19,7 +19,7 @@ mod status;
 pub use access::CreatedToken;
 pub use audit::AuditCheck;
 pub use backup::BackupReader;
-pub(crate) use call::{Kind, needs_version};
+pub(crate) use call::{AdminCallKind, needs_version};
 pub use messages::MessageSelector;
 
 use crate::cluster::Cluster;

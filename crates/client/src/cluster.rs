@@ -5,11 +5,11 @@
 
 use crate::connector::{Connect, TcpConnector};
 use crate::credentials::{Bearer, Credentials};
-use crate::dialer::{Dialed, Dialer, Transport};
+use crate::dialer::{ChannelContext, Dialer, Transport};
 use crate::error::{ConnectError, Refusal};
-use crate::fence::{Fence, Fenced};
+use crate::fence::{ClientIncarnationFence, FencedChannel};
 use crate::operator::Operator;
-use crate::unary::Call;
+use crate::unary::EncodedCall;
 use ordo_wire::lease::BootClock;
 use ordo_wire::token::Secret;
 use ordo_wire::unary::Frame;
@@ -28,7 +28,7 @@ use uuid::Uuid;
 mod token_file;
 
 /// Timeout of the background call that asks a leader for the cluster's members.
-const LEARN_MAX: Duration = Duration::from_secs(2);
+const LEARN_MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of node addresses that a client remembers, counting both configured and learned ones.
 const ADDRESSES_MAX: usize = 64;
 /// Minimum interval between two warnings about unusable nodes.
@@ -46,22 +46,22 @@ pub struct Cluster {
 struct ClusterShared {
     dialer: Dialer,
     clock: BootClock,
-    known: Mutex<Known>,
+    known: Mutex<ClusterKnowledge>,
 }
 
 /// The mutable state that all clones of a [`Cluster`] share: known addresses, the presumed leader and cached channels.
-struct Known {
+struct ClusterKnowledge {
     /// The nodes' addresses: the configured ones first, then those learned from the cluster.
     addresses: Vec<String>,
     leader: Option<String>,
     /// The leader's address according to the most recent redirect from a node.
-    hinted: Option<String>,
+    hinted_leader: Option<String>,
     /// Why the last attempt to reach `hinted_leader` got no response; `None` if it got one, or none was made yet.
     hinted_failure: Option<String>,
     /// The address of the leader that was last asked for the member list, so that each leader is asked only once.
-    asked: Option<String>,
+    members_source: Option<String>,
     /// The channels that unary calls share, by node address. Streams have their own connections.
-    channels: BTreeMap<String, (Fenced, Dialed)>,
+    channels: BTreeMap<String, (FencedChannel, ChannelContext)>,
     /// Time of the last warning about an unusable node, for rate limiting.
     warned_at: Option<Instant>,
     random: StdRng,
@@ -163,13 +163,13 @@ impl Cluster {
 
     /// Records the result of an attempt to use the node at `address` (`None` for success), to track whether the leader
     /// that nodes redirect to is reachable.
-    pub(crate) fn tried(&self, address: &str, refusal: Option<&Refusal>) {
+    pub(crate) fn record_attempt(&self, address: &str, refusal: Option<&Refusal>) {
         let mut known = self.known();
         let hint = refusal.and_then(|refusal| refusal.leader.clone());
-        if hint.is_some() && hint != known.hinted {
-            known.hinted = hint;
+        if hint.is_some() && hint != known.hinted_leader {
+            known.hinted_leader = hint;
             known.hinted_failure = None;
-        } else if refusal.is_none() || known.hinted.as_deref() == Some(address) {
+        } else if refusal.is_none() || known.hinted_leader.as_deref() == Some(address) {
             let unanswered = refusal.filter(|refusal| refusal.reason == Reason::Unspecified);
             known.hinted_failure = unanswered.map(|refusal| refusal.text.clone());
         }
@@ -180,7 +180,7 @@ impl Cluster {
     pub(crate) fn unreachable_leader(&self) -> Option<(String, String)> {
         let known = self.known();
         let cause = known.hinted_failure.clone()?;
-        Some((known.hinted.clone()?, cause))
+        Some((known.hinted_leader.clone()?, cause))
     }
 
     /// Asks a newly found leader, in the background, for the other members' addresses, so that a client configured with
@@ -189,19 +189,19 @@ impl Cluster {
     pub(crate) fn learn_members(&self, leader: &str) {
         {
             let mut known = self.known();
-            if known.asked.as_deref() == Some(leader) {
+            if known.members_source.as_deref() == Some(leader) {
                 return;
             }
-            known.asked = Some(leader.to_owned());
+            known.members_source = Some(leader.to_owned());
         }
         let Ok((channel, _)) = self.shared_channel(leader) else {
             return;
         };
         let cluster = self.clone();
         tokio::spawn(async move {
-            let request = Call::of(&GetClusterStatusRequest::default());
+            let request = EncodedCall::of(&GetClusterStatusRequest::default());
             let status = request.send(channel, Operator::default());
-            if let Ok(Ok(status)) = tokio::time::timeout(LEARN_MAX, status).await
+            if let Ok(Ok(status)) = tokio::time::timeout(LEARN_MEMBERS_TIMEOUT, status).await
                 && let Ok(status) = GetClusterStatusResponse::from_frame(status)
                 && !status.is_at_new_address
             {
@@ -227,14 +227,17 @@ impl Cluster {
 
     /// Handles a call to `address` that timed out. Forgets that the node is the leader, and drops the shared
     /// connection, which may have died silently.
-    pub(crate) fn gave_no_answer(&self, address: &str) {
+    pub(crate) fn record_timeout(&self, address: &str) {
         self.known().channels.remove(address);
         self.forget_leader(address);
     }
 
     /// Opens a dedicated connection for one stream, so that another stream that is not being read cannot exhaust the
     /// connection's flow-control window.
-    pub(crate) fn channel(&self, address: &str) -> Result<(Transport, Dialed), ConnectError> {
+    pub(crate) fn channel(
+        &self,
+        address: &str,
+    ) -> Result<(Transport, ChannelContext), ConnectError> {
         self.authorize(address, self.shared.dialer.dial(address)?)
     }
 
@@ -243,7 +246,7 @@ impl Cluster {
     pub(crate) fn shared_channel(
         &self,
         address: &str,
-    ) -> Result<(Transport, Dialed), ConnectError> {
+    ) -> Result<(Transport, ChannelContext), ConnectError> {
         let shared = self.known().channels.get(address).cloned();
         if let Some(channel) = shared.filter(|(_, dialed)| dialed.is_current()) {
             return self.authorize(address, channel);
@@ -263,8 +266,8 @@ impl Cluster {
     fn authorize(
         &self,
         address: &str,
-        (channel, mut dialed): (Fenced, Dialed),
-    ) -> Result<(Transport, Dialed), ConnectError> {
+        (channel, mut dialed): (FencedChannel, ChannelContext),
+    ) -> Result<(Transport, ChannelContext), ConnectError> {
         if self.token.is_some() {
             self.shared.dialer.check_token(address)?;
             dialed.sends_own_token = false;
@@ -284,13 +287,13 @@ impl Cluster {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, ClusterKnowledge> {
         // Poisoning is ignored, because a panic cannot leave this state inconsistent.
         self.shared.known.lock()
     }
 }
 
-impl Known {
+impl ClusterKnowledge {
     fn learn(&mut self, address: &str) {
         let new = !address.is_empty() && !self.addresses.iter().any(|known| known == address);
         if new && self.addresses.len() < ADDRESSES_MAX {
@@ -379,18 +382,18 @@ impl ClusterBuilder {
         if self.addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
-        let fence = Fence::new(self.min_incarnation);
+        let fence = ClientIncarnationFence::new(self.min_incarnation);
         let dialer = Dialer::new(self.connector, self.credentials, fence)?;
         for address in &self.addresses {
             dialer.endpoint(address)?;
         }
         let random = self.seed.map_or_else(rand::make_rng, StdRng::seed_from_u64);
-        let known = Known {
+        let known = ClusterKnowledge {
             addresses: self.addresses,
             leader: None,
-            hinted: None,
+            hinted_leader: None,
             hinted_failure: None,
-            asked: None,
+            members_source: None,
             channels: BTreeMap::new(),
             warned_at: None,
             random,

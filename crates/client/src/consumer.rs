@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use subscription_state::{Stands, SubscriptionState};
+use subscription_state::{HeldMessageStatus, SubscriptionState};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tonic::Code;
@@ -252,7 +252,7 @@ struct CheckpointObserver(Option<Arc<OnCheckpoint>>);
 type OnCheckpoint = dyn Fn(Checkpoint<'_>) + Send + Sync;
 
 impl CheckpointObserver {
-    fn tell(&self, to: &SubscribeTo, sequence: u64) {
+    fn notify(&self, to: &SubscribeTo, sequence: u64) {
         if let Some(observe) = &self.0 {
             observe(Checkpoint {
                 interface: &to.interface,
@@ -334,10 +334,10 @@ impl ConsumerBuilder {
         }
         let (finished, watching) = watch::channel(());
         let shared = Arc::new(ConsumerShared {
-            wanted: Mutex::new(TaskRequests::default()),
+            requests: Mutex::new(TaskRequests::default()),
             numbers: Mutex::default(),
             idle: Mutex::default(),
-            arrived: Notify::new(),
+            wake_task: Notify::new(),
             lease: Lease::new(self.cluster.clock()),
             closing: watch::Sender::new(false),
         });
@@ -363,11 +363,11 @@ pub struct Consumer {
 
 /// State shared between a [`Consumer`], its subscriptions and deliveries, and its background task.
 struct ConsumerShared {
-    wanted: Mutex<TaskRequests>,
-    numbers: Mutex<Numbers>,
+    requests: Mutex<TaskRequests>,
+    numbers: Mutex<SubscriptionNumbers>,
     idle: Mutex<IdlePositions>,
     /// Wakes the consumer's task when `requests` changes or the consumer starts closing.
-    arrived: Notify,
+    wake_task: Notify,
     /// Bounds the time in which deliveries may be started and may remain in flight.
     lease: Lease,
     /// True once the consumer is closing. Idle subscriptions wait on this channel rather than on the lease, so that a
@@ -378,12 +378,12 @@ struct ConsumerShared {
 /// Allocates the numbers that identify subscriptions on the stream. Every accepted offer takes a new number, so the
 /// counter can wrap around in a process that runs for years; numbers still in use are then skipped.
 #[derive(Default)]
-struct Numbers {
+struct SubscriptionNumbers {
     last: u32,
     used: BTreeSet<u32>,
 }
 
-impl Numbers {
+impl SubscriptionNumbers {
     fn take(&mut self) -> u32 {
         loop {
             self.last = self.last.wrapping_add(1);
@@ -399,7 +399,7 @@ impl Numbers {
 struct TaskRequests {
     subscribe: Vec<Arc<SubscriptionState>>,
     /// New subscriptions whose position must be read from the paired store before they are sent to the leader.
-    unread: Vec<(PositionStore, Arc<SubscriptionState>)>,
+    awaiting_position: Vec<(PositionStore, Arc<SubscriptionState>)>,
     check_positions: bool,
     unsubscribe: Vec<u32>,
     /// Offers that the owner of a prefix has declined.
@@ -413,11 +413,11 @@ struct TaskRequests {
 }
 
 impl ConsumerShared {
-    fn wanted(&self) -> MutexGuard<'_, TaskRequests> {
-        self.wanted.lock()
+    fn requests(&self) -> MutexGuard<'_, TaskRequests> {
+        self.requests.lock()
     }
 
-    fn numbers(&self) -> MutexGuard<'_, Numbers> {
+    fn numbers(&self) -> MutexGuard<'_, SubscriptionNumbers> {
         self.numbers.lock()
     }
 
@@ -427,7 +427,7 @@ impl ConsumerShared {
 
     /// Saves a subscription's position in memory, for use when the destination is offered again. Applies only to
     /// subscriptions that have an idle timeout and no position store.
-    fn remember(&self, subscription: &SubscriptionState) {
+    fn remember_position(&self, subscription: &SubscriptionState) {
         let to = &subscription.to;
         if to.idle_after.is_some()
             && to.store.is_none()
@@ -458,12 +458,12 @@ impl ConsumerShared {
         subscription.state().handled = handled;
         match store {
             Some(store) => self
-                .wanted()
-                .unread
+                .requests()
+                .awaiting_position
                 .push((store, Arc::clone(&subscription))),
-            None => self.wanted().subscribe.push(Arc::clone(&subscription)),
+            None => self.requests().subscribe.push(Arc::clone(&subscription)),
         }
-        self.arrived.notify_one();
+        self.wake_task.notify_one();
         Subscription::new(subscription, Arc::clone(self))
     }
 
@@ -472,15 +472,15 @@ impl ConsumerShared {
     }
 
     /// Asks the consumer's task to return the grant of subscription `number`, which must have no delivery in flight.
-    fn give_back(&self, number: u32) {
-        self.wanted().unsubscribe.push(number);
-        self.arrived.notify_one();
+    fn return_grant(&self, number: u32) {
+        self.requests().unsubscribe.push(number);
+        self.wake_task.notify_one();
     }
 
     fn close(&self) {
         // Wake the subscriptions that are waiting for a delivery.
         self.closing.send_replace(true);
-        self.arrived.notify_one();
+        self.wake_task.notify_one();
         // Wake the subscriptions that have a delivery and are waiting for the lease before starting it.
         self.lease.wake_all();
     }
@@ -496,7 +496,7 @@ impl Consumer {
             return self.shared.subscribe(to);
         }
         let refused = Arc::new(SubscriptionState::new(self.shared.numbers().take(), to));
-        refused.failed(&Refusal::local(
+        refused.fail(&Refusal::local(
             Code::InvalidArgument,
             "a prefix needs Consumer::subscribe_prefix or Consumer::run",
         ));
@@ -543,8 +543,8 @@ impl Consumer {
     /// [stores](SubscribeTo::position_store). Call this after reconnecting to the receiver's database, which may have
     /// lost commits. Does nothing below feature level 8.
     pub fn check_positions(&self) {
-        self.shared.wanted().check_positions = true;
-        self.shared.arrived.notify_one();
+        self.shared.requests().check_positions = true;
+        self.shared.wake_task.notify_one();
     }
 
     /// Adds a note to a message's history, for a remark that the receiver made after the delivery was acknowledged. See
@@ -605,10 +605,10 @@ impl Consumer {
     /// See [`CallError`].
     pub async fn resume(&self, held: &Held) -> Result<(), CallError> {
         loop {
-            match held.stands() {
-                Stands::Next => break,
-                Stands::Gone => return Ok(()),
-                Stands::Unknown => sleep(RESUME_PAUSE).await,
+            match held.status() {
+                HeldMessageStatus::Next => break,
+                HeldMessageStatus::Gone => return Ok(()),
+                HeldMessageStatus::Unknown => sleep(RESUME_PAUSE).await,
             }
         }
         let SubscribeTo {

@@ -36,11 +36,11 @@ pub struct Credentials {
     ca: Option<PathBuf>,
     certificate: Option<(PathBuf, PathBuf)>,
     server_name: Option<String>,
-    token: Option<Token>,
+    token: Option<ClientTokenSource>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Token {
+enum ClientTokenSource {
     File(PathBuf),
     Value(Secret),
 }
@@ -78,14 +78,14 @@ impl Credentials {
     /// addresses.
     #[must_use]
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
-        self.token = Some(Token::File(path.into()));
+        self.token = Some(ClientTokenSource::File(path.into()));
         self
     }
 
     /// Sends this token, instead of any token set before. Without TLS the token is sent only to loopback addresses.
     #[must_use]
     pub fn token(mut self, secret: Secret) -> Self {
-        self.token = Some(Token::Value(secret));
+        self.token = Some(ClientTokenSource::Value(secret));
         self
     }
 
@@ -94,8 +94,8 @@ impl Credentials {
         let tls = self.tls()?;
         let (secret, token_file) = match self.token {
             None => (None, None),
-            Some(Token::Value(secret)) => (Some(secret), None),
-            Some(Token::File(path)) => {
+            Some(ClientTokenSource::Value(secret)) => (Some(secret), None),
+            Some(ClientTokenSource::File(path)) => {
                 let secret = Secret::read(&path);
                 let secret = secret.map_err(|error| ConnectError::setting("token_file", error))?;
                 // Keep the path for reloading only if it is a regular file, because a pipe can be read only once.
@@ -109,7 +109,7 @@ impl Credentials {
             has_token: secret.is_some(),
             has_worked: AtomicBool::new(false),
             is_followed: AtomicBool::new(false),
-            current: Mutex::new(Current {
+            current: Mutex::new(CredentialsInUse {
                 version: 0,
                 bearer: secret.as_ref().map(Bearer::of).unwrap_or_default(),
                 token_error: None,
@@ -118,7 +118,7 @@ impl Credentials {
         })
     }
 
-    fn tls(&self) -> Result<Option<Arc<Tls>>, ConnectError> {
+    fn tls(&self) -> Result<Option<Arc<ClientTls>>, ConnectError> {
         const NEEDS_CA: &str = "is used only with TLS; also give the CA of the nodes' certificates";
         if self.ca.is_none() {
             return match (&self.certificate, &self.server_name) {
@@ -142,7 +142,7 @@ impl Credentials {
         };
         let connector = Connector::new(settings, Protocol::Grpc)
             .map_err(|error| ConnectError::setting(error.setting, error.text))?;
-        Ok(Some(Arc::new(Tls {
+        Ok(Some(Arc::new(ClientTls {
             connector,
             server_name: self.server_name.clone(),
         })))
@@ -156,7 +156,7 @@ fn is_host(name: &str) -> bool {
 
 /// Credentials whose files have been read.
 pub(crate) struct LoadedCredentials {
-    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) tls: Option<Arc<ClientTls>>,
     pub(crate) has_token: bool,
     has_worked: AtomicBool,
     /// True once `follow_token_file` is running, which checks each new token in the file before the client uses it.
@@ -165,16 +165,16 @@ pub(crate) struct LoadedCredentials {
     /// The minimum credentials version for open streams. A stream that began with a lower version is closed and
     /// reopened.
     pub(crate) renewals: watch::Sender<u64>,
-    current: Mutex<Current>,
+    current: Mutex<CredentialsInUse>,
 }
 
-pub(crate) struct Tls {
+pub(crate) struct ClientTls {
     pub(crate) connector: Connector,
     pub(crate) server_name: Option<String>,
 }
 
 /// The reloadable part of the credentials: the token in use, and the version of the files.
-struct Current {
+struct CredentialsInUse {
     /// Number of times that a reload has found changed credential files.
     version: u64,
     bearer: Bearer,
@@ -213,7 +213,7 @@ impl LoadedCredentials {
     }
 
     /// Records that a node has accepted a call with these credentials.
-    pub(crate) fn accepted(&self) {
+    pub(crate) fn mark_accepted(&self) {
         self.has_worked.store(true, Ordering::Relaxed);
     }
 
@@ -235,12 +235,12 @@ impl LoadedCredentials {
         true
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, CredentialsInUse> {
         self.current.lock()
     }
 }
 
-impl Current {
+impl CredentialsInUse {
     /// Switches to the token just read from the file if it has changed, or logs why the file could not be read. If
     /// `has_worked`, the client may hold grants or assignments under the old token's identity, so that token is kept in
     /// `bearer.first`.

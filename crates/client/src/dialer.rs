@@ -1,16 +1,16 @@
 //! Opens channels with the client's credentials. Every call and stream gets its channel here.
 
 use crate::connector::{CONNECT_WITHIN, Connect, TCP_KEEPALIVE, endpoint};
-use crate::credentials::{Bearer, Credentials, LoadedCredentials, Tls};
-use crate::error::{ConnectError, Handshake, Refusal, Renewal};
-use crate::fence::{Fence, Fenced};
+use crate::credentials::{Bearer, ClientTls, Credentials, LoadedCredentials};
+use crate::error::{ConnectError, CredentialRenewal, HandshakeFailure, Refusal};
+use crate::fence::{ClientIncarnationFence, FencedChannel};
 use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
-use ordo_tls::resolver::{RESOLVE_WITHIN, Resolver};
-use ordo_tls::{Cause, HANDSHAKE_WITHIN, HandshakeError, Io};
+use ordo_tls::resolver::{RESOLVE_TIMEOUT, Resolver};
+use ordo_tls::{HANDSHAKE_TIMEOUT, HandshakeError, HandshakeFailureCause, Io};
 use ordo_wire::status::UNREACHABLE_LEADER;
 use ordo_wire::v1::Reason;
 use std::error::Error;
@@ -36,7 +36,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 const REFUSED_MAX: u32 = 64;
 
 /// A channel that adds [`CallMetadata`] to every call, and checks the node's incarnation.
-pub(crate) type Transport = InterceptedService<Fenced, CallMetadata>;
+pub(crate) type Transport = InterceptedService<FencedChannel, CallMetadata>;
 
 /// An interceptor that adds two things to each call: the client's token, and the address of the leader if the client
 /// cannot reach it.
@@ -60,14 +60,14 @@ pub(crate) struct Dialer {
     /// A custom connector that replaces the built-in TCP and TLS, if one is set.
     custom: Option<Box<dyn Connect>>,
     pub(crate) credentials: Arc<LoadedCredentials>,
-    pub(crate) fence: Fence,
+    pub(crate) fence: ClientIncarnationFence,
     resolver: Arc<Resolver>,
 }
 
 /// The context in which a channel was dialed: the node's address and the version of the credentials. Used to interpret
 /// the channel's errors, and to tell when it is outdated.
 #[derive(Clone)]
-pub(crate) struct Dialed {
+pub(crate) struct ChannelContext {
     address: Arc<str>,
     version: u64,
     /// The client's token at the time of dialing.
@@ -78,7 +78,7 @@ pub(crate) struct Dialed {
     /// unavailable identity provider.
     refused: Arc<AtomicU32>,
     credentials: Arc<LoadedCredentials>,
-    fence: Fence,
+    fence: ClientIncarnationFence,
     resolver: Arc<Resolver>,
 }
 
@@ -86,7 +86,7 @@ impl Dialer {
     pub(crate) fn new(
         custom: Option<Box<dyn Connect>>,
         credentials: Credentials,
-        fence: Fence,
+        fence: ClientIncarnationFence,
     ) -> Result<Self, ConnectError> {
         let credentials = Arc::new(credentials.load()?);
         if custom.is_some() && credentials.tls.is_some() {
@@ -153,7 +153,10 @@ impl Dialer {
     }
 
     /// Reads the credential files again, and creates a channel that connects on first use.
-    pub(crate) fn dial(&self, address: &str) -> Result<(Fenced, Dialed), ConnectError> {
+    pub(crate) fn dial(
+        &self,
+        address: &str,
+    ) -> Result<(FencedChannel, ChannelContext), ConnectError> {
         let (version, bearer) = self.credentials.reload(false);
         let channel = match (&self.custom, &self.credentials.tls) {
             (Some(custom), _) => custom.channel(address)?,
@@ -164,7 +167,7 @@ impl Dialer {
                 tls.clone(),
             ),
         };
-        let dialed = Dialed {
+        let dialed = ChannelContext {
             address: address.into(),
             version,
             bearer,
@@ -174,7 +177,7 @@ impl Dialer {
             fence: self.fence.clone(),
             resolver: Arc::clone(&self.resolver),
         };
-        let channel = self.fence.around(
+        let channel = self.fence.wrap_channel(
             channel,
             Arc::clone(&dialed.address),
             Arc::clone(&self.credentials),
@@ -183,11 +186,11 @@ impl Dialer {
     }
 }
 
-impl Dialed {
+impl ChannelContext {
     /// Wraps `channel` so that its calls carry `token`, or the credentials' own token for `None`.
     pub(crate) fn transport(
         &self,
-        channel: Fenced,
+        channel: FencedChannel,
         token: Option<&Bearer>,
         unreachable_leader: Option<String>,
     ) -> Transport {
@@ -200,7 +203,7 @@ impl Dialed {
 
     /// Appends the current DNS failure for this node's name, if there is one, to the text of a connection error.
     pub(crate) fn explain(&self, text: String) -> String {
-        match name_in(&self.address).and_then(|name| self.resolver.trouble(&name)) {
+        match name_in(&self.address).and_then(|name| self.resolver.describe_problem(&name)) {
             Some(trouble) => format!("{text}; {trouble}"),
             None => text,
         }
@@ -223,7 +226,7 @@ impl Dialed {
         // This cannot fail, because `self.credentials` owns the sender.
         let _ = renewals.wait_for(|version| *version > self.version).await;
         Refusal {
-            renewal: Some(Renewal::Done),
+            renewal: Some(CredentialRenewal::Done),
             ..Refusal::local(Code::Unavailable, "the token file has a new token")
         }
     }
@@ -248,9 +251,9 @@ impl Dialed {
         if refusal.is_about_credentials() || refusal.reason == Reason::RateLimited {
             let is_invalid = self.sends_own_token && refusal.reason != Reason::PermissionDenied;
             if self.credentials.reload(is_invalid).0 != self.version {
-                refusal.renewal = Some(Renewal::Done);
+                refusal.renewal = Some(CredentialRenewal::Done);
             } else if self.sends_own_token && self.credentials.awaits_renewal(&refusal) {
-                refusal.renewal = Some(Renewal::Awaited);
+                refusal.renewal = Some(CredentialRenewal::Awaited);
             }
         }
         let is_about_caller = matches!(
@@ -272,7 +275,7 @@ impl ConnectError {
             // Treat this like a refused handshake, so that other nodes are tried. One of them may have a loopback
             // address.
             Self::PlaintextToken { .. } => {
-                Refusal::of_handshake(Handshake::Refused, self.to_string())
+                Refusal::of_handshake(HandshakeFailure::Refused, self.to_string())
             }
             _ => Refusal::local(code, self.to_string()),
         }
@@ -304,9 +307,13 @@ fn is_unix(address: &str) -> bool {
     address.starts_with("unix://")
 }
 
-fn tcp_channel(endpoint: Endpoint, resolver: Arc<Resolver>, tls: Option<Arc<Tls>>) -> Channel {
+fn tcp_channel(
+    endpoint: Endpoint,
+    resolver: Arc<Resolver>,
+    tls: Option<Arc<ClientTls>>,
+) -> Channel {
     // The endpoint's timeout covers DNS, TCP and TLS together. Each step has its own timeout, so allow their sum.
-    let endpoint = endpoint.connect_timeout(RESOLVE_WITHIN + CONNECT_WITHIN + HANDSHAKE_WITHIN);
+    let endpoint = endpoint.connect_timeout(RESOLVE_TIMEOUT + CONNECT_WITHIN + HANDSHAKE_TIMEOUT);
     let connect = move |uri| connect(Arc::clone(&resolver), tls.clone(), uri);
     endpoint.connect_with_connector_lazy(service_fn(connect))
 }
@@ -328,7 +335,7 @@ fn connect_tcp(
 
 async fn connect(
     resolver: Arc<Resolver>,
-    tls: Option<Arc<Tls>>,
+    tls: Option<Arc<ClientTls>>,
     uri: Uri,
 ) -> Result<TokioIo<Box<dyn Io>>, BoxError> {
     let stream = connect_tcp(resolver, uri.clone()).await?.into_inner();
@@ -336,7 +343,7 @@ async fn connect(
         return Ok(TokioIo::new(Box::new(stream)));
     };
     let stalled = |_| HandshakeError {
-        cause: Cause::Timeout,
+        cause: HandshakeFailureCause::Timeout,
         text: format!("the other end did not complete it within {HANDSHAKE_MAX:?}"),
     };
     let name = tls.server_name.as_deref().unwrap_or(host(&uri));

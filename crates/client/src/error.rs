@@ -3,7 +3,7 @@
 //! Every enum distinguishes two cases: a call that certainly changed nothing (`Unsent`, `Refused`), and one whose
 //! outcome is unknown.
 
-use ordo_tls::{Cause, HandshakeError};
+use ordo_tls::{HandshakeError, HandshakeFailureCause};
 use ordo_wire::status::{DOMAIN, LEADER, code_of};
 use ordo_wire::v1::Reason;
 use std::error::Error;
@@ -43,14 +43,14 @@ pub struct Refusal {
     /// True if the request certainly never reached a node.
     pub(crate) unsent: bool,
     /// Set if a secure connection to the node could not be established.
-    pub(crate) handshake: Option<Handshake>,
+    pub(crate) handshake: Option<HandshakeFailure>,
     /// Set if the credentials were refused or replaced, but a retry with newer ones may succeed.
-    pub(crate) renewal: Option<Renewal>,
+    pub(crate) renewal: Option<CredentialRenewal>,
 }
 
 /// Why a request whose credentials were refused is worth retrying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Renewal {
+pub(crate) enum CredentialRenewal {
     /// Newer credentials have been loaded since the refused channel was dialed.
     Done,
     /// The token file has worked before, so the client waits for a new token to be written to it.
@@ -59,7 +59,7 @@ pub(crate) enum Renewal {
 
 /// How a TLS handshake failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Handshake {
+pub(crate) enum HandshakeFailure {
     /// The handshake timed out, or the connection closed.
     Interrupted,
     /// The handshake will keep failing until a certificate or a setting changes at one end.
@@ -104,7 +104,7 @@ impl Refusal {
 
     /// Creates the refusal for a failed handshake. The refusal is transient, because another node, or the same node
     /// after a restart, may accept the client.
-    pub(crate) fn of_handshake(handshake: Handshake, text: String) -> Self {
+    pub(crate) fn of_handshake(handshake: HandshakeFailure, text: String) -> Self {
         Self {
             unsent: true,
             handshake: Some(handshake),
@@ -116,7 +116,7 @@ impl Refusal {
     /// other's certificates or TLS settings.
     #[must_use]
     pub fn is_about_credentials(&self) -> bool {
-        self.handshake == Some(Handshake::Refused)
+        self.handshake == Some(HandshakeFailure::Refused)
             || matches!(
                 self.reason,
                 Reason::Unauthenticated
@@ -266,15 +266,17 @@ fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
 fn failed_handshake(cause: &(dyn Error + 'static)) -> Option<Refusal> {
     if let Some(error) = cause.downcast_ref::<HandshakeError>() {
         let handshake = match error.cause {
-            Cause::Timeout | Cause::Closed | Cause::Other => Handshake::Interrupted,
-            _ => Handshake::Refused,
+            HandshakeFailureCause::Timeout
+            | HandshakeFailureCause::Closed
+            | HandshakeFailureCause::Other => HandshakeFailure::Interrupted,
+            _ => HandshakeFailure::Refused,
         };
         return Some(Refusal::of_handshake(handshake, error.to_string()));
     }
     let error = cause.downcast_ref::<h2::Error>()?;
     let needs_tls = error.is_go_away() && error.reason() == Some(h2::Reason::INADEQUATE_SECURITY);
     let text = "this port requires TLS; give the CA of the nodes' certificates to turn it on";
-    needs_tls.then(|| Refusal::of_handshake(Handshake::Refused, text.to_owned()))
+    needs_tls.then(|| Refusal::of_handshake(HandshakeFailure::Refused, text.to_owned()))
 }
 
 /// Reasons why the addresses or credentials for a cluster can't be used.
@@ -386,7 +388,7 @@ pub enum CallError {
 
 fn why_unsent(last: &Refusal) -> &'static str {
     match last.handshake {
-        Some(Handshake::Refused) => "",
+        Some(HandshakeFailure::Refused) => "",
         _ => "no node could serve the request before the timeout; last error: ",
     }
 }

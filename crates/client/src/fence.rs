@@ -19,9 +19,9 @@ use tower::Service;
 
 /// The highest incarnation that a client has seen. Clones share the value.
 #[derive(Clone)]
-pub(crate) struct Fence(Arc<AtomicU32>);
+pub(crate) struct ClientIncarnationFence(Arc<AtomicU32>);
 
-impl Fence {
+impl ClientIncarnationFence {
     pub(crate) fn new(incarnation: u32) -> Self {
         Self(Arc::new(AtomicU32::new(incarnation.max(FIRST))))
     }
@@ -49,13 +49,13 @@ impl Fence {
 
     /// Wraps the channel to `address` so that its requests and responses are checked against this fence. The wrapper
     /// also tells `credentials` when a node accepts a call.
-    pub(crate) fn around(
+    pub(crate) fn wrap_channel(
         &self,
         channel: Channel,
         address: Arc<str>,
         credentials: Arc<LoadedCredentials>,
-    ) -> Fenced {
-        Fenced {
+    ) -> FencedChannel {
+        FencedChannel {
             channel,
             address,
             fence: self.clone(),
@@ -67,14 +67,14 @@ impl Fence {
 /// A channel that adds the client's incarnation to each request, and checks each response against the
 /// [`ClientIncarnationFence`].
 #[derive(Clone)]
-pub(crate) struct Fenced {
+pub(crate) struct FencedChannel {
     channel: Channel,
     address: Arc<str>,
-    fence: Fence,
+    fence: ClientIncarnationFence,
     credentials: Arc<LoadedCredentials>,
 }
 
-impl Service<Request<Body>> for Fenced {
+impl Service<Request<Body>> for FencedChannel {
     type Response = Response<Body>;
     type Error = tonic::transport::Error;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
@@ -98,7 +98,7 @@ impl Service<Request<Body>> for Fenced {
             if response.status().is_success()
                 && !response.headers().contains_key(Status::GRPC_STATUS)
             {
-                credentials.accepted();
+                credentials.mark_accepted();
             }
             let incarnation = incarnation::of_headers(response.headers()).unwrap_or(FIRST);
             fence.raise(&address, incarnation);

@@ -1,7 +1,7 @@
 //! Finds the leader: follows a node's redirect at once, and otherwise tries the nodes round-robin with bounded backoff.
 
 use crate::cluster::Cluster;
-use crate::error::{Handshake, Refusal, Renewal};
+use crate::error::{CredentialRenewal, HandshakeFailure, Refusal};
 use ordo_wire::v1::Reason;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const PAUSE_LONG_MAX: Duration = Duration::from_secs(2);
 /// How long the backoff stays short after a search for the leader starts.
 const SHORT_PAUSES: Duration = Duration::from_secs(10);
 /// Minimum lifetime of a stream for its end to reset the backoff.
-const LIVED: Duration = Duration::from_secs(1);
+const STABLE_STREAM_AGE: Duration = Duration::from_secs(1);
 
 /// The state of one stream's or call's search for the leader. The leader that it finds is shared with other clients
 /// through the [`Cluster`].
@@ -85,7 +85,7 @@ impl LeaderFinder {
     }
 
     /// Resets the search's timer and recorded errors, because nothing is waiting for a leader any more.
-    pub(crate) fn gave_up(&mut self) {
+    pub(crate) fn reset_search(&mut self) {
         self.failing_since = None;
         self.handshakes.clear();
         self.refused_token = None;
@@ -98,7 +98,7 @@ impl LeaderFinder {
             self.failing_since = None;
             self.handshakes.clear();
             self.refused_token = None;
-            self.cluster.tried(address, None);
+            self.cluster.record_attempt(address, None);
             self.cluster.set_leader(address);
             self.cluster.learn_members(address);
         }
@@ -108,11 +108,11 @@ impl LeaderFinder {
     /// follows a redirect in the refusal.
     pub(crate) fn failed(&mut self, address: &str, refusal: &Refusal) {
         tracing::debug!(address, %refusal, "no leader at this address");
-        self.cluster.tried(address, Some(refusal));
+        self.cluster.record_attempt(address, Some(refusal));
         let is_old = refusal.reason == Reason::OldIncarnation;
         if refusal.handshake.is_some() || is_old {
             self.cluster.warn("cannot connect to a node", refusal);
-        } else if self.failing_for() >= SHORT_PAUSES && is_vague(refusal) {
+        } else if self.failing_for() >= SHORT_PAUSES && is_down_or_not_leader(refusal) {
             self.cluster
                 .warn("still looking for the leader", &self.cause(refusal.clone()));
         }
@@ -128,10 +128,10 @@ impl LeaderFinder {
         } else if refusal.reason != Reason::Unspecified {
             self.handshakes.remove(address);
             self.refused_token =
-                (refusal.renewal == Some(Renewal::Awaited)).then(|| refusal.clone());
+                (refusal.renewal == Some(CredentialRenewal::Awaited)).then(|| refusal.clone());
         }
         let lived = self.succeeded_at.take();
-        if lived.is_some_and(|at| at.elapsed() >= LIVED) {
+        if lived.is_some_and(|at| at.elapsed() >= STABLE_STREAM_AGE) {
             self.failures = 0;
         }
         self.failures += 1;
@@ -156,14 +156,14 @@ impl LeaderFinder {
         let refused = self
             .handshakes
             .values()
-            .filter(|refusal| is_lasting(refusal));
+            .filter(|refusal| is_permanent_handshake_failure(refusal));
         refused.count() == self.cluster.addresses().len()
     }
 
     /// Chooses the error to report when the search for a leader is abandoned. A refused token or a failed handshake is
     /// more informative than a `last` error from a node that is down or is not the leader.
     pub(crate) fn cause(&self, mut last: Refusal) -> Refusal {
-        if !is_vague(&last) {
+        if !is_down_or_not_leader(&last) {
             return last;
         }
         if let Some((leader, cause)) = self.cluster.unreachable_leader()
@@ -171,7 +171,10 @@ impl LeaderFinder {
         {
             last.text += &format!("; the leader cannot be reached: {cause}");
         }
-        let lasting = self.handshakes.values().find(|refusal| is_lasting(refusal));
+        let lasting = self
+            .handshakes
+            .values()
+            .find(|refusal| is_permanent_handshake_failure(refusal));
         let any = if last.unsent {
             self.handshakes.values().next()
         } else {
@@ -204,13 +207,13 @@ impl LeaderFinder {
 }
 
 /// Returns true if the refusal only says that the node is unreachable or is not the leader.
-fn is_vague(refusal: &Refusal) -> bool {
+fn is_down_or_not_leader(refusal: &Refusal) -> bool {
     refusal.is_transient() && matches!(refusal.reason, Reason::Unspecified | Reason::NotLeader)
 }
 
 /// Returns true if a handshake was refused, and no newer credentials are available or expected.
-fn is_lasting(refusal: &Refusal) -> bool {
-    refusal.handshake == Some(Handshake::Refused) && refusal.renewal.is_none()
+fn is_permanent_handshake_failure(refusal: &Refusal) -> bool {
+    refusal.handshake == Some(HandshakeFailure::Refused) && refusal.renewal.is_none()
 }
 
 #[cfg(test)]
@@ -252,7 +255,7 @@ mod tests {
     async fn an_expired_token_is_reported_instead_of_a_later_timeout() {
         let mut leader_finder = leader_finder(["a:1", "b:1"]);
         let mut expired = Refusal::of_item(Reason::CredentialsExpired.into(), String::new(), 0);
-        expired.renewal = Some(Renewal::Awaited);
+        expired.renewal = Some(CredentialRenewal::Awaited);
         leader_finder.failed("a:1", &expired);
         leader_finder.failed("b:1", &unavailable());
         assert_eq!(leader_finder.cause(unavailable()).reason, expired.reason);
@@ -294,7 +297,7 @@ mod tests {
             let address = leader_finder.next().await;
             leader_finder.failed(&address, &unavailable());
             assert!(leader_finder.failing_for() < SHORT_PAUSES);
-            leader_finder.gave_up();
+            leader_finder.reset_search();
         }
     }
 
@@ -322,7 +325,7 @@ mod tests {
     #[test]
     fn a_refused_handshake_is_reported_rather_than_a_node_that_is_down() {
         let mut leader_finder = leader_finder(["a:1", "b:1"]);
-        let refused = Refusal::of_handshake(Handshake::Refused, "expired".to_owned());
+        let refused = Refusal::of_handshake(HandshakeFailure::Refused, "expired".to_owned());
         leader_finder.failed("a:1", &refused);
         leader_finder.failed("b:1", &unavailable());
         assert!(!leader_finder.is_refused_everywhere());
@@ -331,7 +334,7 @@ mod tests {
         let full = Refusal::of_item(Reason::NodeFull.into(), String::new(), 0);
         assert_eq!(leader_finder.cause(full.clone()), full);
 
-        let stalled = Refusal::of_handshake(Handshake::Interrupted, "stalled".to_owned());
+        let stalled = Refusal::of_handshake(HandshakeFailure::Interrupted, "stalled".to_owned());
         leader_finder.failed("b:1", &stalled);
         assert!(!leader_finder.is_refused_everywhere());
         leader_finder.failed("b:1", &refused);

@@ -1,6 +1,6 @@
 //! Calls for multipart orders, which a producer builds from several items before they become one message.
 
-use crate::admin::{Admin, Kind};
+use crate::admin::{Admin, AdminCallKind};
 use crate::cluster::Cluster;
 use crate::error::CallError;
 use ordo_wire::v1::{
@@ -16,13 +16,13 @@ use std::time::Duration;
 /// idempotent, and is therefore retried across reconnects and leader changes until the timeout. After a crash, a
 /// producer can list the [items](Self::items) and continue.
 #[derive(Clone, Debug)]
-pub struct Orders(Admin, Kind);
+pub struct Orders(Admin, AdminCallKind);
 
 impl Cluster {
     /// Returns a client for multipart orders, which are built over several calls.
     #[must_use]
     pub fn orders(&self) -> Orders {
-        Orders(self.admin(), Kind::Repeatable)
+        Orders(self.admin(), AdminCallKind::Repeatable)
     }
 }
 
@@ -75,6 +75,6 @@ impl Orders {
     /// node is full. By default such a call is retried until the timeout.
     #[must_use]
     pub fn without_waiting(self) -> Self {
-        Self(self.0, Kind::RepeatableWithoutWaiting)
+        Self(self.0, AdminCallKind::RepeatableWithoutWaiting)
     }
 }

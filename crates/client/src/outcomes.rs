@@ -1,6 +1,6 @@
 //! Lets a producer wait for a stage's outcome for the messages that it has sent.
 
-use crate::admin::{Kind, needs_version};
+use crate::admin::{AdminCallKind, needs_version};
 use crate::cluster::Cluster;
 use crate::error::CallError;
 use ordo_wire::v1::{AwaitStageRequest, AwaitedMessage, StageOutcome};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 /// Time added to the call's timeout, for the node's response to arrive after its wait has ended.
-const RESPONDS_WITHIN: Duration = Duration::from_millis(500);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 impl Cluster {
     /// Waits until the given messages have left a stage, for at most `limit` plus half a second. Returns one outcome
@@ -36,9 +36,9 @@ impl Cluster {
             messages: messages.collect(),
             wait_ms: crate::pause_ms(limit),
         };
-        let admin = self.admin().timeout(limit.saturating_add(RESPONDS_WITHIN));
+        let admin = self.admin().timeout(limit.saturating_add(RESPONSE_MARGIN));
         // Not sent as a read, because a read gets only a third of the timeout per attempt.
-        let response = admin.call(Kind::Repeatable, request).await;
+        let response = admin.call(AdminCallKind::Repeatable, request).await;
         let explain = |error| needs_version(error, "waiting for a stage", "0.8", "upgrade them");
         Ok(response.map_err(explain)?.outcomes)
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
 use ordo_wire::v1::{Header, IngestMessage};
 use parking_lot::{Mutex, MutexGuard};
-use send_queues::Entry;
+use send_queues::PendingIngest;
 use std::collections::HashMap;
 use std::fmt;
 use std::future::Future;
@@ -265,15 +265,15 @@ impl ProducerBuilder {
         }
         let (finished, watching) = watch::channel(());
         let shared = Arc::new(ProducerShared {
-            queue: Mutex::new(Queue::default()),
-            arrived: Notify::new(),
+            queue: Mutex::new(ProducerInbox::default()),
+            wake_task: Notify::new(),
             capacity: Semaphore::new(self.queue_bytes_max),
             outstanding: AtomicUsize::new(0),
             idle: Notify::new(),
             closed: AtomicBool::new(false),
         });
         tokio::spawn(run::ProducerTask::new(self.clone(), Arc::clone(&shared)).run(finished));
-        let handle = Handle {
+        let handle = ProducerHandle {
             shared,
             settings: self,
             finished: watching,
@@ -291,11 +291,11 @@ impl ProducerBuilder {
 /// dropped, queued messages are still sent as long as the runtime lives; [`Producer::close`] waits for that.
 #[derive(Clone)]
 pub struct Producer {
-    handle: Arc<Handle>,
+    handle: Arc<ProducerHandle>,
 }
 
 /// The state shared by all clones of a [`Producer`]. Dropping it closes the producer.
-struct Handle {
+struct ProducerHandle {
     shared: Arc<ProducerShared>,
     settings: ProducerBuilder,
     finished: watch::Receiver<()>,
@@ -303,9 +303,9 @@ struct Handle {
 
 /// State shared between a producer's handles and its background task.
 struct ProducerShared {
-    queue: Mutex<Queue>,
+    queue: Mutex<ProducerInbox>,
     /// Wakes the producer's task when messages are queued or the producer is closed.
-    arrived: Notify,
+    wake_task: Notify,
     /// The remaining capacity of the queue, with one permit per byte.
     capacity: Semaphore,
     /// Number of queued or sent messages that have no result yet.
@@ -317,16 +317,16 @@ struct ProducerShared {
 
 /// Messages that the producer's handles have queued, and that its task has not collected yet.
 #[derive(Default)]
-struct Queue {
+struct ProducerInbox {
     /// The index of each interface's send queue, by interface name. The task's `SendQueues` uses the same indexes.
     numbers: HashMap<Arc<str>, u32, Xxh3DefaultBuilder>,
     /// Names of the interfaces for which the task has yet to create a send queue, in index order.
     new_queues: Vec<Arc<str>>,
-    entries: Vec<(u32, Entry)>,
+    entries: Vec<(u32, PendingIngest)>,
 }
 
 /// A message that has passed validation and is ready to be queued.
-struct Checked {
+struct ValidatedMessage {
     message: IngestMessage,
     /// The producer name to which the message's producer sequence belongs, if not this producer's own.
     producer: Option<String>,
@@ -335,7 +335,7 @@ struct Checked {
 }
 
 impl ProducerShared {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
+    fn queue(&self) -> MutexGuard<'_, ProducerInbox> {
         self.queue.lock()
     }
 }
@@ -359,7 +359,7 @@ impl Producer {
     /// # Errors
     /// The message is invalid, or the producer is closed; nothing was sent.
     pub async fn enqueue(&self, interface: &str, message: Message) -> Result<Receipt, SendError> {
-        let checked = self.checked(interface, message)?;
+        let checked = self.validate(interface, message)?;
         let permits = self
             .handle
             .shared
@@ -376,7 +376,7 @@ impl Producer {
     /// # Errors
     /// The queue is full, the message is invalid, or the producer is closed; nothing was sent.
     pub fn try_enqueue(&self, interface: &str, message: Message) -> Result<Receipt, SendError> {
-        let checked = self.checked(interface, message)?;
+        let checked = self.validate(interface, message)?;
         match self.handle.shared.capacity.try_acquire_many(checked.cost) {
             Ok(permits) => permits.forget(),
             Err(tokio::sync::TryAcquireError::Closed) => return Err(SendError::Closed),
@@ -410,7 +410,7 @@ impl Producer {
         let _ = finished.changed().await;
     }
 
-    fn checked(&self, interface: &str, message: Message) -> Result<Checked, SendError> {
+    fn validate(&self, interface: &str, message: Message) -> Result<ValidatedMessage, SendError> {
         let invalid = |field, text: &str| {
             Err(SendError::Invalid {
                 field,
@@ -470,14 +470,14 @@ impl Producer {
             key: message.key,
             random_id: message.message_id.is_none() || self.handle.settings.random_ids,
         };
-        Ok(Checked {
+        Ok(ValidatedMessage {
             message,
             producer,
             cost: u32::try_from(cost).unwrap_or(u32::MAX),
         })
     }
 
-    fn push(&self, interface: &str, checked: Checked) -> Result<Receipt, SendError> {
+    fn push(&self, interface: &str, checked: ValidatedMessage) -> Result<Receipt, SendError> {
         let (reply, answer) = oneshot::channel();
         let shared = &self.handle.shared;
         let mut queue = shared.queue();
@@ -497,7 +497,7 @@ impl Producer {
         };
         queue.entries.push((
             number,
-            Entry {
+            PendingIngest {
                 message: checked.message,
                 producer: checked.producer,
                 cost: checked.cost,
@@ -512,7 +512,7 @@ impl Producer {
         shared.outstanding.fetch_add(1, Ordering::AcqRel);
         drop(queue);
         if first {
-            shared.arrived.notify_one();
+            shared.wake_task.notify_one();
         }
         Ok(Receipt {
             answer,
@@ -521,17 +521,17 @@ impl Producer {
     }
 }
 
-impl Handle {
+impl ProducerHandle {
     fn close(&self) {
         let queue = self.shared.queue();
         self.shared.closed.store(true, Ordering::Release);
         drop(queue);
         self.shared.capacity.close();
-        self.shared.arrived.notify_one();
+        self.shared.wake_task.notify_one();
     }
 }
 
-impl Drop for Handle {
+impl Drop for ProducerHandle {
     fn drop(&mut self) {
         self.close();
     }

@@ -2,7 +2,7 @@
 //! and why it ended. Each client's task has its own `select!` loop, and sets its own priorities among the events.
 
 use crate::cluster::Cluster;
-use crate::dialer::{Dialed, Transport};
+use crate::dialer::{ChannelContext, Transport};
 use crate::error::Refusal;
 use ordo_wire::incarnation;
 use std::future::Future;
@@ -23,14 +23,14 @@ const SILENCE_LONGEST: Duration = Duration::from_secs(64);
 const WORKED_MIN: Duration = Duration::from_secs(60);
 
 /// An open stream to a node, which sends requests of type `Q` and receives responses of type `A`.
-pub(crate) struct Connection<Q, A> {
+pub(crate) struct OpenNodeStream<Q, A> {
     pub(crate) address: String,
     pub(crate) opened_at: Instant,
     pub(crate) outgoing: mpsc::Sender<Q>,
-    pub(crate) incoming: Incoming<A>,
+    pub(crate) incoming: IncomingFrames<A>,
 }
 
-impl<Q, A> Connection<Q, A> {
+impl<Q, A> OpenNodeStream<Q, A> {
     /// Opens a stream to the node at `address`, on a dedicated connection. `call` starts the gRPC call, and `first`, if
     /// given, is sent as the first frame.
     pub(crate) async fn open<F>(
@@ -60,21 +60,21 @@ impl<Q, A> Connection<Q, A> {
             address: address.to_owned(),
             opened_at: Instant::now(),
             outgoing,
-            incoming: Incoming::new(frames, dialed),
+            incoming: IncomingFrames::new(frames, dialed),
         })
     }
 }
 
 /// The receiving half of a stream from a node.
-pub(crate) struct Incoming<A> {
+pub(crate) struct IncomingFrames<A> {
     frames: Streaming<A>,
-    dialed: Dialed,
+    dialed: ChannelContext,
     /// The node's incarnation when the stream was opened.
     incarnation: u32,
 }
 
-impl<A> Incoming<A> {
-    pub(crate) fn new(response: Response<Streaming<A>>, dialed: Dialed) -> Self {
+impl<A> IncomingFrames<A> {
+    pub(crate) fn new(response: Response<Streaming<A>>, dialed: ChannelContext) -> Self {
         let incarnation = incarnation::of_headers(response.metadata().as_ref());
         Self {
             incarnation: incarnation.unwrap_or(incarnation::FIRST),
@@ -121,12 +121,12 @@ fn ended() -> Refusal {
 /// On a slow link, a large message takes a long time and delays everything behind it. With a fixed timeout that message
 /// would be restarted forever, so the timeout doubles with each consecutive stall. A node that is actually gone is
 /// detected earlier, because its connection ends; see [`endpoint`](crate::endpoint).
-pub(crate) struct Patience {
+pub(crate) struct StreamStallTimeout {
     shortest: Duration,
     current: Duration,
 }
 
-impl Patience {
+impl StreamStallTimeout {
     pub(crate) fn new(shortest: Duration) -> Self {
         Self {
             shortest,
@@ -160,7 +160,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_node_whose_streams_fall_silent_one_after_the_other_is_given_more_time() {
-        let mut patience = Patience::new(Duration::from_secs(4));
+        let mut patience = StreamStallTimeout::new(Duration::from_secs(4));
         let mut after = async |worked_s| {
             let opened_at = Instant::now();
             advance(Duration::from_secs(worked_s) + patience.current()).await;

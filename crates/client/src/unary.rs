@@ -12,12 +12,12 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Status};
 
 /// An encoded unary request, with the gRPC path of its method.
-pub(crate) struct Call {
+pub(crate) struct EncodedCall {
     path: &'static str,
     frame: Bytes,
 }
 
-impl Call {
+impl EncodedCall {
     pub(crate) fn of<Q: Rpc>(request: &Q) -> Self {
         Self {
             path: Q::PATH,

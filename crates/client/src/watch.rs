@@ -3,7 +3,7 @@
 use crate::cluster::Cluster;
 use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;
-use crate::session::Incoming;
+use crate::session::IncomingFrames;
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::watch_service_client::WatchServiceClient;
 use ordo_wire::v1::{WatchEvent, WatchRequest, WatchResponse};
@@ -25,13 +25,13 @@ pub struct Watch {
     cluster: Cluster,
     finder: LeaderFinder,
     prefix: String,
-    stream: Option<(String, Incoming<WatchResponse>)>,
+    stream: Option<(String, IncomingFrames<WatchResponse>)>,
     /// Events that were received but not yet returned to the caller.
     events: VecDeque<WatchEvent>,
     /// The last cursor received, from which the watch resumes on another node.
-    received: String,
+    received_cursor: String,
     /// The cursor after the last event that was returned to the caller.
-    returned: String,
+    returned_cursor: String,
 }
 
 impl Cluster {
@@ -45,8 +45,8 @@ impl Cluster {
             prefix: prefix.to_owned(),
             stream: None,
             events: VecDeque::new(),
-            received: after.to_owned(),
-            returned: after.to_owned(),
+            received_cursor: after.to_owned(),
+            returned_cursor: after.to_owned(),
         }
     }
 }
@@ -56,7 +56,7 @@ impl Watch {
     /// irrelevant entries that follow that event.
     #[must_use]
     pub fn cursor(&self) -> &str {
-        &self.returned
+        &self.returned_cursor
     }
 
     /// Waits indefinitely for the next event. Cancel-safe: no event is lost if the future is dropped.
@@ -83,9 +83,9 @@ impl Watch {
         loop {
             if let Some(event) = self.events.pop_front() {
                 if self.events.is_empty() {
-                    self.returned.clone_from(&self.received);
+                    self.returned_cursor.clone_from(&self.received_cursor);
                 } else {
-                    self.returned.clone_from(&event.cursor);
+                    self.returned_cursor.clone_from(&event.cursor);
                 }
                 return Ok(Some(event));
             }
@@ -111,7 +111,7 @@ impl Watch {
                 let address = self.finder.next().await;
                 let request = WatchRequest {
                     prefix: self.prefix.clone(),
-                    cursor: self.received.clone(),
+                    cursor: self.received_cursor.clone(),
                 };
                 match open(&self.cluster, &address, request).await {
                     Ok(stream) => none.insert((address, stream)),
@@ -132,12 +132,12 @@ impl Watch {
             // The stream works, so reset the backoff for any later failure.
             self.finder = LeaderFinder::new(self.cluster.clone());
         }
-        self.finder.gave_up();
+        self.finder.reset_search();
         self.cluster.learn_members(address);
         self.events.extend(response.events);
-        self.received = response.cursor;
+        self.received_cursor = response.cursor;
         if self.events.is_empty() {
-            self.returned.clone_from(&self.received);
+            self.returned_cursor.clone_from(&self.received_cursor);
         }
         Ok(())
     }
@@ -147,12 +147,12 @@ async fn open(
     cluster: &Cluster,
     address: &str,
     request: WatchRequest,
-) -> Result<Incoming<WatchResponse>, Refusal> {
+) -> Result<IncomingFrames<WatchResponse>, Refusal> {
     let channel = cluster.channel(address);
     let (channel, dialed) = channel.map_err(|error| error.into_refusal(Code::InvalidArgument))?;
     let mut client = WatchServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     match timeout(SILENCE_MAX, client.watch(request)).await {
-        Ok(Ok(stream)) => Ok(Incoming::new(stream, dialed)),
+        Ok(Ok(stream)) => Ok(IncomingFrames::new(stream, dialed)),
         Ok(Err(status)) => Err(dialed.refusal(status)),
         Err(_) => {
             let text = format!(

@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::error::{ConfigError, WorkError};
 use crate::uuid_of;
 use bytes::Bytes;
-use chain::Changes;
+use chain::ChainChanges;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ordo_wire::incarnation::KeyParts;
@@ -43,27 +43,27 @@ const EXTEND_EVERY_MIN: Duration = Duration::from_millis(10);
 /// A chained stage may get the previous stage's result before that result is committed. Its input can then differ
 /// between runs with the same idempotency key.
 pub struct Assignment {
-    frame: Arc<Frame>,
+    frame: Arc<AssignmentFrame>,
     /// Index of this assignment in `frame.assignments`.
     index: usize,
     /// A number that identifies this handler call within the worker, for extending the lease.
     token: u64,
     /// Index of the current stage in the assignment's list of chained stages; `None` for the stage that was assigned.
     link: Option<usize>,
-    changes: Option<Arc<Changes>>,
+    changes: Option<Arc<ChainChanges>>,
 }
 
 /// The assignments that arrived in one frame. The protocol's assignments are large, so a handler gets an [`Assignment`]
 /// that only indexes into this shared list, and nothing is copied. The payloads share the frame's memory anyway.
-struct Frame {
+struct AssignmentFrame {
     assignments: Vec<WorkAssignment>,
-    extensions: Arc<Extensions>,
+    extensions: Arc<LeaseExtensionRequests>,
     /// Tokens of the assignments whose handlers have extended the lease explicitly since the worker last checked. An
     /// explicit extension restarts the `extend_max` timer.
     extended: Mutex<BTreeSet<u64>>,
 }
 
-impl Frame {
+impl AssignmentFrame {
     fn extended(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.extended.lock()
     }
@@ -81,7 +81,7 @@ impl Assignment {
     #[must_use]
     pub fn for_test(fields: WorkAssignment) -> Self {
         Self {
-            frame: Arc::new(Frame {
+            frame: Arc::new(AssignmentFrame {
                 assignments: vec![fields],
                 extensions: Arc::default(),
                 extended: Mutex::default(),
@@ -269,7 +269,7 @@ impl Assignment {
 /// A handle that extends the lease of one assignment. Extending has no effect once the assignment has been reported.
 #[derive(Clone)]
 pub struct Extender {
-    frame: Arc<Frame>,
+    frame: Arc<AssignmentFrame>,
     token: u64,
 }
 
@@ -304,12 +304,12 @@ impl fmt::Debug for Assignment {
 
 /// Pending requests to extend leases: the tokens of the assignments, and a notification for the worker's task.
 #[derive(Default)]
-struct Extensions {
+struct LeaseExtensionRequests {
     wanted: Mutex<BTreeSet<u64>>,
     arrived: Notify,
 }
 
-impl Extensions {
+impl LeaseExtensionRequests {
     /// Requests an extension of the lease for the assignment `token`. The request is ignored if the handler finishes
     /// before it is sent.
     fn request(&self, token: u64) {
@@ -319,19 +319,19 @@ impl Extensions {
 }
 
 /// The future of a running handler.
-type Working = BoxFuture<'static, Outcome>;
+type HandlerFuture = BoxFuture<'static, Outcome>;
 
 /// A stage's handler.
-enum Handler {
+enum StageHandler {
     /// An async handler, whose future the worker's task polls.
-    Future(Box<dyn Fn(Assignment) -> Working + Send + Sync>),
+    Future(Box<dyn Fn(Assignment) -> HandlerFuture + Send + Sync>),
     /// A synchronous handler, which is called directly on the worker's task.
     Call(Box<dyn Fn(Assignment) -> Outcome + Send + Sync>),
 }
 
-struct Stage {
+struct RegisteredStage {
     name: String,
-    handler: Handler,
+    handler: StageHandler,
 }
 
 /// Settings of a [`Worker`].
@@ -339,7 +339,7 @@ pub struct WorkerBuilder {
     cluster: Cluster,
     name: String,
     interface_prefix: String,
-    stages: Vec<Stage>,
+    stages: Vec<RegisteredStage>,
     concurrency: u32,
     batch: u32,
     extend_max: Duration,
@@ -388,13 +388,13 @@ impl WorkerBuilder {
         F: Future<Output = Outcome> + Send + 'static,
     {
         let handler = Arc::new(handler);
-        let work = move |assignment| -> Working {
+        let work = move |assignment| -> HandlerFuture {
             let handler = Arc::clone(&handler);
             // The handler is called inside `catch_unwind` too, because it may panic before returning a future.
             let work = AssertUnwindSafe(async move { handler(assignment).await }).catch_unwind();
             Box::pin(work.map(|result| result.unwrap_or_else(|_| Outcome::panicked())))
         };
-        self.with_stage(name, Handler::Future(Box::new(work)))
+        self.with_stage(name, StageHandler::Future(Box::new(work)))
     }
 
     /// Like [`WorkerBuilder::stage`], but spawns a task for each assignment, which can run on any of the runtime's
@@ -408,7 +408,7 @@ impl WorkerBuilder {
     {
         self.batch = 1;
         let handler = Arc::new(handler);
-        let work = move |assignment| -> Working {
+        let work = move |assignment| -> HandlerFuture {
             let handler = Arc::clone(&handler);
             let mut task = AbortOnDrop(tokio::spawn(async move { handler(assignment).await }));
             Box::pin(async move {
@@ -416,7 +416,7 @@ impl WorkerBuilder {
                 result.unwrap_or_else(|_| Outcome::panicked())
             })
         };
-        self.with_stage(name, Handler::Future(Box::new(work)))
+        self.with_stage(name, StageHandler::Future(Box::new(work)))
     }
 
     /// Registers a synchronous handler for the stage `name`, which is called on the worker's task. This is the cheapest
@@ -430,7 +430,7 @@ impl WorkerBuilder {
             catch_unwind(AssertUnwindSafe(|| handler(assignment)))
                 .unwrap_or_else(|_| Outcome::panicked())
         };
-        self.with_stage(name, Handler::Call(Box::new(work)))
+        self.with_stage(name, StageHandler::Call(Box::new(work)))
     }
 
     /// Sets the maximum number of assignments that the worker holds at once (its credits). The default is 64; a few
@@ -494,8 +494,8 @@ impl WorkerBuilder {
         worker.drain().await
     }
 
-    fn with_stage(mut self, name: impl Into<String>, handler: Handler) -> Self {
-        self.stages.push(Stage {
+    fn with_stage(mut self, name: impl Into<String>, handler: StageHandler) -> Self {
+        self.stages.push(RegisteredStage {
             name: name.into(),
             handler,
         });

@@ -2,7 +2,7 @@
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use ordo_core::{Effect, Entry, Mutation, Production, Reply, State};
-use ordo_test_support::traffic::{MESSAGES, Traffic};
+use ordo_test_support::traffic::{MESSAGES, TrafficGenerator};
 
 const STAGES: u8 = 3;
 
@@ -18,7 +18,7 @@ fn lives(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(MESSAGES));
     for interfaces in [1, 100, 25_000] {
         let mut state = State::default();
-        let (mut traffic, first) = Traffic::over(interfaces, STAGES);
+        let (mut traffic, first) = TrafficGenerator::over(interfaces, STAGES);
         apply(&mut state, first);
         group.bench_function(format!("{interfaces} interfaces"), |bencher| {
             bencher.iter_batched(

@@ -211,7 +211,7 @@ impl Access {
 
     /// Iterates over the tokens in order of identity, starting after the identity `after`.
     pub fn tokens_after(&self, after: &str) -> impl Iterator<Item = (&Arc<str>, &Token)> {
-        self.tokens.range::<str, _>(following(after))
+        self.tokens.range::<str, _>(range_after(after))
     }
 
     /// Returns the role grants of an identity, or `None` if there are none.
@@ -225,7 +225,7 @@ impl Access {
         &self,
         after: &str,
     ) -> impl Iterator<Item = (&Arc<str>, &Arc<[RoleGrant]>)> {
-        self.grants.range::<str, _>(following(after))
+        self.grants.range::<str, _>(range_after(after))
     }
 
     /// Returns true if some identity is an admin on all interfaces. Once true, this stays true, although the admin's
@@ -302,6 +302,6 @@ impl Access {
     }
 }
 
-const fn following(after: &str) -> (std::ops::Bound<&str>, std::ops::Bound<&str>) {
+const fn range_after(after: &str) -> (std::ops::Bound<&str>, std::ops::Bound<&str>) {
     (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded)
 }

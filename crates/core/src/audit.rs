@@ -3,7 +3,7 @@
 //! Each row's hash covers the previous row's hash, so changing or removing a row breaks the chain. Rows expire by whole
 //! days. The state keeps the hash that precedes each day, so the remaining rows can still be verified.
 
-use crate::hours::{hour_of, is_over};
+use crate::hours::{has_hour_expired, hour_of};
 use crate::ids::{ClusterTime, WallTime};
 use crate::level::FeatureLevel;
 use crate::limits::AUDIT_DAYS_DEFAULT;
@@ -162,10 +162,10 @@ impl AuditChain {
 
     /// Drops the days whose audit rows are past the retention period. Below feature level 7, the latest day is always
     /// kept. Returns true if any day was dropped.
-    pub(crate) fn forget(&mut self, now: ClusterTime, level: FeatureLevel) -> bool {
+    pub(crate) fn drop_expired_days(&mut self, now: ClusterTime, level: FeatureLevel) -> bool {
         let last_hour = |day: &AuditDay| (day.day * DAY_HOURS).saturating_add(DAY_HOURS - 1);
         let kept_hours = u64::from(self.retention_days) * u64::from(DAY_HOURS);
-        let old = |day: &AuditDay| is_over(last_hour(day), kept_hours, now);
+        let old = |day: &AuditDay| has_hour_expired(last_hour(day), kept_hours, now);
         let kept = self.days.len();
         let days_min = usize::from(level < FeatureLevel::IDLE_RETENTION);
         while self.days.len() > days_min && self.days.front().is_some_and(old) {

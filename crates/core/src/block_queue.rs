@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 /// The minimum capacity to which a non-empty queue is shrunk.
-const KEPT: usize = 8;
+const CAPACITY_MIN: usize = 8;
 
 /// A FIFO queue that is compact both with a few entries (there are thousands of such queues) and with millions.
 ///
@@ -102,8 +102,8 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
             return;
         }
         let capacity = self.first.capacity();
-        if self.rest.is_empty() && capacity > KEPT && self.len < capacity / 4 {
-            self.first.shrink_to((self.len * 2).max(KEPT));
+        if self.rest.is_empty() && capacity > CAPACITY_MIN && self.len < capacity / 4 {
+            self.first.shrink_to((self.len * 2).max(CAPACITY_MIN));
             self.rest = VecDeque::new();
         }
     }
@@ -182,7 +182,7 @@ mod tests {
             queue.pop_front();
             queue.release_memory();
         }
-        assert!(queue.first.capacity() <= KEPT && queue.rest.capacity() == 0);
+        assert!(queue.first.capacity() <= CAPACITY_MIN && queue.rest.capacity() == 0);
         queue.pop_front();
         queue.release_memory();
         assert_eq!(queue.first.capacity(), 0);

@@ -15,12 +15,12 @@ mod first_tries;
 mod rejections;
 
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, InterfaceId};
-use crate::interface::{Pace, RejectionAlarm};
+use crate::interface::{RejectionAlarm, ReplyPace};
 use crate::limits::{BREAKER_FAILURES_MAX, BREAKER_KEPT_MS, BREAKERS_MAX};
-use doubt::Doubt;
-pub(crate) use doubt::{BEHIND_MAX, EarlierTries, Overtaking};
-use evidence::Evidence;
-use failures::Failures;
+use doubt::FailureDiagnosis;
+pub(crate) use doubt::{BEHIND_MAX, EarlierTries, OvertakeCounts};
+use evidence::OutageEvidence;
+use failures::PermanentFailures;
 use first_tries::FirstTries;
 pub(crate) use rejections::InterfaceRejections;
 use rejections::RecentRejections;
@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of breakers sampled as candidates for eviction whenever a breaker is added.
-const EXAMINED: usize = 8;
+const EVICTION_SAMPLE: usize = 8;
 
 /// Identifies a message in a stage or at a destination, by its interface and the key of the dead letter that it would
 /// become there.
@@ -72,8 +72,8 @@ impl DependencyId {
 /// The circuit breaker of one dependency, with the recent outcomes on which its state and its alarms are based.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Breaker {
-    pub(crate) evidence: Evidence,
-    pub(crate) failures: Failures,
+    pub(crate) evidence: OutageEvidence,
+    pub(crate) failures: PermanentFailures,
     /// The log index of the latest report that was some message's first `unavailable`. Reset to `None` when a try that
     /// began after that report succeeds, which shows that the dependency is up.
     pub(crate) unavailable_index: Option<u64>,
@@ -81,7 +81,7 @@ pub struct Breaker {
     /// pass.
     pub(crate) has_had_waiters: bool,
     /// The receiver's progress, across all its interfaces, in sending the application replies that it owes.
-    pub(crate) pace: Pace,
+    pub(crate) pace: ReplyPace,
     /// The time of the last failed try, or of the last owed application reply. Used to evict idle breakers, and as the
     /// time of the last failure.
     troubled_at: ClusterTime,
@@ -93,7 +93,7 @@ pub struct Breaker {
 /// The part of a breaker's state that was added in feature level 9, mainly to tell bad messages from an outage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BreakerExtension {
-    pub(crate) doubt: Doubt,
+    pub(crate) doubt: FailureDiagnosis,
     pub(crate) first_tries: FirstTries,
     pub(crate) rejections: RecentRejections,
     /// The failed messages that were provisionally listed as casualties of an outage when the breaker opened. They are
@@ -109,10 +109,10 @@ impl Breaker {
     /// were finally rejected, unless that is [one interface's burst](Self::is_confined).
     #[must_use]
     pub fn is_failing(&self, now: ClusterTime) -> bool {
-        self.fails_many(now) && !self.is_confined()
+        self.has_many_failures(now) && !self.is_confined()
     }
 
-    pub(crate) fn fails_many(&self, now: ClusterTime) -> bool {
+    pub(crate) fn has_many_failures(&self, now: ClusterTime) -> bool {
         self.failures.are_many(now) && !self.extension.first_tries.mostly_pass(now)
     }
 
@@ -172,7 +172,7 @@ impl Breaker {
     /// Closes the breaker by dropping the evidence of an outage, after enough messages have passed to clear the
     /// failures.
     pub(crate) fn close(&mut self) {
-        self.evidence = Evidence::default();
+        self.evidence = OutageEvidence::default();
         self.review_casualties();
     }
 
@@ -213,12 +213,12 @@ pub struct Breakers {
     pub(crate) to_tidy: Option<DependencyId>,
     /// Pending changes to the interfaces' lists of final rejections. They are applied at the end of the log entry,
     /// because a command can change only its own interface.
-    pub(crate) listings: Vec<Listing>,
+    pub(crate) listings: Vec<ListingChange>,
 }
 
 /// A pending change to the final rejections that are listed for an operator.
 #[derive(Clone, Debug)]
-pub(crate) enum Listing {
+pub(crate) enum ListingChange {
     /// List these rejected messages under the given alarm of the given dependency.
     Add(DependencyId, RejectionAlarm, Vec<TriedMessage>),
     /// Unlist these rejected messages, because the alarm turned out to be false.
@@ -245,7 +245,7 @@ impl Breakers {
 
     /// Returns the breaker of a dependency for updating, and creates it if necessary. Marks the breaker as dirty and
     /// sets its last-activity time to `now`.
-    pub(crate) fn troubled(&mut self, dependency: DependencyId, now: ClusterTime) -> &mut Breaker {
+    pub(crate) fn touch(&mut self, dependency: DependencyId, now: ClusterTime) -> &mut Breaker {
         self.dirty.insert(dependency);
         let breaker = self.all.entry(dependency).or_default();
         breaker.troubled_at = now;
@@ -269,7 +269,7 @@ impl Breakers {
             .all
             .range(new..)
             .chain(self.all.range(..new))
-            .take(EXAMINED);
+            .take(EVICTION_SAMPLE);
         let (troubled_at, quietest) = sample
             .map(|(id, breaker)| (breaker.troubled_at, *id))
             .min()?;

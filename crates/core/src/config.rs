@@ -345,7 +345,7 @@ pub fn validate_name(field: &str, name: &str, bytes_max: usize) -> Result<(), Co
     }
 }
 
-fn within<T: PartialOrd + ToString>(
+fn check_within<T: PartialOrd + ToString>(
     field: String,
     value: T,
     min: T,
@@ -367,11 +367,14 @@ fn within<T: PartialOrd + ToString>(
 macro_rules! check_range {
     ($prefix:expr, $config:ident.$field:ident, $min:expr, $max:expr) => {{
         let field = format!("{}{}", $prefix, stringify!($field));
-        within(field, $config.$field, $min, $max)
+        check_within(field, $config.$field, $min, $max)
     }};
 }
 
-fn distinct<'a>(field: &str, names: impl Iterator<Item = &'a str>) -> Result<(), ConfigError> {
+fn check_distinct<'a>(
+    field: &str,
+    names: impl Iterator<Item = &'a str>,
+) -> Result<(), ConfigError> {
     let mut seen = std::collections::BTreeSet::new();
     for name in names {
         if !seen.insert(name) {
@@ -400,7 +403,7 @@ fn validate_headers(field: &str, names: &[String], most: usize) -> Result<(), Co
             allowed,
         ));
     }
-    distinct(field, names.iter().map(String::as_str))
+    check_distinct(field, names.iter().map(String::as_str))
 }
 
 impl OnFailure {
@@ -408,7 +411,7 @@ impl OnFailure {
         match self {
             Self::Skip | Self::Halt | Self::HoldKey => Ok(()),
             Self::Hold { ms } | Self::HoldThenHalt { ms } => {
-                within(format!("{field}.hold_ms"), ms, 1, HOLD_MS_MAX)
+                check_within(format!("{field}.hold_ms"), ms, 1, HOLD_MS_MAX)
             }
         }
     }
@@ -506,11 +509,11 @@ impl InterfaceConfig {
             destination.validate(i)?;
         }
         // Duplicates are checked after the names were validated, so that an error cannot quote an overlong name.
-        distinct(
+        check_distinct(
             "stages.name",
             self.stages.iter().map(|stage| stage.name.as_str()),
         )?;
-        distinct(
+        check_distinct(
             "destinations.name",
             self.destinations
                 .iter()
@@ -625,7 +628,7 @@ impl InterfaceConfig {
     /// passed all stages.
     #[must_use]
     pub fn stage(&self, number: StageNumber) -> Option<&StageConfig> {
-        self.by_number()
+        self.stages_by_number()
             .get(usize::from(number.0))
             .filter(|stage| !stage.name.is_empty())
     }
@@ -640,14 +643,14 @@ impl InterfaceConfig {
     pub fn all_stages(&self) -> impl Iterator<Item = (StageNumber, &StageConfig)> {
         (0..)
             .map(StageNumber)
-            .zip(self.by_number())
+            .zip(self.stages_by_number())
             .filter(|(_, stage)| !stage.name.is_empty())
     }
 
     /// Returns all stages, including those that a live change has removed, as a slice indexed by stage number. An
     /// unused number has an entry with an empty name.
     #[must_use]
-    pub fn by_number(&self) -> &[StageConfig] {
+    pub fn stages_by_number(&self) -> &[StageConfig] {
         if self.numbered_stages.is_empty() {
             &self.stages
         } else {

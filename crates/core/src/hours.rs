@@ -43,7 +43,7 @@ pub struct FinishedHour {
 /// `from` and `last` duplicate the values that most commands read, because a list of several hours is on the heap and
 /// would cost a cache miss.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hours {
+pub(crate) struct HourIndex {
     hours: SmallVec<[FinishedHour; 1]>,
     /// The first sequence that the index covers. Meaningless if `hours` is empty.
     from: Sequence,
@@ -57,11 +57,11 @@ pub(crate) fn hour_of(at: ClusterTime) -> u32 {
 }
 
 /// Returns true if the data of `hour` has expired, which means that the hour ended at least `kept_hours` ago.
-pub(crate) fn is_over(hour: u32, kept_hours: u64, now: ClusterTime) -> bool {
+pub(crate) fn has_hour_expired(hour: u32, kept_hours: u64, now: ClusterTime) -> bool {
     u64::from(hour) + kept_hours < now.0 / retention_hour_ms()
 }
 
-impl Hours {
+impl HourIndex {
     pub(crate) fn new(hours: Vec<FinishedHour>) -> Self {
         Self {
             from: hours.first().map_or(Sequence::ZERO, |hour| hour.from),
@@ -76,7 +76,7 @@ impl Hours {
 
     /// Returns the first sequence that the index covers, or `None` if the index is empty.
     #[must_use]
-    pub(crate) fn from(&self) -> Option<Sequence> {
+    pub(crate) fn first_sequence(&self) -> Option<Sequence> {
         (!self.hours.is_empty()).then_some(self.from)
     }
 
@@ -92,13 +92,13 @@ impl Hours {
 
     /// Records that `sequence` finished at `now`. Sequences must be recorded in order. Returns true if this begins a
     /// new hour.
-    pub(crate) fn finished(&mut self, sequence: Sequence, now: ClusterTime) -> bool {
-        self.finished_in(1, sequence, now)
+    pub(crate) fn record(&mut self, sequence: Sequence, now: ClusterTime) -> bool {
+        self.record_in_span(1, sequence, now)
     }
 
     /// Records that `sequence` finished at `now`, in an index whose entries each span `together` hours and are labeled
     /// with the first of them. Returns true if this begins a new entry.
-    pub(crate) fn finished_in(
+    pub(crate) fn record_in_span(
         &mut self,
         together: u32,
         sequence: Sequence,
@@ -126,7 +126,7 @@ impl Hours {
     }
 
     /// Returns the first sequence of the hour in which `sequence` finished.
-    pub(crate) fn began(&self, sequence: Sequence) -> Option<Sequence> {
+    pub(crate) fn first_in_hour_of(&self, sequence: Sequence) -> Option<Sequence> {
         self.hour_with(sequence).map(|hour| hour.from)
     }
 
@@ -137,13 +137,13 @@ impl Hours {
 
     /// Returns the last sequence that has expired under a retention of `kept_hours`. `last` is the last finished
     /// sequence, which is the result if all hours have expired.
-    pub(crate) fn over_through(
+    pub(crate) fn expired_through(
         &self,
         kept_hours: u64,
         now: ClusterTime,
         last: Sequence,
     ) -> Sequence {
-        let young = |hour: &&FinishedHour| !is_over(hour.hour, kept_hours, now);
+        let young = |hour: &&FinishedHour| !has_hour_expired(hour.hour, kept_hours, now);
         let first = self.hours.iter().find(young).map(|hour| hour.from);
         first.map_or(last, |first| Sequence(first.0 - 1))
     }
@@ -181,14 +181,14 @@ mod tests {
 
     #[test]
     fn an_hour_is_over_when_its_last_message_is_old_enough() {
-        assert!(!is_over(3, 24, ClusterTime(28 * HOUR_MS - 1)));
-        assert!(is_over(3, 24, ClusterTime(28 * HOUR_MS)));
+        assert!(!has_hour_expired(3, 24, ClusterTime(28 * HOUR_MS - 1)));
+        assert!(has_hour_expired(3, 24, ClusterTime(28 * HOUR_MS)));
     }
 
     #[test]
     fn hours_together_are_noted_as_the_first_of_them() {
-        let mut hours = Hours::default();
-        let begins = [3, 3, 6, 7, 12].map(|hour| hours.finished_in(4, Sequence(hour), at(hour)));
+        let mut hours = HourIndex::default();
+        let begins = [3, 3, 6, 7, 12].map(|hour| hours.record_in_span(4, Sequence(hour), at(hour)));
         assert_eq!(begins, [true, false, false, true, true]);
         assert_eq!((hours.first(), hours.last()), (Some(3), 12));
         assert_eq!(hours.of(Sequence(6)), Some(3));
@@ -196,20 +196,20 @@ mod tests {
 
     #[test]
     fn hours_are_found_by_sequence_and_go_with_what_is_forgotten() {
-        let mut hours = Hours::default();
+        let mut hours = HourIndex::default();
         let begins =
-            |hours: &mut Hours, sequence, hour| hours.finished(Sequence(sequence), at(hour));
+            |hours: &mut HourIndex, sequence, hour| hours.record(Sequence(sequence), at(hour));
         assert!(begins(&mut hours, 11, 2));
         assert!(!begins(&mut hours, 12, 2));
         assert!(begins(&mut hours, 13, 5));
         assert!(begins(&mut hours, 14, 9));
-        let of = |hours: &Hours, sequence| hours.of(Sequence(sequence));
+        let of = |hours: &HourIndex, sequence| hours.of(Sequence(sequence));
         assert_eq!(of(&hours, 10), None);
         assert_eq!(
             (of(&hours, 11), of(&hours, 12), of(&hours, 13)),
             (Some(2), Some(2), Some(5))
         );
-        let over = |hours: &Hours, now| hours.over_through(24, at(now), Sequence(14)).0;
+        let over = |hours: &HourIndex, now| hours.expired_through(24, at(now), Sequence(14)).0;
         assert_eq!(
             (
                 over(&hours, 26),

@@ -27,34 +27,37 @@ const DOUBLED_UP_TO: usize = 1_024;
 /// The average number of ids per table at which another table is added.
 const TABLE: usize = 4_096;
 
-const _: () = assert!(size_of::<Bucket>() == 64, "a bucket fits into a cache line");
+const _: () = assert!(
+    size_of::<IdBucket>() == 64,
+    "a bucket fits into a cache line"
+);
 
 /// Maps message ids to places, which are the low 32 bits of sequences. The ids are not stored, so the caller must
 /// confirm each match and supply the id at a place when a table is rebuilt.
 #[derive(Clone, Default)]
 pub(crate) struct IdIndex {
-    tables: SmallVec<[Table; 1]>,
+    tables: SmallVec<[IdTable; 1]>,
     /// The number of ids in the buckets of all tables, excluding overflowed ids.
     len: usize,
 }
 
 #[derive(Clone, Default)]
-struct Table {
-    buckets: Vec<Bucket>,
+struct IdTable {
+    buckets: Vec<IdBucket>,
     /// The ids that did not fit into their bucket, each with its place (the low 32 bits of the sequence).
-    elsewhere: BTreeSet<(MessageId, u32)>,
+    overflow: BTreeSet<(MessageId, u32)>,
     /// The number of ids in the buckets, excluding overflowed ids.
     len: usize,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Bucket {
+struct IdBucket {
     places: [u32; BUCKET],
     /// One byte of each entry's id hash; 0 marks a free entry.
     tags: [u8; BUCKET],
     /// The number of this bucket's ids that are in the table's overflow set. For most buckets the count is 0, and a
     /// lookup can skip that set.
-    elsewhere: u32,
+    overflow_count: u32,
 }
 
 impl IdIndex {
@@ -66,7 +69,7 @@ impl IdIndex {
     /// Creates an empty index that can hold `messages` entries without being rebuilt.
     pub(crate) fn with_capacity(messages: usize) -> Self {
         let tables = messages.div_ceil(TABLE);
-        let table = || Table::with_capacity(capacity_for(messages / tables));
+        let table = || IdTable::with_capacity(capacity_for(messages / tables));
         Self {
             tables: std::iter::repeat_with(table).take(tables).collect(),
             len: 0,
@@ -85,11 +88,11 @@ impl IdIndex {
 
     /// Prefetches the bucket that [`Self::find`] will read for `id` into the CPU cache. The return value is
     /// meaningless.
-    pub(crate) fn read_ahead(&self, id: MessageId) -> u64 {
+    pub(crate) fn prefetch(&self, id: MessageId) -> u64 {
         let hash = hash(id);
         let table = self.tables.get(self.table_of(hash));
         let bucket = table.and_then(|table| table.buckets.get(table.bucket_of(hash)));
-        bucket.map_or(0, |bucket| bucket.elsewhere.into())
+        bucket.map_or(0, |bucket| bucket.overflow_count.into())
     }
 
     /// Adds a message to the index. `id_of` must return the message id at any indexed place, including the new `place`.
@@ -132,7 +135,7 @@ impl IdIndex {
     }
 
     fn put_with_capacity(&mut self, at: usize, entries: &[(MessageId, u32)], capacity: usize) {
-        let mut table = Table::with_capacity(capacity);
+        let mut table = IdTable::with_capacity(capacity);
         for (id, place) in entries {
             table.insert(hash(*id), *id, *place);
         }
@@ -159,7 +162,7 @@ impl IdIndex {
         }
         if let [table] = &self.tables[..]
             && table.buckets.len() > 1
-            && table.len + table.elsewhere.len() < table.buckets.len() * BUCKET_FILL / 2
+            && table.len + table.overflow.len() < table.buckets.len() * BUCKET_FILL / 2
         {
             let entries = self.take(0, &id_of);
             self.put(0, &entries);
@@ -182,7 +185,7 @@ impl IdIndex {
     /// Adds a table, and moves about half of the ids of an existing table into it.
     fn split(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) {
         let new = self.tables.len();
-        self.tables.push(Table::default());
+        self.tables.push(IdTable::default());
         if let Some(from) = split_from(new) {
             let entries = self.take(from, id_of);
             let (moved, stay): (Vec<_>, Vec<_>) = entries
@@ -215,11 +218,11 @@ const fn capacity_for(messages: usize) -> usize {
     messages + messages / 8 + 1
 }
 
-impl Table {
+impl IdTable {
     /// Creates an empty table with room for `messages` entries.
     fn with_capacity(messages: usize) -> Self {
         Self {
-            buckets: vec![Bucket::default(); messages.div_ceil(BUCKET_FILL)],
+            buckets: vec![IdBucket::default(); messages.div_ceil(BUCKET_FILL)],
             ..Self::default()
         }
     }
@@ -234,13 +237,13 @@ impl Table {
         let mut places = Vec::with_capacity(old.len);
         places.extend(all.filter(|(_, tag)| **tag != 0).map(|(place, _)| *place));
         // The ids are looked up in a separate tight loop, so that the CPU can overlap the cache misses.
-        let mut entries = Vec::with_capacity(old.len + old.elsewhere.len());
+        let mut entries = Vec::with_capacity(old.len + old.overflow.len());
         entries.extend(
             places
                 .iter()
                 .filter_map(|place| Some((id_of(*place)?, *place))),
         );
-        entries.extend(old.elsewhere);
+        entries.extend(old.overflow);
         entries
     }
 
@@ -254,8 +257,8 @@ impl Table {
         let here = bucket
             .into_iter()
             .flat_map(move |bucket| bucket.with(tag(hash)));
-        let is_elsewhere = bucket.is_some_and(|bucket| bucket.elsewhere > 0);
-        let elsewhere = is_elsewhere.then(|| self.elsewhere.range((id, 0)..=(id, u32::MAX)));
+        let is_elsewhere = bucket.is_some_and(|bucket| bucket.overflow_count > 0);
+        let elsewhere = is_elsewhere.then(|| self.overflow.range((id, 0)..=(id, u32::MAX)));
         here.chain(elsewhere.into_iter().flatten().map(|(_, place)| *place))
     }
 
@@ -271,8 +274,8 @@ impl Table {
                 true
             }
             None => {
-                if self.elsewhere.insert((id, place)) {
-                    bucket.elsewhere += 1;
+                if self.overflow.insert((id, place)) {
+                    bucket.overflow_count += 1;
                 }
                 false
             }
@@ -294,8 +297,8 @@ impl Table {
                 true
             }
             None => {
-                if self.elsewhere.remove(&(id, place)) {
-                    bucket.elsewhere -= 1;
+                if self.overflow.remove(&(id, place)) {
+                    bucket.overflow_count -= 1;
                 }
                 false
             }
@@ -303,7 +306,7 @@ impl Table {
     }
 }
 
-impl Bucket {
+impl IdBucket {
     fn with(&self, tag: u8) -> impl Iterator<Item = u32> {
         let entries = self.places.iter().zip(&self.tags);
         entries.filter_map(move |(place, of)| (*of == tag).then_some(*place))
@@ -345,7 +348,7 @@ mod tests {
 
     fn all(index: &IdIndex) -> usize {
         let tables = index.tables.iter();
-        tables.map(|table| table.len + table.elsewhere.len()).sum()
+        tables.map(|table| table.len + table.overflow.len()).sum()
     }
 
     fn is_there(index: &IdIndex, id: MessageId, place: u32) -> bool {
@@ -381,8 +384,8 @@ mod tests {
             let bytes = index
                 .tables
                 .iter()
-                .map(|table| table.buckets.len() * size_of::<Bucket>());
-            let bytes = bytes.sum::<usize>() + index.tables.len() * size_of::<Table>();
+                .map(|table| table.buckets.len() * size_of::<IdBucket>());
+            let bytes = bytes.sum::<usize>() + index.tables.len() * size_of::<IdTable>();
             assert!(bytes <= 200 + 24 * len as usize, "{bytes} bytes for {len}");
         }
     }
@@ -399,7 +402,7 @@ mod tests {
             index.insert(*id, place, id_of);
         }
         assert!(
-            index.tables[0].elsewhere.len() > IDS / 2,
+            index.tables[0].overflow.len() > IDS / 2,
             "they do not collide"
         );
         // However many there are, they don't make the table grow, and it is rebuilt once at most.
@@ -438,8 +441,9 @@ mod tests {
             index.insert(id(place), place, |place| Some(id(place)));
         }
         // An element of an ordered set takes some 40 bytes in its nodes.
-        let of =
-            |table: &Table| table.buckets.len() * size_of::<Bucket>() + table.elsewhere.len() * 40;
+        let of = |table: &IdTable| {
+            table.buckets.len() * size_of::<IdBucket>() + table.overflow.len() * 40
+        };
         let bytes: usize = index.tables.iter().map(of).sum();
         assert!(bytes <= 1_000_000, "{bytes} bytes for 100,000");
     }

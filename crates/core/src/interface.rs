@@ -37,23 +37,23 @@ mod stage_lists;
 mod undelivered;
 mod wait;
 
-pub use activity::{Activity, TimeOrder};
+pub use activity::{InterfaceActivity, TimeOrder};
 pub use awaited::{
-    AwaitedExtension, AwaitedReplies, AwaitedReply, Habits, Pace, ReplyClock, ReplyKey,
+    AwaitedExtension, AwaitedReplies, AwaitedReply, ReplyClock, ReplyHabits, ReplyKey, ReplyPace,
 };
 pub use changes::ConfigHistory;
-pub use contents::Contents;
+pub use contents::BodyRef;
 pub use dead_letter_groups::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace,
     normalize as normalize_reason,
 };
 pub use dead_letters::{DeadLetter, DeadLetterSummary, DeadLetters};
-pub use dependencies::{Standing, Trouble, Waiter};
+pub use dependencies::{DependencyHealth, UncountedFailure, Waiter};
 pub use destination::{
-    Destination, DestinationDetails, DestinationExtension, Gap, GapPhase, Holder, OperatorHold,
-    Refused, Renumbered, Try, TryKind,
+    DeliveryTry, Destination, DestinationDetails, DestinationExtension, FormerDestinationNumber,
+    GapPhase, GrantHolder, HeadRefusal, OperatorHold, ReceiverGap, TryKind,
 };
-pub use details::{Details, GivenUp};
+pub use details::{GiveUpCause, MessageDetails};
 pub use extras::InterfaceExtras;
 pub use final_rejections::{FinalRejections, ListedRejection, RejectionAlarm, RejectionPlace};
 pub use held_keys::HeldKey;
@@ -65,19 +65,20 @@ pub use repairs::{
     NEEDLESS_REPEAT, OpenRepairs, REPAIR_HOLD_REASON, RepairCheck, RepairHold, RepairProgress,
     RepairVerdict, Repairs, StoredRepair, UnfinishedRepair, WaitingCopy, WaitingPlace,
 };
-pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
+pub use restored::{BranchPoint, ReceiverAhead, ReceiverProgress, RestoreState};
 pub use settlement::{
-    Attempts, Decider, DestinationReplies, ReplyKind, Settlement, Unlisted, UnmatchedRejections,
+    Attempts, Decider, DestinationReplies, ImpliedSettlement, ReplyKind, Settlement,
+    UnmatchedRejections,
 };
 pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch, SuspectMessage};
 pub use stage_lists::{StageLists, StageUse};
-pub use undelivered::Undelivered;
-pub use wait::Wait;
+pub use undelivered::UndeliveredCause;
+pub use wait::ReleaseWait;
 
 pub(crate) use destination::destination_number;
-pub(crate) use known::Sent;
+pub(crate) use known::IngestMatch;
 pub(crate) use slot::header_bytes;
 pub(crate) use slot_history::SlotHistory;
 
@@ -85,18 +86,18 @@ use crate::block_queue::BlockQueue;
 use crate::command::Command;
 use crate::config::{DestinationConfig, InterfaceConfig};
 use crate::effect::Effect;
-use crate::hours::Hours;
+use crate::hours::HourIndex;
 use crate::id_index::IdIndex;
 use crate::ids::{
     ClusterTime, DestinationNumber, Digest, Incarnation, InterfaceId, MessageId, Sequence,
     StageNumber, WallTime,
 };
 use crate::level::FeatureLevel;
-use crate::remembered::Remembered;
+use crate::remembered::DedupQueue;
 use crate::session::Session;
 use crate::terms::BlockAbsence;
-pub(crate) use dirty::{Dirty, Saved};
-use extras::ExtrasParts;
+pub(crate) use dirty::{SlotRowState, UnsavedChanges};
+use extras::LazyExtras;
 use serde::{Deserialize, Serialize};
 use std::mem::offset_of;
 use std::sync::Arc;
@@ -132,7 +133,7 @@ pub struct Interface {
     pub config: Arc<InterfaceConfig>,
     /// Rarely used fields, boxed to keep `Interface` small. Read them through `Deref`, and write them through this
     /// field.
-    pub(crate) rare: ExtrasParts,
+    pub(crate) extras: LazyExtras,
     /// The last sequence assigned.
     pub last_sequence: Sequence,
     /// The release watermark.
@@ -143,7 +144,7 @@ pub struct Interface {
     pub(crate) slots: Slots,
     /// The branch points and restore holds; `None` until the first restore. This field is not part of the boxed extras,
     /// because a restore would then allocate the extras for every interface.
-    pub(crate) restored: Option<Box<Restored>>,
+    pub(crate) restored: Option<Box<RestoreState>>,
 
     /// The current incarnation, which each restore raises.
     pub incarnation: Incarnation,
@@ -152,9 +153,9 @@ pub struct Interface {
     /// The sequence up to which the records of finished messages have expired.
     pub forgotten_through: Sequence,
     /// The hours in which the messages that still have a record finished, for expiring records and payloads.
-    pub(crate) hours: Hours,
+    pub(crate) hours: HourIndex,
     /// The parts of the interface that have changed since its rows were last saved.
-    pub(crate) dirty: Dirty,
+    pub(crate) dirty: UnsavedChanges,
 
     /// The index by message id over `slots` and `remembered`.
     pub(crate) ids: IdIndex,
@@ -163,7 +164,7 @@ pub struct Interface {
     /// Version of the configuration, from 1.
     pub config_version: u64,
     /// When the interface last accepted and last delivered a message.
-    pub activity: Activity,
+    pub activity: InterfaceActivity,
     /// True while the interface is switched back, so that its new messages belong to another system.
     pub forwarding: bool,
     /// True while the interface refuses messages because its first sequence is not set yet.
@@ -174,7 +175,7 @@ pub struct Interface {
     /// Producers' sessions, the most recently active last.
     pub(crate) sessions: Vec<Session>,
     /// The most recently finished messages, which are remembered for deduplication.
-    pub(crate) remembered: Remembered,
+    pub(crate) remembered: DedupQueue,
     /// The interface's clock, by which failure holds and deadlines are measured. The clock stops while the interface is
     /// paused or a restore holds its delivery.
     pub clock: Stopwatch,
@@ -183,7 +184,7 @@ pub struct Interface {
     /// The number of sequences released as FILTERED so far.
     pub filtered: u64,
     /// The time partitions of the search index that have rows for this interface.
-    pub(crate) term_hours: Hours,
+    pub(crate) term_hours: HourIndex,
     /// The sequence of the interface's first message.
     pub first_sequence: Sequence,
     /// The last sequence that was accepted with a separately stored original payload (`keep_original`).
@@ -220,16 +221,16 @@ pub struct Producer {
 impl Interface {
     /// Prefetches the interface's most frequently read cache lines by reading one field of each. The return value is
     /// meaningless.
-    pub(crate) fn read_ahead(&self) -> u64 {
+    pub(crate) fn prefetch(&self) -> u64 {
         let lengths = self.destinations.len() ^ self.slots.len();
         lengths as u64 ^ self.watermark.0 ^ self.id.0.as_u64_pair().0
     }
 
     /// Prefetches the heap data that the interface points to, including the slot of `sequence`. If `sequence` is 0,
     /// prefetches the newest slot and the first destination instead. The return value is meaningless.
-    pub(crate) fn read_parts_ahead(&self, sequence: Sequence) -> u64 {
+    pub(crate) fn prefetch_heap_data(&self, sequence: Sequence) -> u64 {
         let newest = || self.slots.get(self.slots.len().wrapping_sub(1));
-        let slot = self.slot(sequence).or_else(newest).map_or(0, read_slot);
+        let slot = self.slot(sequence).or_else(newest).map_or(0, prefetch_slot);
         let is_named = sequence != Sequence::ZERO;
         let destination = if is_named {
             None
@@ -240,20 +241,20 @@ impl Interface {
         let lengths = self.config.stages.len() ^ self.dead_letters.len();
         let is_quarantined = self.quarantine.is_some();
         // The leader's queues and assignments clone the name's `Arc`, so its reference count is prefetched too.
-        let name = if is_named { self.read_name() } else { 0 };
+        let name = if is_named { self.prefetch_name() } else { 0 };
         slot ^ checkpoint ^ name ^ lengths as u64 ^ u64::from(is_quarantined)
     }
 
     /// Prefetches the reference count of the interface's name, which cloning the name modifies.
-    fn read_name(&self) -> u64 {
+    fn prefetch_name(&self) -> u64 {
         Arc::strong_count(&self.name) as u64
     }
 
     /// Prefetches the additional data that applying `command` will read, such as a slot or an id bucket. The return
     /// value is meaningless.
-    pub(crate) fn read_ahead_for(&self, command: &Command) -> u64 {
-        let slot = |sequence| self.slot(sequence).map_or(0, read_slot);
-        let ids = |id| self.ids.read_ahead(id) ^ self.ids.len() as u64;
+    pub(crate) fn prefetch_for(&self, command: &Command) -> u64 {
+        let slot = |sequence| self.slot(sequence).map_or(0, prefetch_slot);
+        let ids = |id| self.ids.prefetch(id) ^ self.ids.len() as u64;
         let session = || self.sessions.last().map_or(0, |session| session.received.0);
         let changes = u64::from(self.hours.last()) ^ u64::from(self.dirty.listed);
         let messages = match command {
@@ -269,7 +270,7 @@ impl Interface {
                     None
                 };
                 let oldest = oldest.map_or(0, |(_, finished)| ids(finished.message_id));
-                slot(command.sequence) ^ oldest ^ session() ^ self.read_name()
+                slot(command.sequence) ^ oldest ^ session() ^ self.prefetch_name()
             }
             _ => 0,
         };
@@ -285,7 +286,7 @@ impl Interface {
             incarnation: Incarnation::FIRST,
             restored: None,
             config_version: 1,
-            activity: Activity::default(),
+            activity: InterfaceActivity::default(),
             forwarding: false,
             first_sequence_pending: false,
             block: BlockAbsence::default(),
@@ -302,14 +303,14 @@ impl Interface {
             clock: Stopwatch::default(),
             destinations,
             slots: Slots::default(),
-            remembered: Remembered::default(),
+            remembered: DedupQueue::default(),
             ids: IdIndex::default(),
             sessions: Vec::new(),
-            hours: Hours::default(),
-            term_hours: Hours::default(),
+            hours: HourIndex::default(),
+            term_hours: HourIndex::default(),
             bodies_forgotten_through: Sequence::ZERO,
-            rare: ExtrasParts::default(),
-            dirty: Dirty::default(),
+            extras: LazyExtras::default(),
+            dirty: UnsavedChanges::default(),
         }
     }
 
@@ -390,7 +391,7 @@ impl Interface {
 
     /// Returns true if exactly the sequences after the slowest checkpoint have a slot. While work is left for a
     /// `Continue` command, earlier sequences may still have slots too.
-    pub(crate) fn has_its_slots(&self) -> bool {
+    pub(crate) fn has_expected_slots(&self) -> bool {
         let finished = self.last_sequence.0.checked_sub(self.slots.len() as u64);
         let slowest = self.slowest_reported().0;
         finished
@@ -398,12 +399,12 @@ impl Interface {
     }
 
     /// Returns the last finished sequence whose payload is past the retention period.
-    pub(crate) fn bodies_over_through(&self, now: ClusterTime) -> Sequence {
+    pub(crate) fn bodies_expired_through(&self, now: ClusterTime) -> Sequence {
         match self.config.keep_payload_hours {
             0 => self.bodies_forgotten_through,
             hours => {
                 let last = self.finished_through();
-                let through = self.hours.over_through(hours.into(), now, last);
+                let through = self.hours.expired_through(hours.into(), now, last);
                 through.max(self.bodies_forgotten_through)
             }
         }
@@ -431,7 +432,9 @@ impl Interface {
     #[must_use]
     pub fn quarantined(&self) -> Option<&str> {
         let quarantine = self.quarantine.as_deref();
-        quarantine.map_or(self.suspect, |quarantine| Some(&quarantine.invariant))
+        quarantine.map_or(self.broken_at_load, |quarantine| {
+            Some(&quarantine.invariant)
+        })
     }
 
     /// Returns the time on the interface's clock, in milliseconds. That clock stops while the interface is paused.
@@ -486,7 +489,7 @@ impl Interface {
     }
 
     /// The number of a stage's outages that have ended.
-    pub(crate) fn outages_over(&self, stage: StageNumber) -> u32 {
+    pub(crate) fn ended_outages(&self, stage: StageNumber) -> u32 {
         self.stages.get(&stage).map_or(0, |stage| stage.outages)
     }
 
@@ -626,6 +629,6 @@ impl Interface {
 }
 
 /// Prefetches a slot by reading several of its fields, because a slot spans more than one cache line.
-fn read_slot(slot: &Slot) -> u64 {
+fn prefetch_slot(slot: &Slot) -> u64 {
     u64::from(slot.attempts) ^ slot.accepted_at.0 ^ u64::from(slot.stage.0)
 }

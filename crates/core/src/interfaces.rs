@@ -15,9 +15,9 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 /// The number of interfaces from which prefetching pays off, because most interfaces are then not in the CPU cache.
-const MANY: usize = 1_000;
+const PREFETCH_INTERFACES_MIN: usize = 1_000;
 /// The number of preceding interfaces that are searched for an equal configuration to share.
-const NEAR: usize = 8;
+const CONFIG_NEIGHBORS: usize = 8;
 
 /// The interfaces, by id.
 ///
@@ -79,7 +79,7 @@ impl Interfaces {
         let mut near = before
             .iter()
             .rev()
-            .take(NEAR)
+            .take(CONFIG_NEIGHBORS)
             .map(|neighbor| &neighbor.config);
         if let Some(interface) = from.first_mut()
             && let Some(equal) = near.find(|config| **config == interface.config)
@@ -102,18 +102,18 @@ impl Interfaces {
 
     /// Prefetches these messages and their interfaces into the CPU cache. See
     /// [`State::prefetch`](crate::State::prefetch).
-    pub(crate) fn read_ahead(&self, messages: impl Iterator<Item = (InterfaceId, Sequence)>) {
-        if self.len() < MANY {
+    pub(crate) fn prefetch(&self, messages: impl Iterator<Item = (InterfaceId, Sequence)>) {
+        if self.len() < PREFETCH_INTERFACES_MIN {
             return;
         }
         let mut found = Vec::with_capacity(messages.size_hint().1.unwrap_or_default());
         found.extend(messages.filter_map(|(id, sequence)| Some((self.guess(&id)?, sequence))));
-        read(found.iter().copied());
+        prefetch_messages(found.iter().copied());
     }
 
     /// Prefetches into the CPU cache the data that these commands will read first. Call this just before applying the
     /// commands.
-    pub(crate) fn read_ahead_for(&self, commands: &[Command]) {
+    pub(crate) fn prefetch_for(&self, commands: &[Command]) {
         let mut found = Vec::with_capacity(commands.len());
         for command in commands {
             found.extend(
@@ -121,15 +121,15 @@ impl Interfaces {
                     .map(|interface| (interface, command)),
             );
         }
-        if self.len() >= MANY {
-            read(
+        if self.len() >= PREFETCH_INTERFACES_MIN {
+            prefetch_messages(
                 found
                     .iter()
                     .map(|(interface, _)| (*interface, Sequence::ZERO)),
             );
         }
         black_box(found.iter().fold(0, |read, (interface, command)| {
-            read ^ interface.read_ahead_for(command)
+            read ^ interface.prefetch_for(command)
         }));
     }
 
@@ -155,12 +155,10 @@ fn hash(id: &InterfaceId) -> u64 {
 
 /// Prefetches interfaces and their messages in two passes: first the interface structs, then the heap data that they
 /// point to. The loads within a pass are independent, so the CPU overlaps their cache misses.
-fn read<'a>(messages: impl Iterator<Item = (&'a Interface, Sequence)> + Clone) {
-    let themselves = messages
-        .clone()
-        .map(|(interface, _)| interface.read_ahead());
+fn prefetch_messages<'a>(messages: impl Iterator<Item = (&'a Interface, Sequence)> + Clone) {
+    let themselves = messages.clone().map(|(interface, _)| interface.prefetch());
     let read = themselves.fold(0, |all, read| all ^ read);
-    let parts = messages.map(|(interface, sequence)| interface.read_parts_ahead(sequence));
+    let parts = messages.map(|(interface, sequence)| interface.prefetch_heap_data(sequence));
     black_box(parts.fold(read, |all, read| all ^ read));
 }
 

@@ -5,7 +5,7 @@
 //! before a quarantine is lifted, and after every apply batch in tests and simulations.
 
 use crate::ids::Sequence;
-use crate::interface::{Branch, DeadLetterSummary, Interface, Slot, Status};
+use crate::interface::{BranchPoint, DeadLetterSummary, Interface, Slot, Status};
 use crate::state::State;
 use smallvec::SmallVec;
 
@@ -53,18 +53,18 @@ pub struct Violation {
 
 /// The name of the invariant that every unfinished message has a slot. Apply aborts a command that finds a slot
 /// missing.
-pub(crate) const UNFINISHED: &str = "slots_are_the_unfinished";
+pub(crate) const SLOTS_ARE_THE_UNFINISHED: &str = "slots_are_the_unfinished";
 /// The name of the invariant that message ids are unique. Apply checks this invariant when it appends a message.
-pub(crate) const KNOWN: &str = "ids_are_known";
+pub(crate) const IDS_ARE_KNOWN: &str = "ids_are_known";
 /// The name of the invariant that the dead letters' byte and reference counts are correct. Apply aborts a command that
 /// finds a count missing.
-pub(crate) const COUNTED: &str = "dead_letters_are_counted";
+pub(crate) const DEAD_LETTERS_ARE_COUNTED: &str = "dead_letters_are_counted";
 /// The name of the invariant that a PENDING message is in an existing stage. Apply aborts a command that finds the
 /// stage missing.
 pub(crate) const IN_A_STAGE: &str = "pending_is_in_a_stage";
 /// The name of the invariant that every releasable message has been released. `ordo interface repair` restores this
 /// invariant by releasing the rest.
-pub(crate) const WAITS: &str = "nothing_waits_on_the_dead";
+pub(crate) const RELEASE_IS_CURRENT: &str = "nothing_waits_on_the_dead";
 
 /// Generates two items from one list of invariants: [`ALL`], and [`first_broken_after`], which checks the invariants in
 /// turn with direct calls. That function runs after every command, where calls through function pointers would cost
@@ -76,7 +76,7 @@ macro_rules! invariants {
 
         /// Returns the name of the first invariant in [`ALL`] that is broken after a command that changed only
         /// `touched`.
-        fn first_broken_after(interface: &Interface, touched: &Touched<'_>) -> Option<&'static str> {
+        fn first_broken_after(interface: &Interface, touched: &TouchedMessages<'_>) -> Option<&'static str> {
             $(
                 let invariant = $invariant;
                 if !invariant.holds_after(interface, touched) {
@@ -122,7 +122,7 @@ invariants![
         }),
     },
     Invariant {
-        name: KNOWN,
+        name: IDS_ARE_KNOWN,
         sentence: "the id of every unfinished message is known under its sequence",
         holds: Predicate::Id(|i, sequence, slot| i.sequence_of(slot.message_id) == Some(sequence)),
     },
@@ -153,7 +153,7 @@ invariants![
         }),
     },
     Invariant {
-        name: COUNTED,
+        name: DEAD_LETTERS_ARE_COUNTED,
         sentence: "the byte count matches the dead letters, and the body counts match the dead letters and derived messages",
         holds: Predicate::Sum(|i| {
             let bytes: u64 = i
@@ -161,7 +161,7 @@ invariants![
                 .iter()
                 .map(|dead_letter| u64::from(dead_letter.payload_bytes))
                 .sum();
-            let bodies: u32 = i.bodies.values().sum();
+            let bodies: u32 = i.body_refs.values().sum();
             let made = i.slots().filter(|(s, slot)| slot.origin() != *s).count();
             let dead_letters = i.dead_letters.iter();
             let dead_letters = dead_letters
@@ -239,7 +239,7 @@ invariants![
         name: "branches_are_in_order",
         sentence: "each branch point belongs to an earlier incarnation, and is not beyond the later ones or the watermark",
         holds: Predicate::Sum(|i| {
-            let current = Branch {
+            let current = BranchPoint {
                 incarnation: i.incarnation,
                 watermark: i.watermark,
                 last_sequence: i.last_sequence,
@@ -262,7 +262,8 @@ invariants![
         sentence: "a destination whose receiver is ahead is held until an operator decides",
         holds: Predicate::Sum(|i| {
             let mut destinations = i.destinations.iter();
-            destinations.all(|destination| !destination.is_out_of_step() || destination.is_held())
+            destinations
+                .all(|destination| !destination.is_ahead_or_behind() || destination.is_held())
         }),
     },
     Invariant {
@@ -293,23 +294,26 @@ invariants![
     Invariant {
         name: "variants_are_known",
         sentence: "messages that share an id but differ in payload are tracked only while they are known",
-        holds: Predicate::Sum(|i| i.variants.sequences().all(|sequence| i.keeps(sequence))),
+        holds: Predicate::Sum(|i| i
+            .variants
+            .sequences()
+            .all(|sequence| i.is_still_known(sequence))),
     },
     Invariant {
         name: "records_have_their_hours",
         sentence: "the index of finishing hours covers exactly the messages that have a record",
         holds: Predicate::Counters(|i| {
             let first = i.forgotten_through.next();
-            i.hours.from() == (first <= i.finished_through()).then_some(first)
+            i.hours.first_sequence() == (first <= i.finished_through()).then_some(first)
         }),
     },
     Invariant {
-        name: UNFINISHED,
+        name: SLOTS_ARE_THE_UNFINISHED,
         sentence: "exactly the sequences after the slowest checkpoint have a slot",
-        holds: Predicate::Counters(Interface::has_its_slots),
+        holds: Predicate::Counters(Interface::has_expected_slots),
     },
     Invariant {
-        name: WAITS,
+        name: RELEASE_IS_CURRENT,
         sentence: "the first unreleased message waits for a stage, an operator, or dead letter capacity",
         holds: Predicate::Counters(|i| {
             let head = i.slot(i.watermark.next());
@@ -335,7 +339,7 @@ impl Invariant {
 
     /// Returns true if this invariant still holds after a command that changed only `touched`.
     #[inline]
-    fn holds_after(&self, interface: &Interface, touched: &Touched<'_>) -> bool {
+    fn holds_after(&self, interface: &Interface, touched: &TouchedMessages<'_>) -> bool {
         match self.holds {
             Predicate::Counters(holds) => holds(interface),
             Predicate::Message(holds) => {
@@ -352,7 +356,7 @@ impl Invariant {
 }
 
 /// The messages and dead letters that a command may have changed, looked up once for all invariants.
-struct Touched<'a> {
+struct TouchedMessages<'a> {
     /// The message that the command changed, and the last released message.
     messages: [Option<(Sequence, &'a Slot)>; 2],
     /// The dead letters of the message that the command changed.
@@ -402,7 +406,7 @@ pub(crate) fn broken_after_a_command(
         }
         _ => SmallVec::new(),
     };
-    let touched = Touched {
+    let touched = TouchedMessages {
         messages: [changed, message(interface.watermark)],
         dead_letters,
     };
@@ -464,7 +468,7 @@ mod tests {
 
     /// The same as [`first_broken_after`], by the list.
     fn first_of_all(interface: &Interface) -> Option<&'static str> {
-        let touched = Touched {
+        let touched = TouchedMessages {
             messages: [None; 2],
             dead_letters: SmallVec::new(),
         };
@@ -488,7 +492,7 @@ mod tests {
                 |i| {
                     let mut state = StageState::default();
                     state.clock.stop(1);
-                    i.rare.stages.insert(StageNumber(0), state);
+                    i.extras.stages.insert(StageNumber(0), state);
                 },
                 Some("suspended_stands_still"),
             ),

@@ -78,17 +78,19 @@ pub use ids::{
 };
 pub use incarnation::RestorePoint;
 pub use interface::{
-    Activity, Attempts, AwaitedExtension, AwaitedReplies, AwaitedReply, Branch, ConfigHistory,
-    Contents, DeadLetter, DeadLetterSummary, DeadLetters, Decider, Destination, DestinationDetails,
-    DestinationExtension, DestinationReplies, Details, EditStart, FailCause, FinalRejections, Gap,
-    GapPhase, GivenUp, Habits, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, Lineage,
-    ListedRejection, NEEDLESS_REPEAT, OpenRepairs, OperatorEdit, OperatorHold, Order, OrderItem,
-    OrderRow, Outage, Pace, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead,
-    Refused, RejectedMessages, RejectionAlarm, RejectionPlace, Renumbered, RepairCheck, RepairHold,
-    RepairProgress, RepairVerdict, Repairs, ReplyClock, ReplyKey, ReplyKind, Restored, Setbacks,
-    Settlement, Slot, StageLists, StageState, StageUse, Standing, Status, Stopwatch, StoredRepair,
-    SuspectMessage, TimeOrder, Trouble, Try, TryKind, Undelivered, UnfinishedRepair, Unlisted,
-    UnmatchedRejections, Wait, Waiter, WaitingCopy, WaitingPlace,
+    Attempts, AwaitedExtension, AwaitedReplies, AwaitedReply, BodyRef, BranchPoint, ConfigHistory,
+    DeadLetter, DeadLetterSummary, DeadLetters, Decider, DeliveryTry, DependencyHealth,
+    Destination, DestinationDetails, DestinationExtension, DestinationReplies, EditStart,
+    FailCause, FinalRejections, FormerDestinationNumber, GapPhase, GiveUpCause, GrantHolder,
+    HeadRefusal, HeldKey, ImpliedSettlement, Interface, InterfaceActivity, InterfaceExtras,
+    KeptBody, Lineage, ListedRejection, MessageDetails, NEEDLESS_REPEAT, OpenRepairs, OperatorEdit,
+    OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON,
+    ReceiverAhead, ReceiverGap, ReceiverProgress, RejectedMessages, RejectionAlarm, RejectionPlace,
+    ReleaseWait, RepairCheck, RepairHold, RepairProgress, RepairVerdict, Repairs, ReplyClock,
+    ReplyHabits, ReplyKey, ReplyKind, ReplyPace, RestoreState, Setbacks, Settlement, Slot,
+    StageLists, StageState, StageUse, Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder,
+    TryKind, UncountedFailure, UndeliveredCause, UnfinishedRepair, UnmatchedRejections, Waiter,
+    WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,
@@ -108,5 +110,5 @@ pub use state::{HeldInterfaces, State};
 pub use stored_ids::{Lookup, StoredId};
 pub use terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 pub use timings::{BUCKET_BOUNDS_MS, Durations, Timings};
-pub use variants::Variant;
+pub use variants::IdVariant;
 pub use watch::{WatchEvent, WatchGroup, WatchKind, WatchRow};

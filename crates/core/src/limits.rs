@@ -194,7 +194,7 @@ pub const SESSIONS_MAX: usize = 16;
 /// not have received the ingest responses.
 pub const UNRECEIVED_TOTAL_MAX: u64 = 2_000_000;
 /// The maximum number of old messages that are evicted from the deduplication queue each time a message finishes.
-pub const FORGOTTEN_A_MESSAGE: usize = 64;
+pub const FORGOTTEN_PER_MESSAGE: usize = 64;
 /// The maximum number of finished messages that one command expires or evicts, which bounds the work of a log entry.
 pub const FORGOTTEN_AT_ONCE: usize = 10_000;
 /// The maximum number of stored message ids that one proposal deletes.

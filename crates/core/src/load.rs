@@ -4,7 +4,7 @@
 //! noted on its interface. Replicas load at different times, so the quarantine itself has to go through the log.
 
 use crate::access::{RoleGrant, Token};
-use crate::hours::Hours;
+use crate::hours::HourIndex;
 use crate::ids::{InterfaceId, Sequence};
 use crate::interface::{Interface, Order};
 use crate::invariants;
@@ -23,7 +23,7 @@ pub struct LoadError(String);
 /// Builds a state from stored rows. `known_from` holds, for each interface, the first record to load into the
 /// deduplication queue.
 #[derive(Default)]
-struct Loader {
+struct StateLoader {
     state: State,
     known_from: BTreeMap<InterfaceId, Sequence>,
     /// The last finished sequence of each interface that was saved with work left for a `Continue` command. The slots
@@ -55,16 +55,16 @@ impl State {
         rows: impl Iterator<Item = (Key, Row)>,
         keeps_dead_letters: bool,
     ) -> Result<Self, LoadError> {
-        let mut loader = Loader {
+        let mut loader = StateLoader {
             keeps_dead_letters,
-            ..Loader::default()
+            ..StateLoader::default()
         };
         for (key, row) in rows {
             loader.row(key, row)?;
         }
         let now = loader.state.clock.cluster_time;
         for interface in loader.state.interfaces.values_mut() {
-            interface.index_ids();
+            interface.rebuild_id_index();
             loader.state.totals.held.add(interface);
             if interface.config.keep_payload_hours == 0 && !interface.has_work_left {
                 // Older versions deleted each payload when its message finished, without advancing this counter.
@@ -75,21 +75,21 @@ impl State {
                 continue;
             }
             let first = interface.forgotten_through.next();
-            if interface.hours.from().is_none() && first <= interface.finished_through() {
+            if interface.hours.first_sequence().is_none() && first <= interface.finished_through() {
                 // The rows are from a version that did not record finishing hours, so treat all messages as having
                 // finished now.
-                interface.hours.finished(first, now);
+                interface.hours.record(first, now);
             }
-            check(interface, loader.known_from.get(&interface.id).copied())?;
+            check_loaded_interface(interface, loader.known_from.get(&interface.id).copied())?;
             if let Err(violation) = invariants::check_interface(interface) {
-                interface.rare.suspect = Some(violation.name);
+                interface.extras.broken_at_load = Some(violation.name);
             }
         }
         Ok(loader.state)
     }
 }
 
-impl Loader {
+impl StateLoader {
     fn row(&mut self, key: Key, row: Row) -> Result<(), LoadError> {
         match (key, row) {
             (Key::Clock, Row::Clock(clock)) => self.state.clock = clock,
@@ -103,9 +103,9 @@ impl Loader {
             }
             (Key::Restores, Row::Restores(row)) => self.state.restores = row,
             (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(row),
-            (Key::Repairs(id), Row::Repairs(row)) => self.get(id)?.rare.repairs = *row,
+            (Key::Repairs(id), Row::Repairs(row)) => self.get(id)?.extras.repairs = *row,
             (Key::LaterEdits(id, origin), Row::LaterEdits(row)) => {
-                self.get(id)?.rare.later_edits.insert(origin, row);
+                self.get(id)?.extras.later_edits.insert(origin, row);
             }
             (Key::Counters(id), Row::Counters(row)) => {
                 self.known_from.insert(id, row.known_from);
@@ -113,7 +113,7 @@ impl Loader {
                     .extend(row.work_left_after.map(|finished| (id, finished)));
                 let interface = self.get(id)?;
                 if row.work_left_after.is_some() {
-                    interface.rare.has_work_left = true;
+                    interface.extras.has_work_left = true;
                 }
                 interface.last_sequence = row.last_sequence;
                 interface.watermark = row.watermark;
@@ -126,18 +126,18 @@ impl Loader {
                 interface.block = row.block;
                 interface.originals_through = row.originals_through;
                 if row.time_order != interface.time_order {
-                    interface.rare.time_order = row.time_order;
+                    interface.extras.time_order = row.time_order;
                 }
                 interface.bodies_forgotten_through = row.bodies_forgotten_through;
                 interface.sessions = sessions(&row.sessions);
                 if (row.redrives, row.key_holds) != (0, 0) {
-                    interface.rare.redrives = row.redrives;
-                    interface.rare.key_holds = row.key_holds;
+                    interface.extras.derived_ids = row.redrives;
+                    interface.extras.key_holds_begun = row.key_holds;
                 }
             }
-            (Key::Hours(id), Row::Hours(row)) => self.get(id)?.hours = Hours::new(row),
-            (Key::TermHours(id), Row::Hours(row)) => self.get(id)?.term_hours = Hours::new(row),
-            (Key::WatchHours, Row::Hours(row)) => self.state.watch_hours = Hours::new(row),
+            (Key::Hours(id), Row::Hours(row)) => self.get(id)?.hours = HourIndex::new(row),
+            (Key::TermHours(id), Row::Hours(row)) => self.get(id)?.term_hours = HourIndex::new(row),
+            (Key::WatchHours, Row::Hours(row)) => self.state.watch_hours = HourIndex::new(row),
             (Key::AuditChain, Row::AuditChain(row)) => self.state.audit = *row,
             (Key::AuditHead, Row::AuditHead(row)) => self.state.audit.set_head(row),
             (Key::Token(identity), Row::Token(row)) => self.token(&identity, row)?,
@@ -153,17 +153,17 @@ impl Loader {
                 if row.retained_since.is_some() {
                     self.state.totals.discarded += 1;
                 }
-                self.get(id)?.rare.variants.insert(sequence, *row);
+                self.get(id)?.extras.variants.insert(sequence, *row);
             }
             (Key::FinalRejections(id), Row::FinalRejections(row)) => {
-                self.get(id)?.rare.final_rejections = *row;
+                self.get(id)?.extras.final_rejections = *row;
             }
             (Key::ListedRejection(id, key), Row::ListedRejection(listed)) => {
                 self.state.totals.listed_rejections += 1;
-                self.get(id)?.rare.listed_rejections.insert(key, listed);
+                self.get(id)?.extras.listed_rejections.insert(key, listed);
             }
             (Key::Quarantine(id), Row::Quarantine(row)) => {
-                self.get(id)?.rare.quarantine = Some(Box::new(row));
+                self.get(id)?.extras.quarantine = Some(Box::new(row));
             }
             (Key::Destination(id, number), Row::Destination(row)) => {
                 let interface = self.get(id)?;
@@ -173,14 +173,14 @@ impl Loader {
                 })? = *row;
             }
             (Key::Stage(id, stage), Row::Stage(row)) => {
-                self.get(id)?.rare.stages.insert(stage, *row);
+                self.get(id)?.extras.stages.insert(stage, *row);
             }
             (Key::Order(id, order), Row::Order(row)) => {
                 let interface = self.get(id)?;
                 if row.expired_at.is_some() {
-                    interface.rare.expired_orders += 1;
+                    interface.extras.expired_orders += 1;
                 }
-                interface.rare.orders.insert(order, Order::new(row));
+                interface.extras.orders.insert(order, Order::new(row));
             }
             (Key::OrderItem(id, order, _), Row::OrderItem(key, item)) => {
                 if !self.get(id)?.add_item(order, key, item) {
@@ -189,7 +189,7 @@ impl Loader {
                 }
             }
             (Key::Edits(id, origin), Row::Edits(row)) => {
-                self.get(id)?.rare.edits.insert(origin, row);
+                self.get(id)?.extras.edits.insert(origin, row);
             }
             (Key::HeldKey(id, key), Row::HeldKey(row)) => {
                 self.get(id)?.insert_hold(None, key, row);
@@ -199,15 +199,15 @@ impl Loader {
             }
             (Key::RejectedMessage(id, sequence), Row::RejectedMessage(origin)) => {
                 self.get(id)?
-                    .rare
+                    .extras
                     .rejected_messages
                     .insert(sequence, origin);
             }
             (Key::KeptBody(id, origin), Row::KeptBody(row)) => {
-                self.get(id)?.rare.kept_bodies.insert(origin, row);
+                self.get(id)?.extras.kept_bodies.insert(origin, row);
             }
             (Key::Producer(id, name), Row::Producer(row)) => {
-                self.get(id)?.rare.producers.insert(name, row);
+                self.get(id)?.extras.producers.insert(name, row);
             }
             (Key::DeadLetter(id, key), Row::DeadLetter(row)) => {
                 self.state.totals.dead_letters += 1;
@@ -222,7 +222,7 @@ impl Loader {
                 }
                 interface.count_dead_letter(key.sequence, row.body, row.payload_bytes);
                 interface.index_parked(key, &row);
-                let extras = &mut *interface.rare;
+                let extras = &mut *interface.extras;
                 extras.dead_letters.insert(key, &row, &extras.stage_lists);
                 if self.keeps_dead_letters {
                     self.state.dead_letter_cache.0.insert((id, key), *row);
@@ -241,7 +241,7 @@ impl Loader {
                 if slot.origin() != sequence {
                     interface.retain_body(slot.origin());
                 }
-                interface.index_reentered(sequence, &slot);
+                interface.index_copy(sequence, &slot);
                 interface.slots.push_back(*slot);
             }
             (Key::Record(id, sequence), Row::Record(row)) => self.record(id, sequence, &row)?,
@@ -295,7 +295,7 @@ impl Loader {
         interface.first_sequence_pending = row.first_sequence_pending;
         interface.config_history = row.history;
         if row.stage_lists.changed_at().is_some() {
-            interface.rare.stage_lists = row.stage_lists;
+            interface.extras.stage_lists = row.stage_lists;
         }
         if self
             .state
@@ -327,9 +327,9 @@ impl Loader {
             .is_some_and(|from| sequence >= *from);
         let interface = self.get(id)?;
         // If a record is missing, all later records are skipped, and `check_loaded_interface` reports the gap.
-        if known && interface.remembered.takes(sequence) {
+        if known && interface.remembered.can_push(sequence) {
             let from = (row.session, row.derived);
-            let finished = interface.finished_as(sequence, row.message_id, row.digest, from);
+            let finished = interface.dedup_entry(sequence, row.message_id, row.digest, from);
             interface.remembered.push(sequence, finished);
         }
         Ok(())
@@ -350,7 +350,10 @@ impl Loader {
             .ok_or_else(lacks)?
             .unreceived
             .push_back((sequence, row));
-        interface.rare.known.insert(row.message_id, sequence);
+        interface
+            .extras
+            .unreceived_ids
+            .insert(row.message_id, sequence);
         Ok(())
     }
 }
@@ -377,12 +380,15 @@ fn sessions(rows: &[SessionRow]) -> Vec<Session> {
     (1..).zip(rows).map(session).collect()
 }
 
-fn check(interface: &Interface, known_from: Option<Sequence>) -> Result<(), LoadError> {
+fn check_loaded_interface(
+    interface: &Interface,
+    known_from: Option<Sequence>,
+) -> Result<(), LoadError> {
     let name = &interface.name;
     let known_from = known_from.ok_or_else(|| LoadError(format!("{name} lacks its counters")))?;
     let through = interface.slowest_checkpoint();
     let slots = interface.slots.len();
-    if !interface.has_its_slots() {
+    if !interface.has_expected_slots() {
         let last = interface.last_sequence;
         return Err(LoadError(format!(
             "{name} has {slots} slots for the sequences after {through} through {last}"

@@ -15,10 +15,10 @@ use crate::ids::{
 };
 use crate::incarnation::RestorePoint;
 use crate::interface::{
-    Activity, ConfigHistory, DeadLetter, Decider, Destination, Details, FinalRejections, GivenUp,
-    HeldKey, Holder, KeptBody, ListedRejection, OrderItem, OrderRow, Producer, Quarantine, Repairs,
-    ReplyKind, Restored, Settlement, Slot, StageLists, StageState, Status, Stopwatch, TimeOrder,
-    Undelivered, Unlisted,
+    ConfigHistory, DeadLetter, Decider, Destination, FinalRejections, GiveUpCause, GrantHolder,
+    HeldKey, ImpliedSettlement, InterfaceActivity, KeptBody, ListedRejection, MessageDetails,
+    OrderItem, OrderRow, Producer, Quarantine, Repairs, ReplyKind, RestoreState, Settlement, Slot,
+    StageLists, StageState, Status, Stopwatch, TimeOrder, UndeliveredCause,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
@@ -26,7 +26,7 @@ use crate::prefix::PrefixKey;
 use crate::session::UnreceivedAnswer;
 use crate::stored_ids::StoredId;
 use crate::terms::{BlockAbsence, IndexKey};
-use crate::variants::Variant;
+use crate::variants::IdVariant;
 use crate::watch::WatchRow;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -177,7 +177,7 @@ pub enum Row {
     /// The restores from which the cluster descends, oldest first. Since feature level 3.
     Restores(Vec<RestorePoint>),
     /// The branch points and restore holds of an interface. Since feature level 3.
-    Restored(Box<Restored>),
+    Restored(Box<RestoreState>),
     /// For an origin that was edited after a restore: the first edit number of each later incarnation, oldest first.
     /// Since feature level 3.
     LaterEdits(Vec<(u16, Incarnation)>),
@@ -207,7 +207,7 @@ pub enum Row {
     /// A dependency's circuit breaker, with the recent outcomes at that dependency. Since feature level 8.
     Breaker(Box<Breaker>),
     /// The consumer that owns a prefix. Since feature level 8.
-    PrefixOwner(Holder),
+    PrefixOwner(GrantHolder),
     /// The outage and circuit breaker state of one stage.
     Stage(Box<StageState>),
     /// A destination's grant and checkpoint.
@@ -230,7 +230,7 @@ pub enum Row {
     /// if the payload was already deleted. Since feature level 7.
     RejectedMessage(Option<Sequence>),
     /// The deduplication entry of a message that was corrected, discarded or copied, or that is a correction.
-    Variant(Box<Variant>),
+    Variant(Box<IdVariant>),
     /// The number of edits of a message, including the edits of its copies.
     Edits(u16),
     /// Marks an origin's payloads and headers as retained because a copy was delivered.
@@ -372,7 +372,7 @@ pub struct CountersRow {
     pub work_left_after: Option<Sequence>,
     /// When the interface last accepted and last delivered a message. Since feature level 3.
     #[serde(skip)]
-    pub activity: Activity,
+    pub activity: InterfaceActivity,
     /// The destinations that have had no message so far in the search index's current block of sequences. Since feature
     /// level 4.
     #[serde(skip)]
@@ -444,13 +444,13 @@ pub struct Record {
     /// under the message's own sequence.
     pub body: Option<BodyId>,
     /// Fields that only some messages have, such as the key.
-    pub details: Option<Box<Details>>,
+    pub details: Option<Box<MessageDetails>>,
     /// A bit set of the stored header rows: bit 0 for the ingested headers, and bit n for the headers that the n-th
     /// stage set.
     pub header_rows: u64,
     /// How the delivery ended at destinations for which `details` has no explicit settlement. Since feature level 5.
     #[serde(skip)]
-    pub unlisted: Unlisted,
+    pub unlisted: ImpliedSettlement,
 }
 
 impl Record {
@@ -462,11 +462,12 @@ impl Record {
             .details
             .as_deref()
             .and_then(|details| details.settlement(destination));
-        let is_plain = self.unlisted == Unlisted::Acknowledged
+        let is_plain = self.unlisted == ImpliedSettlement::Acknowledged
             && destination == DestinationNumber(0)
             && self.destinations.contains(destination)
             && self.undelivered(destination).is_none();
-        let plain = || Settlement::at_once(destination, Decider::Receiver, self.finished_at);
+        let plain =
+            || Settlement::without_failures(destination, Decider::Receiver, self.finished_at);
         listed.or_else(|| is_plain.then(plain))
     }
 
@@ -478,7 +479,7 @@ impl Record {
             && self.destinations.contains(destination)
             && self
                 .undelivered(destination)
-                .is_none_or(|why| why == Undelivered::Failed);
+                .is_none_or(|why| why == UndeliveredCause::Failed);
         was_offered && self.settlement(destination).is_none()
     }
 
@@ -486,7 +487,7 @@ impl Record {
     #[must_use]
     pub fn is_finally_rejected(&self) -> bool {
         let details = self.details.as_deref();
-        details.is_some_and(|details| details.given_up == Some(GivenUp::Rejected))
+        details.is_some_and(|details| details.given_up == Some(GiveUpCause::Rejected))
     }
 
     /// Returns the time by which queries list the message: the ingest time, or the creation time for a copy. `None` for
@@ -510,10 +511,10 @@ impl Record {
     /// Returns why a destination did not get this message. `destination` is the number that the destination had at that
     /// time. `None` if the message was delivered there or was not routed there.
     #[must_use]
-    pub fn undelivered(&self, destination: DestinationNumber) -> Option<Undelivered> {
+    pub fn undelivered(&self, destination: DestinationNumber) -> Option<UndeliveredCause> {
         let details = self.details.as_deref();
         if self.destinations.contains(destination) {
-            Undelivered::of(self.status, self.rejected, details, destination)
+            UndeliveredCause::of(self.status, self.rejected, details, destination)
         } else {
             None
         }
@@ -521,7 +522,7 @@ impl Record {
 
     /// Iterates over the reasons why destinations did not get this message. A reason can appear several times, once for
     /// each destination.
-    pub fn undelivered_anywhere(&self) -> impl Iterator<Item = Undelivered> {
+    pub fn undelivered_anywhere(&self) -> impl Iterator<Item = UndeliveredCause> {
         let is_plain = self.status == Status::Ready
             && self.rejected == DestinationSet::NONE
             && self.details.is_none();

@@ -11,17 +11,17 @@ use std::fmt;
 /// The number of entries per block, chosen so that a block takes one byte less than 1 KiB.
 const BLOCK: usize = 31;
 
-const _: () = assert!(size_of::<Finished>() == 33, "there are millions of them");
+const _: () = assert!(size_of::<DedupEntry>() == 33, "there are millions of them");
 const _: () = assert!(SESSIONS_MAX < DERIVED as usize, "a session's tag is a byte");
 
 /// The tag of a message that has no producer session.
-pub(crate) const NOBODY: u8 = 0;
+pub(crate) const NO_SESSION: u8 = 0;
 /// The tag of a copy that Ordo created. Copies do not count toward the interface's `dedup_messages`.
 pub(crate) const DERIVED: u8 = u8::MAX;
 
 /// The entry of one finished message in the deduplication queue.
 #[derive(Clone, Copy)]
-pub(crate) struct Finished {
+pub(crate) struct DedupEntry {
     pub(crate) message_id: MessageId,
     pub(crate) digest: Digest,
     /// [`NO_SESSION`], [`DERIVED`], or the number that the producer's session had when the message finished.
@@ -30,15 +30,15 @@ pub(crate) struct Finished {
 
 /// An interface's most recently finished messages, in sequence order and without gaps, for deduplication.
 #[derive(Clone, Default)]
-pub(crate) struct Remembered {
+pub(crate) struct DedupQueue {
     /// The sequence of the oldest entry.
     from: u64,
-    ring: BlockQueue<Finished, BLOCK>,
+    ring: BlockQueue<DedupEntry, BLOCK>,
     /// The number of entries for messages that producers sent, as opposed to copies.
     counted: usize,
 }
 
-impl Remembered {
+impl DedupQueue {
     pub(crate) fn len(&self) -> usize {
         self.ring.len()
     }
@@ -52,13 +52,13 @@ impl Remembered {
         self.counted
     }
 
-    pub(crate) fn get(&self, sequence: Sequence) -> Option<&Finished> {
+    pub(crate) fn get(&self, sequence: Sequence) -> Option<&DedupEntry> {
         let at = sequence.0.checked_sub(self.from)?;
         self.ring.get(usize::try_from(at).ok()?)
     }
 
     /// Iterates over all entries with their sequences, oldest first.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Sequence, &Finished)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Sequence, &DedupEntry)> {
         (self.from..).map(Sequence).zip(self.ring.iter())
     }
 
@@ -68,7 +68,7 @@ impl Remembered {
     }
 
     /// Returns true if `sequence` may be pushed: it directly follows the newest entry, and the queue has room.
-    pub(crate) fn takes(&self, sequence: Sequence) -> bool {
+    pub(crate) fn can_push(&self, sequence: Sequence) -> bool {
         self.precedes(sequence) && self.ring.len() < REMEMBERED_MAX
     }
 
@@ -76,8 +76,8 @@ impl Remembered {
     ///
     /// # Panics
     /// If [`Self::can_push`] is false for `sequence`. After a gap, ids would resolve to the wrong sequences.
-    pub(crate) fn push(&mut self, sequence: Sequence, finished: Finished) {
-        assert!(self.takes(sequence), "{sequence} does not finish next");
+    pub(crate) fn push(&mut self, sequence: Sequence, finished: DedupEntry) {
+        assert!(self.can_push(sequence), "{sequence} does not finish next");
         if self.ring.is_empty() {
             self.from = sequence.0;
         }
@@ -88,7 +88,7 @@ impl Remembered {
     }
 
     /// Removes the oldest message.
-    pub(crate) fn pop(&mut self) -> Option<(Sequence, Finished)> {
+    pub(crate) fn pop(&mut self) -> Option<(Sequence, DedupEntry)> {
         let finished = self.ring.pop_front()?;
         let sequence = self.from;
         self.from += 1;
@@ -102,7 +102,7 @@ impl Remembered {
     }
 }
 
-impl fmt::Debug for Remembered {
+impl fmt::Debug for DedupQueue {
     // Omits the capacity and the session numbers, because replicas with equal states may differ in both.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let entries = self.iter().map(|(sequence, finished)| {
@@ -118,8 +118,8 @@ mod tests {
     use super::*;
     use uuid::Uuid;
 
-    fn finished(id: u128, tag: u8) -> Finished {
-        Finished {
+    fn finished(id: u128, tag: u8) -> DedupEntry {
+        DedupEntry {
             message_id: MessageId(Uuid::from_u128(id)),
             digest: Digest(id.to_be_bytes()),
             tag,
@@ -129,12 +129,12 @@ mod tests {
     #[test]
     fn the_last_ones_are_there_and_have_little_spare_capacity() {
         for kept in [1, 2, 15, 16, 17, 1_000, 5_000] {
-            let mut there = Remembered::default();
+            let mut there = DedupQueue::default();
             for n in 300..8_300u64 {
                 while there.len() >= kept {
                     there.pop();
                 }
-                there.push(Sequence(n), finished(n.into(), NOBODY));
+                there.push(Sequence(n), finished(n.into(), NO_SESSION));
             }
             assert!(there.ring.capacity() <= kept + 2 * BLOCK);
             let sequences = there.iter().map(|(sequence, _)| sequence.0);
@@ -153,8 +153,8 @@ mod tests {
 
     #[test]
     fn what_the_system_made_does_not_count() {
-        let mut there = Remembered::default();
-        for (n, tag) in [(1, NOBODY), (2, DERIVED), (3, 1)] {
+        let mut there = DedupQueue::default();
+        for (n, tag) in [(1, NO_SESSION), (2, DERIVED), (3, 1)] {
             there.push(Sequence(n), finished(n.into(), tag));
         }
         assert_eq!((there.len(), there.counted()), (3, 2));

@@ -31,14 +31,14 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
 
     /// Returns the state's cluster time after an entry is applied. The time never goes backward.
     #[must_use]
-    fn time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
+    fn next_cluster_time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
         state.max(entry)
     }
 
     /// Returns true if the entry at position `new` directly follows the `last` applied entry in the same proposer run.
     /// Only then may the entry's ingests be executed (guarantee 3).
     #[must_use]
-    fn follows(&self, last: RunPosition, new: RunPosition) -> bool {
+    fn is_next_in_run(&self, last: RunPosition, new: RunPosition) -> bool {
         (new.term, new.run, new.n) == (last.term, last.run, last.n + 1)
     }
 
@@ -51,20 +51,20 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns the sequence of the message that an ingest duplicates, given the result of looking up the ingest's id.
     /// `None` means that the ingest is treated as new (guarantee 4).
     #[must_use]
-    fn known(&self, sequence: Option<Sequence>) -> Option<Sequence> {
+    fn duplicate_of(&self, sequence: Option<Sequence>) -> Option<Sequence> {
         sequence
     }
 
     /// Returns true if a derived id may be given to a copy. `known` is the sequence of the message that already has the
     /// id, if any (guarantee 10).
     #[must_use]
-    fn is_free(&self, known: Option<Sequence>) -> bool {
+    fn is_id_free(&self, known: Option<Sequence>) -> bool {
         known.is_none()
     }
 
     /// Returns true if an ingest with a known id has the same digest as the original message (guarantee 4).
     #[must_use]
-    fn same_payload(&self, known: Option<Digest>, given: Digest) -> bool {
+    fn is_same_payload(&self, known: Option<Digest>, given: Digest) -> bool {
         known == Some(given)
     }
 
@@ -78,7 +78,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if deduplication keeps its oldest finished message (guarantee 4). `finished` is the number of
     /// messages remembered, `kept_max` is the limit, and `young` says that the oldest one has not expired.
     #[must_use]
-    fn remembers(&self, finished: usize, kept_max: usize, young: bool) -> bool {
+    fn keeps_oldest_finished(&self, finished: usize, kept_max: usize, young: bool) -> bool {
         young && finished <= kept_max
     }
 
@@ -91,21 +91,21 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
 
     /// Returns true if a message is pending in the stage that a report names (guarantee 11).
     #[must_use]
-    fn in_stage(&self, slot: &Slot, stage: StageNumber) -> bool {
+    fn is_in_stage(&self, slot: &Slot, stage: StageNumber) -> bool {
         slot.status == Status::Pending && slot.stage == stage
     }
 
     /// Returns true if a `complete` report from the turn `given` is accepted. That turn must not be older than the turn
     /// in which the message `entered` the stage (guarantee 11).
     #[must_use]
-    fn completes(&self, entered: Turn, given: Turn) -> bool {
+    fn accepts_complete(&self, entered: Turn, given: Turn) -> bool {
         entered <= given
     }
 
     /// Returns true if the later outcomes of a chained report are applied. They build on the first outcome, so that one
     /// must have been `accepted` (guarantee 11).
     #[must_use]
-    fn chain_goes_on(&self, accepted: bool) -> bool {
+    fn continues_chain(&self, accepted: bool) -> bool {
         accepted
     }
 
@@ -113,14 +113,14 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// stage or a later one (guarantees 10 and 11). `payload_row` is 0 for the ingested payload, and n for the output
     /// of the message's nth stage.
     #[must_use]
-    fn entered(&self, payload_row: u8, stages_passed: u8) -> bool {
+    fn is_stage_input(&self, payload_row: u8, stages_passed: u8) -> bool {
         payload_row <= stages_passed
     }
 
     /// Returns true if a report other than `complete` is accepted, which requires that it is from the message's
     /// `current` turn (guarantee 11).
     #[must_use]
-    fn is_current(&self, current: Turn, given: Turn) -> bool {
+    fn is_current_turn(&self, current: Turn, given: Turn) -> bool {
         current == given
     }
 
@@ -135,7 +135,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if a report from the turn `given` is the result of a suspended stage's probe, which was assigned in
     /// the turn `probe`. Such a report resumes the stage if `resumes` is true, and otherwise lengthens the pause.
     #[must_use]
-    fn ends_pause(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
+    fn is_probe_result(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
         let _ = resumes;
         probe == Some(given)
     }
@@ -150,7 +150,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if a breaker is open because too few messages pass: the number of first failures that successes
     /// have not canceled out (`listed`) has reached `breaker_failures` (guarantee 8).
     #[must_use]
-    fn little_passes(&self, listed: usize, breaker_failures: usize) -> bool {
+    fn has_too_few_passes(&self, listed: usize, breaker_failures: usize) -> bool {
         listed >= breaker_failures
     }
 
@@ -176,21 +176,21 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns the sequence from which a worker's idempotency key is derived. This is the origin, so that external
     /// systems do not act twice for a message that runs again under a new sequence (guarantee 10).
     #[must_use]
-    fn known_outside_as(&self, origin: Sequence, sequence: Sequence) -> Sequence {
+    fn idempotency_sequence(&self, origin: Sequence, sequence: Sequence) -> Sequence {
         let _ = sequence;
         origin
     }
 
     /// Returns true if a message has used up its attempts or losses.
     #[must_use]
-    fn exhausted(&self, count: u32, max: u32) -> bool {
+    fn is_exhausted(&self, count: u32, max: u32) -> bool {
         count >= max
     }
 
     /// Returns true if the watermark may pass a message (guarantees 5, 8 and 9). `waits` is true while the message is
     /// waiting for a stage, for an operator, or for room under the dead letter cap.
     #[must_use]
-    fn releases(&self, status: Status, waits: bool) -> bool {
+    fn may_release(&self, status: Status, waits: bool) -> bool {
         let _ = status;
         !waits
     }
@@ -198,21 +198,21 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if an operator's or the leader's decision is accepted. The turn on which the decision is based
     /// (`given`) must still be the `current` one, so that nothing has happened in between.
     #[must_use]
-    fn decides(&self, current: Turn, given: Turn) -> bool {
+    fn accepts_decision(&self, current: Turn, given: Turn) -> bool {
         current == given
     }
 
     /// Returns true if a timed hold that lasts until `until_ms` has expired at `time_ms`. Both are read from the
     /// interface's clock.
     #[must_use]
-    fn is_over(&self, until_ms: u64, time_ms: u64) -> bool {
+    fn has_hold_expired(&self, until_ms: u64, time_ms: u64) -> bool {
         until_ms <= time_ms
     }
 
     /// Returns the destination that receives an edit which an operator made for `destination`. Correct rules return
     /// that same destination.
     #[must_use]
-    fn gets_edit(&self, destination: DestinationNumber) -> DestinationNumber {
+    fn destination_of_edit(&self, destination: DestinationNumber) -> DestinationNumber {
         destination
     }
 
@@ -252,7 +252,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns the sort key for messages that re-enter at the tail together: first the origin, and then the old
     /// sequence.
     #[must_use]
-    fn place_in_block(&self, origin: Sequence, sequence: Sequence) -> (Sequence, Sequence) {
+    fn block_sort_key(&self, origin: Sequence, sequence: Sequence) -> (Sequence, Sequence) {
         (origin, sequence)
     }
 
@@ -266,7 +266,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if a multipart order may be finished: its actual `item_count` equals the count `given` in the
     /// command.
     #[must_use]
-    fn is_whole(&self, given: u64, item_count: u64) -> bool {
+    fn is_order_complete(&self, given: u64, item_count: u64) -> bool {
         given == item_count
     }
 
@@ -279,7 +279,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
 
     /// Returns true if a consumer's answer carries the destination's current epoch (guarantee 6).
     #[must_use]
-    fn holds(&self, current: Epoch, given: Epoch) -> bool {
+    fn is_current_epoch(&self, current: Epoch, given: Epoch) -> bool {
         current == given
     }
 
@@ -306,7 +306,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns the checkpoint after an acknowledgment up to `through`. The checkpoint never moves backward (guarantee
     /// 5).
     #[must_use]
-    fn checkpoint(&self, checkpoint: Sequence, through: Sequence) -> Sequence {
+    fn checkpoint_after_ack(&self, checkpoint: Sequence, through: Sequence) -> Sequence {
         checkpoint.max(through)
     }
 
@@ -314,28 +314,28 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// acknowledgment. Beyond that incarnation's `branch_point`, the same sequences may stand for other messages or
     /// outcomes (guarantee 7).
     #[must_use]
-    fn old_position_counts(&self, branch_point: Sequence, position: Sequence) -> Sequence {
+    fn limit_old_position(&self, branch_point: Sequence, position: Sequence) -> Sequence {
         position.min(branch_point)
     }
 
     /// Returns the log index at which a watch resumes on this node. That is the index in the `cursor`, whichever node
     /// issued the cursor. `behind` is the first index that this node has not applied, and only faulty rules use it.
     #[must_use]
-    fn watch_goes_on_from(&self, cursor: u64, behind: u64) -> u64 {
+    fn watch_resume_index(&self, cursor: u64, behind: u64) -> u64 {
         let _ = behind;
         cursor
     }
 
     /// Returns true if a leader that cannot make progress steps down in favor of a node that can.
     #[must_use]
-    fn gives_way(&self) -> bool {
+    fn steps_down(&self) -> bool {
         true
     }
 
     /// Returns the first log index that a node archives when it takes over archiving. That is `archive_next`, the index
     /// after the archive's end. `committed` is the node's own commit index, and only faulty rules use it.
     #[must_use]
-    fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
+    fn archive_resume_index(&self, archive_next: u64, committed: u64) -> u64 {
         let _ = committed;
         archive_next
     }
@@ -343,7 +343,7 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
     /// Returns true if an audit row is written for the operator's action in the log entry `index`. Correct rules always
     /// write one.
     #[must_use]
-    fn keeps_action(&self, index: u64) -> bool {
+    fn writes_audit_row(&self, index: u64) -> bool {
         let _ = index;
         true
     }

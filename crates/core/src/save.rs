@@ -5,7 +5,7 @@
 //! flushed. A message that has finished by then never costs a slot row, however often it changed.
 
 use crate::breaker::{Breaker, DependencyId};
-use crate::interface::{Dirty, Interface, Saved, Slot, destination_number};
+use crate::interface::{Interface, Slot, SlotRowState, UnsavedChanges, destination_number};
 use crate::mutation::{ConfigRow, CountersRow, Key, Mutation, Row, SessionRow};
 use crate::session::Session;
 use crate::state::State;
@@ -61,7 +61,7 @@ impl State {
 
     /// Returns the number of interfaces with unsaved changes, which [`State::save`] would take.
     #[must_use]
-    pub fn changed(&self) -> usize {
+    pub fn dirty_interface_count(&self) -> usize {
         self.dirty.len()
     }
 
@@ -107,7 +107,7 @@ impl State {
                 .map(|(id, breaker)| put_breaker(id, breaker)),
         );
         for interface in self.interfaces.values() {
-            put_changes(interface, &Dirty::all(interface), &mut mutations);
+            put_changes(interface, &UnsavedChanges::all(interface), &mut mutations);
         }
         mutations
     }
@@ -128,7 +128,7 @@ fn take_changes(
     put_changes(interface, &dirty, mutations);
     for sequence in dirty.slots {
         if let Some(slot) = interface.slot_mut(sequence) {
-            slot.saved = Saved::AsItIs;
+            slot.saved = SlotRowState::UpToDate;
         }
     }
     interface.dirty.listed
@@ -139,9 +139,9 @@ fn take_changes(
 /// # Panics
 /// If the rows could not be loaded again, because writing such rows would keep every node from starting. Apply
 /// quarantines an inconsistent interface first, so only a bug in the quarantine logic can cause this panic.
-fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutation>) {
+fn put_changes(interface: &Interface, dirty: &UnsavedChanges, mutations: &mut Vec<Mutation>) {
     assert!(
-        interface.quarantine.is_some() || interface.has_its_slots(),
+        interface.quarantine.is_some() || interface.has_expected_slots(),
         "interface {} has other slots than its checkpoints say",
         interface.id
     );
@@ -192,7 +192,7 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
             // Reset `saved` to the value that loading gives, so that the row is the same on every replica regardless of
             // when each last saved.
             let slot = Slot {
-                saved: Saved::AsItIs,
+                saved: SlotRowState::UpToDate,
                 ..slot.clone()
             };
             let key = Key::Slot(interface.id, *sequence);
@@ -210,11 +210,11 @@ impl CountersRow {
             filtered: interface.filtered,
             known_from: interface.known_from(),
             forgotten_through: interface.forgotten_through,
-            redrives: interface.redrives,
+            redrives: interface.derived_ids,
             sessions: interface.sessions.iter().map(SessionRow::of).collect(),
             failures_in_a_row: interface.failures_in_a_row,
             clock: interface.clock,
-            key_holds: interface.key_holds,
+            key_holds: interface.key_holds_begun,
             bodies_forgotten_through: interface.bodies_forgotten_through,
             work_left_after: interface
                 .has_work_left

@@ -12,7 +12,7 @@ const BLOCK: usize = 64;
 const GROWTH: usize = 8;
 
 /// An entry of [`SortedBlocks`], which contains its own sort key.
-pub(crate) trait Keyed: Copy {
+pub(crate) trait HasSortKey: Copy {
     type Key: Ord + Copy;
 
     fn key(&self) -> Self::Key;
@@ -21,12 +21,12 @@ pub(crate) trait Keyed: Copy {
 /// An ordered set, stored as a map of small sorted blocks. No block is empty, and each block's map key is at or below
 /// the key of its first entry.
 #[derive(Clone)]
-pub(crate) struct SortedBlocks<T: Keyed> {
+pub(crate) struct SortedBlocks<T: HasSortKey> {
     blocks: BTreeMap<T::Key, Vec<T>>,
     len: usize,
 }
 
-impl<T: Keyed> SortedBlocks<T> {
+impl<T: HasSortKey> SortedBlocks<T> {
     pub(crate) const fn new() -> Self {
         Self {
             blocks: BTreeMap::new(),
@@ -123,7 +123,7 @@ fn insert_at<T>(block: &mut Vec<T>, at: usize, entry: T) {
     block.insert(at, entry);
 }
 
-impl<T: Keyed + fmt::Debug> fmt::Debug for SortedBlocks<T> {
+impl<T: HasSortKey + fmt::Debug> fmt::Debug for SortedBlocks<T> {
     // Prints only the entries, because replicas with equal states may have different block boundaries.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    impl Keyed for (u32, u8) {
+    impl HasSortKey for (u32, u8) {
         type Key = u32;
 
         fn key(&self) -> u32 {

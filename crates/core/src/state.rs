@@ -10,10 +10,10 @@ use crate::breaker::Breakers;
 use crate::command::RunPosition;
 use crate::dead_letter_store::{DeadLetterCache, DeadLetterStore};
 use crate::effect::Effect;
-use crate::hours::Hours;
+use crate::hours::HourIndex;
 use crate::ids::{ClusterTime, DeadLetterKey, Incarnation, InterfaceId, Sequence, WallTime};
 use crate::incarnation::RestorePoint;
-use crate::interface::{DeadLetter, Holder, Interface};
+use crate::interface::{DeadLetter, GrantHolder, Interface};
 use crate::interfaces::Interfaces;
 use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_TOTAL_MAX;
@@ -33,16 +33,16 @@ pub struct State {
     pub(crate) restores: Vec<RestorePoint>,
     pub(crate) interfaces: Interfaces,
     pub(crate) names: BTreeMap<Arc<str>, InterfaceId>,
-    pub(crate) totals: Totals,
+    pub(crate) totals: ClusterTotals,
     pub(crate) timings: Timings,
     /// The watch events that the log entry being applied has produced so far. They are stored at the end of the entry.
-    pub(crate) watched: Vec<WatchGroup>,
+    pub(crate) pending_watch_events: Vec<WatchGroup>,
     /// The first log index with watch events in each hour, for expiring those events.
-    pub(crate) watch_hours: Hours,
+    pub(crate) watch_hours: HourIndex,
     pub(crate) audit: AuditChain,
     pub(crate) access: Arc<Access>,
     pub(crate) breakers: Breakers,
-    pub(crate) prefix_owners: BTreeMap<PrefixKey, Holder>,
+    pub(crate) prefix_owners: BTreeMap<PrefixKey, GrantHolder>,
     pub(crate) mutations: Vec<Mutation>,
     /// The interfaces that have unsaved changes to their counters, slots or destinations.
     pub(crate) dirty: VecDeque<InterfaceId>,
@@ -53,7 +53,7 @@ pub struct State {
 
 /// Sums over all interfaces.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Totals {
+pub(crate) struct ClusterTotals {
     /// The sum of the interfaces' configured `dedup_messages`.
     pub(crate) dedup_messages: u64,
     /// The number of finished messages that are remembered because their producers may not have received the ingest
@@ -105,10 +105,10 @@ impl HeldInterfaces {
     }
 }
 
-impl Totals {
+impl ClusterTotals {
     /// Returns the per-interface limit on remembered messages that the cluster-wide deduplication cap imposes, given
     /// the number of `interfaces`. The result is `u64::MAX` while the configured total is within the cap.
-    pub(crate) fn share(self, interfaces: usize) -> u64 {
+    pub(crate) fn dedup_share(self, interfaces: usize) -> u64 {
         if self.dedup_messages <= DEDUP_MESSAGES_TOTAL_MAX {
             u64::MAX
         } else {
@@ -160,7 +160,7 @@ impl State {
     /// together exceed the cluster-wide cap.
     #[must_use]
     pub fn dedup_messages(&self, interface: &Interface) -> u32 {
-        let share = u32::try_from(self.totals.share(self.interfaces.len()));
+        let share = u32::try_from(self.totals.dedup_share(self.interfaces.len()));
         interface
             .config
             .dedup_messages
@@ -244,7 +244,7 @@ impl State {
 
     /// The consumers that own prefixes.
     #[must_use]
-    pub const fn prefix_owners(&self) -> &BTreeMap<PrefixKey, Holder> {
+    pub const fn prefix_owners(&self) -> &BTreeMap<PrefixKey, GrantHolder> {
         &self.prefix_owners
     }
 
@@ -258,8 +258,8 @@ impl State {
     ///
     /// With thousands of interfaces, few are cached, and prefetching overlaps the cache misses. If a sequence has no
     /// slot, the interface's newest message is prefetched instead.
-    pub fn read_ahead(&self, messages: impl Iterator<Item = (InterfaceId, Sequence)>) {
-        self.interfaces.read_ahead(messages);
+    pub fn prefetch(&self, messages: impl Iterator<Item = (InterfaceId, Sequence)>) {
+        self.interfaces.prefetch(messages);
     }
 
     /// The interface called `name`.
@@ -299,7 +299,7 @@ impl State {
         let mut through =
             interface
                 .hours
-                .over_through(interface.config.keep_record_hours.into(), now, last);
+                .expired_through(interface.config.keep_record_hours.into(), now, last);
         if interface.awaits_resends(now).is_some() {
             // While senders may resend after a restore, the messages that deduplication knows keep their records
             // regardless of age.
@@ -308,15 +308,15 @@ impl State {
                 through = through.min(interface.forgotten_through);
             }
         }
-        let share = self.totals.share(self.interfaces.len());
-        if interface.keeps_messages(self.level) {
+        let share = self.totals.dedup_share(self.interfaces.len());
+        if interface.is_expiry_suspended(self.level) {
             return interface
-                .knows_too_much(share, now)
+                .needs_dedup_eviction(share, now)
                 .then_some(interface.forgotten_through);
         }
         let forgets = through > interface.forgotten_through
-            || interface.bodies_over_through(now) > interface.bodies_forgotten_through
-            || interface.knows_too_much(share, now);
+            || interface.bodies_expired_through(now) > interface.bodies_forgotten_through
+            || interface.needs_dedup_eviction(share, now);
         forgets.then_some(through)
     }
 
@@ -337,8 +337,8 @@ impl State {
 
     /// Iterates over the interfaces that had a broken invariant when this replica loaded its state and that no log
     /// entry has quarantined yet, each with the invariant's name.
-    pub fn suspects(&self) -> impl Iterator<Item = (&Interface, &'static str)> {
+    pub fn broken_at_load(&self) -> impl Iterator<Item = (&Interface, &'static str)> {
         let interfaces = self.interfaces.values();
-        interfaces.filter_map(|interface| Some((interface, interface.suspect?)))
+        interfaces.filter_map(|interface| Some((interface, interface.broken_at_load?)))
     }
 }

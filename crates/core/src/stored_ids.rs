@@ -77,6 +77,6 @@ impl Interface {
         }
         let kept_hours = self.config.keep_id_hours.into();
         self.hours
-            .over_through(kept_hours, now, self.finished_through())
+            .expired_through(kept_hours, now, self.finished_through())
     }
 }

@@ -4,7 +4,7 @@
 //! contain no patient data in clear text.
 
 use crate::ids::{DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence};
-use crate::interface::Undelivered;
+use crate::interface::UndeliveredCause;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -62,13 +62,13 @@ impl IndexKey {
     /// Returns the index key for finding messages that finished with this outcome at any destination. Since feature
     /// level 4.
     #[must_use]
-    pub const fn outcome(outcome: Undelivered) -> Self {
+    pub const fn outcome(outcome: UndeliveredCause) -> Self {
         let mut term = [0; 16];
         term[15] = match outcome {
-            Undelivered::Failed => 1,
-            Undelivered::Filtered => 2,
-            Undelivered::Cancelled => 3,
-            Undelivered::Parked => 4,
+            UndeliveredCause::Failed => 1,
+            UndeliveredCause::Filtered => 2,
+            UndeliveredCause::Cancelled => 3,
+            UndeliveredCause::Parked => 4,
         };
         Self(term)
     }

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The deduplication entry of one of the messages that were sent under one id. The first message of an id gets an entry
 /// only when its dead letter is discarded or the message is copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Variant {
+pub struct IdVariant {
     /// The id under which the producer sent the message.
     pub sent_as: MessageId,
     /// The message's own unique id. This equals `sent_as` for the first message, and is derived from `sent_as` for a
@@ -34,15 +34,15 @@ pub struct Variant {
 
 /// An interface's [`IdVariant`] entries by sequence, with indexes by producer id and by discard time.
 #[derive(Clone, Debug)]
-pub(crate) struct Variants {
-    rows: BTreeMap<Sequence, Variant>,
+pub(crate) struct IdVariants {
+    rows: BTreeMap<Sequence, IdVariant>,
     /// Pairs of (id that the producer sent, sequence), for finding all variants of an id.
     sent_as: BTreeSet<(MessageId, Sequence)>,
     /// The (discard time, sequence) pairs of the variants whose ids are retained because of a discard, oldest first.
     retained: BTreeSet<(ClusterTime, Sequence)>,
 }
 
-impl Variants {
+impl IdVariants {
     pub(crate) const fn new() -> Self {
         Self {
             rows: BTreeMap::new(),
@@ -51,11 +51,11 @@ impl Variants {
         }
     }
 
-    pub(crate) fn get(&self, sequence: Sequence) -> Option<&Variant> {
+    pub(crate) fn get(&self, sequence: Sequence) -> Option<&IdVariant> {
         self.rows.get(&sequence)
     }
 
-    pub(crate) fn insert(&mut self, sequence: Sequence, variant: Variant) {
+    pub(crate) fn insert(&mut self, sequence: Sequence, variant: IdVariant) {
         self.remove(sequence);
         self.retained
             .extend(variant.retained_since.map(|since| (since, sequence)));
@@ -87,7 +87,7 @@ impl Variants {
     }
 
     /// Iterates over the messages that were sent under the id `sent_as`, newest first.
-    pub(crate) fn of(&self, sent_as: MessageId) -> impl Iterator<Item = (Sequence, &Variant)> {
+    pub(crate) fn of(&self, sent_as: MessageId) -> impl Iterator<Item = (Sequence, &IdVariant)> {
         let all = (sent_as, Sequence::ZERO)..=(sent_as, Sequence(u64::MAX));
         let sequences = self.sent_as.range(all).rev();
         sequences.filter_map(|(_, sequence)| Some((*sequence, self.rows.get(sequence)?)))

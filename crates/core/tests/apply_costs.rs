@@ -13,7 +13,7 @@
 )]
 
 use ordo_core::{Command, Entry, Production, Reply, State, invariants};
-use ordo_test_support::traffic::Traffic;
+use ordo_test_support::traffic::TrafficGenerator;
 use std::time::{Duration, Instant};
 
 const STAGES: u8 = 2;
@@ -35,7 +35,7 @@ fn apply(state: &mut State, entry: Entry) -> Duration {
 /// Takes messages through their life, and returns the total time of each kind of command.
 fn lives(messages: u64) -> [(&'static str, Duration); 3] {
     let mut state = State::default();
-    let (mut traffic, first) = Traffic::over(1, STAGES);
+    let (mut traffic, first) = TrafficGenerator::over(1, STAGES);
     apply(&mut state, first);
     let mut times = ["ingest", "complete", "ack"].map(|kind| (kind, Duration::ZERO));
     while traffic.messages < messages {

@@ -307,7 +307,7 @@ fn dead_letters(measured: &mut Measured) {
         }),
         Command::RepairMessages(Box::new(RepairMessages {
             key: None,
-            mends: None,
+            gap_destination: None,
             interface,
             id: "id".to_owned(),
             preview: String::new(),
@@ -433,7 +433,7 @@ fn order(measured: &mut Measured) {
         Command::AbandonOrder(AbandonOrder {
             interface,
             order,
-            by_hand: true,
+            by_operator: true,
         }),
         Command::FinishOrder(FinishOrder {
             interface,
@@ -442,7 +442,7 @@ fn order(measured: &mut Measured) {
             digest: digest_of(b"x"),
             payload: "x".into(),
             headers: Vec::new(),
-            by_hand: true,
+            by_operator: true,
             fingerprint: "x".into(),
             lookup: ordo_core::Lookup::Skipped,
         }),

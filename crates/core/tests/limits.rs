@@ -2,12 +2,12 @@
 
 use ordo_core::{
     Command, Decision, DestinationNumber, Edit, Ingest, InterfaceConfig, InterfaceId, MessageId,
-    MessageKey, Outcome, ProducerSession, Production, Refusal, Reply, Resolve, Sequence,
-    StageConfig, State, Wait, limits,
+    MessageKey, Outcome, ProducerSession, Production, Refusal, ReleaseWait, Reply, Resolve,
+    Sequence, StageConfig, State, limits,
 };
 use ordo_test_support::commands::{self, ack, completed_for, entry, grant, message, report};
 use ordo_test_support::state_machine::scenario::id_of;
-use ordo_test_support::state_machine::store::Store;
+use ordo_test_support::state_machine::store::MapStore;
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
@@ -108,7 +108,7 @@ fn a_key_parks_ten_thousand_messages_at_most() {
     for sequence in [parked + 2, parked + 3] {
         let slot = interface.slot(Sequence(sequence));
         let wait = slot.and_then(|slot| interface.wait_of(slot));
-        assert_eq!(wait, Some(Wait::DeadLetters));
+        assert_eq!(wait, Some(ReleaseWait::DeadLetters));
     }
 }
 
@@ -132,10 +132,10 @@ fn a_stage_is_suspended_by_as_many_rows_however_many_messages_wait_in_it() {
 fn what_many_messages_changed_is_taken_ahead_in_parts_and_is_the_same_in_the_end() {
     let mut state = waiting(10_000);
     let mut other = state.clone();
-    let mut ahead = Store::default();
-    let mut at_once = Store::default();
+    let mut ahead = MapStore::default();
+    let mut at_once = MapStore::default();
     ahead.write(state.take_readable_mutations(Vec::new()));
-    let mut left = state.changed();
+    let mut left = state.dirty_interface_count();
     let mut parts = 0;
     while left > 0 {
         ahead.write(state.take_ahead(&mut left));
@@ -156,8 +156,8 @@ fn what_many_messages_changed_is_taken_ahead_in_parts_and_is_the_same_in_the_end
 fn messages_may_come_and_change_between_the_parts_that_are_taken_ahead() {
     let mut state = waiting(2_000);
     let mut other = state.clone();
-    let mut ahead = Store::default();
-    let mut at_once = Store::default();
+    let mut ahead = MapStore::default();
+    let mut at_once = MapStore::default();
     for part in 0..4 {
         ahead.write(state.take_ahead(&mut 1));
         // More than a part takes, of those that have a row by now and of those that have none.

@@ -3,12 +3,13 @@
 
 use ordo_core::limits::FIRST_SEQUENCE_MAX;
 use ordo_core::{FeatureLevel, Sequence};
-use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::bench::ReplicaAction;
 use ordo_test_support::state_machine::chains::Chains;
-use ordo_test_support::state_machine::driver::Driver;
+use ordo_test_support::state_machine::driver::OpDriver;
 use ordo_test_support::state_machine::key_order::KeyOrder;
 use ordo_test_support::state_machine::ops::{
-    Change, Choice, DERIVED, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What,
+    AnswerChoice, Choice, ConfigChangeChoice, DERIVED, EntryPlacement, IDS, Op, OrderStep,
+    ReportChoice, ReportMistake, Shape, Step, TurnChoice,
 };
 use proptest::prelude::*;
 
@@ -16,7 +17,7 @@ fn off() -> impl Strategy<Value = i8> {
     prop_oneof![6 => Just(0i8), 1 => -2i8..=2]
 }
 
-fn what() -> impl Strategy<Value = What> {
+fn what() -> impl Strategy<Value = ReportChoice> {
     prop_oneof![
         10 => (
             any::<bool>(),
@@ -24,35 +25,35 @@ fn what() -> impl Strategy<Value = What> {
             prop_oneof![3 => Just(0u8), 1 => 1u8..16],
             prop::option::weighted(0.2, 0u8..3),
         )
-            .prop_map(|(payload, header, named, key)| What::Complete { payload, header, named, key }),
-        2 => any::<u16>().prop_map(What::Retry),
-        3 => Just(What::Reject),
-        1 => Just(What::Filter),
+            .prop_map(|(payload, header, named, key)| ReportChoice::Complete { payload, header, named, key }),
+        2 => any::<u16>().prop_map(ReportChoice::Retry),
+        3 => Just(ReportChoice::Reject),
+        1 => Just(ReportChoice::Filter),
         2 => (any::<bool>(), prop::bool::weighted(0.3))
-            .prop_map(|(timed_out, excused)| What::Lose { timed_out, excused }),
-        2 => (0u16..4_500, any::<bool>()).prop_map(|(after_ms, state)| What::Defer(after_ms, state)),
+            .prop_map(|(timed_out, excused)| ReportChoice::Lose { timed_out, excused }),
+        2 => (0u16..4_500, any::<bool>()).prop_map(|(after_ms, state)| ReportChoice::Defer(after_ms, state)),
         2 => (prop_oneof![Just(0u16), 1u16..4_000], prop::bool::weighted(0.2))
-            .prop_map(|(after_ms, late)| What::Unavailable { after_ms, late }),
+            .prop_map(|(after_ms, late)| ReportChoice::Unavailable { after_ms, late }),
     ]
 }
 
 fn report() -> impl Strategy<Value = Op> {
     let off = prop_oneof![
-        12 => Just(Off::Right),
-        2 => (1u8..3).prop_map(Off::Turn),
-        1 => Just(Off::Future),
-        1 => (0u8..4).prop_map(Off::Stage),
-        1 => (0u8..4).prop_map(Off::Sequence),
+        12 => Just(ReportMistake::Right),
+        2 => (1u8..3).prop_map(ReportMistake::Turn),
+        1 => Just(ReportMistake::Future),
+        1 => (0u8..4).prop_map(ReportMistake::Stage),
+        1 => (0u8..4).prop_map(ReportMistake::Sequence),
     ];
     (any::<u16>(), off, what()).prop_map(|(which, off, what)| Op::Report { which, off, what })
 }
 
 fn answer() -> impl Strategy<Value = Op> {
     let how = prop_oneof![
-        6 => Just(How::Ack),
-        2 => (0u16..3_000).prop_map(How::Retry),
-        2 => Just(How::Reject),
-        1 => (0u16..3_000).prop_map(How::Unavailable),
+        6 => Just(AnswerChoice::Ack),
+        2 => (0u16..3_000).prop_map(AnswerChoice::Retry),
+        2 => Just(AnswerChoice::Reject),
+        1 => (0u16..3_000).prop_map(AnswerChoice::Unavailable),
     ];
     (
         destination(),
@@ -70,8 +71,7 @@ fn answer() -> impl Strategy<Value = Op> {
 
 /// Decisions by people, and what a leader proposes when a time is over.
 fn decision() -> impl Strategy<Value = Op> {
-    let turn =
-        || prop_oneof![8 => Just(Named::Current), 1 => Just(Named::Old), 1 => Just(Named::Nothing)];
+    let turn = || prop_oneof![8 => Just(TurnChoice::Current), 1 => Just(TurnChoice::Old), 1 => Just(TurnChoice::Nothing)];
     let choice = || {
         prop_oneof![
             3 => Just(Choice::Retry),
@@ -105,25 +105,25 @@ fn decision() -> impl Strategy<Value = Op> {
     ]
 }
 
-fn part() -> impl Strategy<Value = Part> {
+fn part() -> impl Strategy<Value = OrderStep> {
     prop_oneof![
-        3 => Just(Part::Begin),
-        4 => (0u8..6, prop::bool::weighted(0.1)).prop_map(|(item, other)| Part::Add(item, other)),
-        3 => prop::bool::weighted(0.9).prop_map(Part::Finish),
-        1 => Just(Part::Abandon),
-        2 => Just(Part::Expire),
+        3 => Just(OrderStep::Begin),
+        4 => (0u8..6, prop::bool::weighted(0.1)).prop_map(|(item, other)| OrderStep::Add(item, other)),
+        3 => prop::bool::weighted(0.9).prop_map(OrderStep::Finish),
+        1 => Just(OrderStep::Abandon),
+        2 => Just(OrderStep::Expire),
     ]
 }
 
 fn update() -> impl Strategy<Value = Op> {
     let change = prop_oneof![
-        3 => (1u8..4, 1u16..24).prop_map(|(count, bytes)| Change::Caps(count, bytes)),
-        1 => Just(Change::AddDestination),
-        1 => Just(Change::DropDestination),
-        1 => (0u8..4).prop_map(Change::Stages),
-        2 => any::<u8>().prop_map(Change::Rules),
-        2 => any::<bool>().prop_map(Change::Paused),
-        1 => Just(Change::Same),
+        3 => (1u8..4, 1u16..24).prop_map(|(count, bytes)| ConfigChangeChoice::Caps(count, bytes)),
+        1 => Just(ConfigChangeChoice::AddDestination),
+        1 => Just(ConfigChangeChoice::DropDestination),
+        1 => (0u8..4).prop_map(ConfigChangeChoice::Stages),
+        2 => any::<u8>().prop_map(ConfigChangeChoice::Rules),
+        2 => any::<bool>().prop_map(ConfigChangeChoice::Paused),
+        1 => Just(ConfigChangeChoice::Same),
     ];
     (prop::bool::weighted(0.1), any::<bool>(), change).prop_map(|(old, release_held, change)| {
         Op::Update {
@@ -209,12 +209,12 @@ fn destination() -> impl Strategy<Value = u8> {
 
 fn step() -> impl Strategy<Value = Step> {
     let place = prop_oneof![
-        20 => Just(Place::Next),
-        1 => Just(Place::Gap),
-        1 => Just(Place::NewRun),
-        1 => Just(Place::NewRunGap),
-        1 => Just(Place::NewTerm),
-        1 => Just(Place::Old),
+        20 => Just(EntryPlacement::Next),
+        1 => Just(EntryPlacement::Gap),
+        1 => Just(EntryPlacement::NewRun),
+        1 => Just(EntryPlacement::NewRunGap),
+        1 => Just(EntryPlacement::NewTerm),
+        1 => Just(EntryPlacement::Old),
     ];
     let passed = prop_oneof![
         12 => 0u64..2_000,
@@ -222,10 +222,10 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(25 * 3_600_000),
     ];
     let replica = prop_oneof![
-        6 => Just(Replica::Gathers),
-        2 => Just(Replica::WritesAhead),
-        1 => Just(Replica::Writes),
-        1 => Just(Replica::Restarts),
+        6 => Just(ReplicaAction::Gathers),
+        2 => Just(ReplicaAction::WritesAhead),
+        1 => Just(ReplicaAction::Writes),
+        1 => Just(ReplicaAction::Restarts),
     ];
     let ops = prop_oneof![
         5 => prop::collection::vec((interface_id(), op()), 1..2),
@@ -247,7 +247,7 @@ fn migration_step() -> impl Strategy<Value = Step> {
     let drain = |draining| Op::Update {
         old: false,
         release_held: true,
-        change: Change::Draining(draining),
+        change: ConfigChangeChoice::Draining(draining),
     };
     let op = prop_oneof![
         2 => (prop::option::of(destination()), any::<bool>()).prop_map(|(destination, end)| Op::Hold { destination, end }),
@@ -270,7 +270,7 @@ fn keyed_step() -> impl Strategy<Value = Step> {
     });
     let answer = (
         destination(),
-        prop_oneof![Just(How::Ack), Just(How::Reject)],
+        prop_oneof![Just(AnswerChoice::Ack), Just(AnswerChoice::Reject)],
     );
     let answer = answer.prop_map(|(destination, how)| Op::Answer {
         destination,
@@ -316,7 +316,7 @@ fn live_change() -> BoxedStrategy<Step> {
     alone(any::<u8>().prop_map(|bits| Op::Update {
         old: false,
         release_held: true,
-        change: Change::LiveStages(bits),
+        change: ConfigChangeChoice::LiveStages(bits),
     }))
 }
 
@@ -325,7 +325,7 @@ fn later_rules() -> impl Strategy<Value = Op> {
     any::<(u8, u8)>().prop_map(|(some, more)| Op::Update {
         old: false,
         release_held: true,
-        change: Change::LaterRules(some | more),
+        change: ConfigChangeChoice::LaterRules(some | more),
     })
 }
 
@@ -333,7 +333,7 @@ fn final_rejections() -> impl Strategy<Value = Op> {
     any::<u8>().prop_map(|bits| Op::Update {
         old: false,
         release_held: true,
-        change: Change::FinalRejections(bits),
+        change: ConfigChangeChoice::FinalRejections(bits),
     })
 }
 
@@ -365,21 +365,21 @@ fn repair() -> impl Strategy<Value = Op> {
 
 /// Reports that count, so that messages get through several stages, or fail in a later one and begin again.
 fn progress() -> impl Strategy<Value = Op> {
-    let complete = |named| What::Complete {
+    let complete = |named| ReportChoice::Complete {
         payload: true,
         header: false,
         named,
         key: None,
     };
-    let what = prop_oneof![4 => (0u8..4).prop_map(complete), 1 => Just(What::Reject)];
+    let what = prop_oneof![4 => (0u8..4).prop_map(complete), 1 => Just(ReportChoice::Reject)];
     let report = (any::<u16>(), what).prop_map(|(which, what)| Op::Report {
         which,
-        off: Off::Right,
+        off: ReportMistake::Right,
         what,
     });
     let choice = prop_oneof![Just(Choice::Retry), Just(Choice::Edit(false))];
     let resolve = (any::<u16>(), choice).prop_map(|(which, choice)| {
-        let turn = Named::Current;
+        let turn = TurnChoice::Current;
         Op::OfLevel5(Box::new(Op::Resolve {
             which,
             turn,
@@ -407,7 +407,7 @@ proptest! {
         shapes in prop::array::uniform2(shape()),
         steps in prop::collection::vec(step(), 1..160),
     ) {
-        let mut driver = Driver::new(shapes);
+        let mut driver = OpDriver::new(shapes);
         for step in &steps {
             driver.step(step);
         }
@@ -426,7 +426,7 @@ proptest! {
             1..300,
         ),
     ) {
-        let mut driver = Driver::new(shapes);
+        let mut driver = OpDriver::new(shapes);
         before.iter().for_each(|step| driver.step(step));
         driver.raise_level(FeatureLevel(level));
         driver.step(&rules);

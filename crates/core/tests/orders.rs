@@ -83,7 +83,7 @@ impl Bench {
             digest: Digest([1; 16]),
             payload: Bytes::from_static(b"all of it"),
             headers: Vec::new(),
-            by_hand,
+            by_operator: by_hand,
             fingerprint: Default::default(),
             lookup: ordo_core::Lookup::Skipped,
         }))
@@ -93,7 +93,7 @@ impl Bench {
         self.apply(Command::AbandonOrder(AbandonOrder {
             interface: LAB,
             order: ORDER,
-            by_hand,
+            by_operator: by_hand,
         }))
     }
 
@@ -248,7 +248,7 @@ fn after_a_discard_an_order_is_begun_again_to_correct_it() {
             digest: Digest([digest; 16]),
             payload: Bytes::new(),
             headers: Vec::new(),
-            by_hand: false,
+            by_operator: false,
             fingerprint: vec![digest].into(),
             lookup: ordo_core::Lookup::Skipped,
         }))

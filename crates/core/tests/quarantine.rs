@@ -9,15 +9,15 @@ use ordo_core::{
 };
 use ordo_test_support::commands::{self, completed_for, create, grant};
 use ordo_test_support::state_machine::scenario::id_of;
-use ordo_test_support::state_machine::store::Store;
+use ordo_test_support::state_machine::store::MapStore;
 
 /// A state with its store, and a replica that restarts from that store after every command.
 #[derive(Default)]
 struct Pair {
     state: State,
-    store: Store,
+    store: MapStore,
     replica: State,
-    replica_store: Store,
+    replica_store: MapStore,
     index: u64,
     effects: Vec<Effect>,
 }
@@ -149,7 +149,7 @@ fn a_redrive_passes_over_ids_that_a_producer_has_sent_before() {
     let slot = pair.there("a").slot(sequence).unwrap();
     assert_eq!(slot.message_id, message(1).derived(13));
     invariants::check(&pair.state).unwrap();
-    assert_eq!(pair.store.load().suspects().count(), 0);
+    assert_eq!(pair.store.load().broken_at_load().count(), 0);
     let again = Reply::Ingested {
         sequence: Sequence(2),
         duplicate: true,
@@ -196,7 +196,7 @@ fn a_redrive_tries_so_many_ids_at_once_and_the_next_one_goes_on_behind_them() {
 struct Blind;
 
 impl Rules for Blind {
-    fn is_free(&self, _known: Option<Sequence>) -> bool {
+    fn is_id_free(&self, _known: Option<Sequence>) -> bool {
         true
     }
 }
@@ -206,7 +206,7 @@ impl Rules for Blind {
 struct Hasty;
 
 impl Rules for Hasty {
-    fn releases(&self, _status: Status, _full: bool) -> bool {
+    fn may_release(&self, _status: Status, _full: bool) -> bool {
         true
     }
 }
@@ -224,11 +224,11 @@ impl Rules for Headless {
         true
     }
 
-    fn in_stage(&self, _slot: &Slot, _stage: StageNumber) -> bool {
+    fn is_in_stage(&self, _slot: &Slot, _stage: StageNumber) -> bool {
         true
     }
 
-    fn checkpoint(&self, _checkpoint: Sequence, through: Sequence) -> Sequence {
+    fn checkpoint_after_ack(&self, _checkpoint: Sequence, through: Sequence) -> Sequence {
         through.next()
     }
 }
@@ -336,7 +336,7 @@ fn what_was_not_released_in_time_is_released_by_a_repair() {
     #[derive(Debug)]
     struct Late;
     impl Rules for Late {
-        fn releases(&self, _status: Status, _full: bool) -> bool {
+        fn may_release(&self, _status: Status, _full: bool) -> bool {
             false
         }
     }
@@ -399,7 +399,7 @@ fn a_failed_message_that_is_completed_all_the_same_stops_nobody() {
 }
 
 /// A state as an earlier version could write it, which checked nothing while it applied.
-fn a_state_with_one_id_twice() -> Store {
+fn a_state_with_one_id_twice() -> MapStore {
     let mut pair = Pair::new();
     ids_of_redrives_are_taken(&mut pair, 2);
     pair.by(&Blind, redrive("a", 1));
@@ -418,7 +418,7 @@ fn a_state_in_which_one_interface_is_broken_loads_and_the_log_quarantines_it() {
     pair.index = pair.state.position().n;
     let suspects: Vec<_> = pair
         .state
-        .suspects()
+        .broken_at_load()
         .map(|(i, name)| (i.id, name))
         .collect();
     assert_eq!(suspects, [(interface_id("a"), "ids_are_known")]);
@@ -434,7 +434,7 @@ fn a_state_in_which_one_interface_is_broken_loads_and_the_log_quarantines_it() {
         invariant: "ids_are_known".to_owned(),
     }));
     assert_eq!(reply, Reply::Done);
-    assert_eq!(pair.state.suspects().count(), 0);
+    assert_eq!(pair.state.broken_at_load().count(), 0);
     only_this_one_is_set_aside(&mut pair, "a");
     assert_eq!(pair.sound(repair("a")), Reply::Done);
     invariants::check(&pair.state).unwrap();

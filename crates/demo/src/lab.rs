@@ -21,7 +21,9 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt, StreamExt};
 use ordo_cli_support::nodes::reserve;
 use ordo_gateway::mllp::{MllpCodec, MllpError, PAYLOAD_BYTES_MAX};
-use ordo_hl7::ack::{AckCode, ErrorCondition, Outcome, Refusal, acknowledge, reject_unreadable};
+use ordo_hl7::ack::{
+    AckCode, AckOutcome, AckRefusal, ErrorCondition, acknowledge, reject_unreadable,
+};
 use ordo_hl7::msh::Msh;
 use ordo_hl7::time::Hl7Time;
 use ordo_tls::{Acceptor, Io, Protocol, Settings};
@@ -122,7 +124,7 @@ pub fn reply(code: impl Display, control_id: &[u8]) -> Bytes {
 }
 
 /// One step of the laboratory's reply to a message, carried out on the connection.
-enum Step {
+enum ReplyStep {
     Frame(Bytes),
     Bytes(Bytes),
     Wait(Duration),
@@ -146,15 +148,15 @@ type AnswerHook = Arc<dyn Fn(&LabMessage<'_>) -> LabAnswer + Send + Sync>;
 
 /// A simulated laboratory that listens for MLLP connections. Dropping it closes the listener and all connections.
 pub struct Lab {
-    shared: Arc<Shared>,
+    shared: Arc<LabShared>,
     address: SocketAddr,
-    running: Option<Running>,
+    running: Option<ListenerTasks>,
     /// A bound socket that reserves the port while the laboratory is down. `None` except on Linux, because other
     /// systems do not let the listener share the port with this socket.
     _reservation: Option<TcpSocket>,
 }
 
-struct Shared {
+struct LabShared {
     config: LabConfig,
     acceptor: Option<Acceptor>,
     records: Mutex<Records>,
@@ -163,12 +165,12 @@ struct Shared {
     acknowledgements: AtomicU64,
 }
 
-struct Running {
+struct ListenerTasks {
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl Drop for Running {
+impl Drop for ListenerTasks {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -184,7 +186,7 @@ impl Lab {
         let address = reservation.local_addr()?;
         let tls = config.tls.clone();
         let acceptor = tls.map(|settings| Acceptor::new(settings, Protocol::Mllp));
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LabShared {
             config,
             acceptor: acceptor.transpose().map_err(io::Error::other)?,
             records: Mutex::default(),
@@ -221,7 +223,7 @@ impl Lab {
             return Ok(());
         }
         let listener = TcpListener::bind(self.address).await?;
-        let running = Running {
+        let running = ListenerTasks {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
         };
@@ -295,7 +297,7 @@ impl Lab {
     }
 }
 
-impl Shared {
+impl LabShared {
     fn records(&self) -> MutexGuard<'_, Records> {
         self.records.lock()
     }
@@ -313,7 +315,7 @@ impl Shared {
     }
 
     /// Records a received message, and returns the steps of the reply.
-    fn receive(&self, payload: &Bytes) -> Vec<Step> {
+    fn receive(&self, payload: &Bytes) -> Vec<ReplyStep> {
         let header = Msh::scan(payload).and_then(|msh| Ok((msh, msh.control_id()?)));
         let (msh, control_id) = match header {
             Ok(header) => header,
@@ -321,13 +323,13 @@ impl Shared {
                 self.record(|records| records.unreadable += 1);
                 let reply =
                     reject_unreadable(&error.into(), Hl7Time::now(), &self.acknowledgement_id());
-                return vec![Step::Frame(reply)];
+                return vec![ReplyStep::Frame(reply)];
             }
         };
         let raw_control_id = control_id;
         let control_id = String::from_utf8_lossy(control_id);
         let (interface, number) =
-            records::book_under(self.config.interface.as_deref(), &control_id);
+            records::classify_control_id(self.config.interface.as_deref(), &control_id);
         let earlier = self.records().arrived(interface, &control_id);
         let hook = Arc::clone(&self.answer.lock());
         let answer = hook(&LabMessage {
@@ -337,7 +339,7 @@ impl Shared {
             payload,
         });
         self.record(|records| {
-            let arrival = records::Arrival {
+            let arrival = records::LabArrival {
                 control_id: &control_id,
                 number,
                 msh: &msh,
@@ -347,33 +349,34 @@ impl Shared {
         });
         let acknowledged =
             |outcome| acknowledge(&msh, &outcome, Hl7Time::now(), &self.acknowledgement_id());
-        let framed = |ack: Option<Bytes>| ack.map(Step::Frame).into_iter();
-        let accepted = || framed(acknowledged(Outcome::Accepted));
+        let framed = |ack: Option<Bytes>| ack.map(ReplyStep::Frame).into_iter();
+        let accepted = || framed(acknowledged(AckOutcome::Accepted));
         match answer {
             LabAnswer::Accept => accepted().collect(),
             LabAnswer::Error(text) => {
-                let refusal = Refusal::new(ErrorCondition::Internal, text);
-                framed(acknowledged(Outcome::Failed(refusal))).collect()
+                let refusal = AckRefusal::new(ErrorCondition::Internal, text);
+                framed(acknowledged(AckOutcome::Failed(refusal))).collect()
             }
             LabAnswer::Reject(text) => {
-                let refusal = Refusal::new(ErrorCondition::UnknownKey, text);
-                framed(acknowledged(Outcome::Rejected(refusal))).collect()
+                let refusal = AckRefusal::new(ErrorCondition::UnknownKey, text);
+                framed(acknowledged(AckOutcome::Rejected(refusal))).collect()
             }
             LabAnswer::Silence | LabAnswer::FileSilently => Vec::new(),
-            LabAnswer::FileAndClose | LabAnswer::Drop => vec![Step::Close],
+            LabAnswer::FileAndClose | LabAnswer::Drop => vec![ReplyStep::Close],
             LabAnswer::Mismatch => {
-                let ack = acknowledged(Outcome::Accepted);
+                let ack = acknowledged(AckOutcome::Accepted);
                 framed(ack.map(|ack| with_other_control_id(&ack))).collect()
             }
-            LabAnswer::AcceptAndClose => accepted().chain([Step::Close]).collect(),
+            LabAnswer::AcceptAndClose => accepted().chain([ReplyStep::Close]).collect(),
             LabAnswer::AcceptTwice => accepted().chain(accepted()).collect(),
-            LabAnswer::AcceptLate(pause) => {
-                [Step::Wait(pause)].into_iter().chain(accepted()).collect()
-            }
+            LabAnswer::AcceptLate(pause) => [ReplyStep::Wait(pause)]
+                .into_iter()
+                .chain(accepted())
+                .collect(),
             LabAnswer::CommitThen(code) => [AckCode::CommitAccept, code]
-                .map(|code| Step::Frame(reply(code, raw_control_id)))
+                .map(|code| ReplyStep::Frame(reply(code, raw_control_id)))
                 .into(),
-            LabAnswer::Bytes(bytes) => vec![Step::Bytes(bytes)],
+            LabAnswer::Bytes(bytes) => vec![ReplyStep::Bytes(bytes)],
         }
     }
 }
@@ -392,7 +395,7 @@ fn with_other_control_id(ack: &Bytes) -> Bytes {
 }
 
 async fn accept(
-    shared: Arc<Shared>,
+    shared: Arc<LabShared>,
     listener: TcpListener,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -427,7 +430,7 @@ async fn accept(
     let _ = SockRef::from(&listener).shutdown(Shutdown::Both);
 }
 
-async fn serve(shared: &Shared, stream: TcpStream) {
+async fn serve(shared: &LabShared, stream: TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "the simulated laboratory could not set TCP_NODELAY");
     }
@@ -448,24 +451,24 @@ async fn serve(shared: &Shared, stream: TcpStream) {
             Err(MllpError::Io(_)) => return,
             Err(error) => {
                 shared.record(|records| records.framing_errors += 1);
-                let refusal = Refusal::new(ErrorCondition::SegmentSequence, error.to_string());
+                let refusal = AckRefusal::new(ErrorCondition::SegmentSequence, error.to_string());
                 let id = shared.acknowledgement_id();
                 let reply = reject_unreadable(&refusal, Hl7Time::now(), &id);
-                vec![Step::Frame(reply), Step::Close]
+                vec![ReplyStep::Frame(reply), ReplyStep::Close]
             }
         };
         for step in steps {
             let done = match step {
-                Step::Frame(reply) => framed.send(reply).await.is_ok(),
-                Step::Bytes(bytes) => {
+                ReplyStep::Frame(reply) => framed.send(reply).await.is_ok(),
+                ReplyStep::Bytes(bytes) => {
                     let stream = framed.get_mut();
                     stream.write_all(&bytes).await.is_ok() && stream.flush().await.is_ok()
                 }
-                Step::Wait(pause) => {
+                ReplyStep::Wait(pause) => {
                     tokio::time::sleep(pause).await;
                     true
                 }
-                Step::Close => false,
+                ReplyStep::Close => false,
             };
             if !done {
                 return;

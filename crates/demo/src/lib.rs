@@ -22,13 +22,13 @@ pub use hl7::resolve_command;
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
-    story: Option<Story>,
+    story: Option<DemoCommand>,
     #[command(flatten)]
     hl7: hl7::Args,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Story {
+enum DemoCommand {
     /// Send HL7 orders through a gateway and parallel workers to laboratories, in order. This is the default demo.
     Hl7(hl7::Args),
     /// Ship orders from a web shop with a carrier that returns errors, runs late and is down for days.
@@ -40,7 +40,7 @@ enum Story {
 pub fn run(global: &Global, args: Args) -> LocalBoxFuture<'_, Result<ExitCode>> {
     match args.story {
         None => Box::pin(hl7::run(global, args.hl7)),
-        Some(Story::Hl7(args)) => Box::pin(hl7::run(global, args)),
-        Some(Story::Shipping(args)) => Box::pin(shipping::run(global, args)),
+        Some(DemoCommand::Hl7(args)) => Box::pin(hl7::run(global, args)),
+        Some(DemoCommand::Shipping(args)) => Box::pin(shipping::run(global, args)),
     }
 }

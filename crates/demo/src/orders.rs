@@ -322,7 +322,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use ordo_hl7::ack::AckMode;
-    use ordo_hl7::message::Message;
+    use ordo_hl7::message::Hl7Message;
     use ordo_hl7::msh::Msh;
 
     use super::*;
@@ -358,7 +358,7 @@ mod tests {
         let mut orders = OrderGenerator::new("WRD", 5).facilities(["NORTH", "SOUTH"]);
         for patient in [4711, 4711, 4712] {
             let order = orders.next_order_for(patient);
-            let message = Message::read(&order.payload).unwrap();
+            let message = Hl7Message::read(&order.payload).unwrap();
             let identifier = message.first("PID").unwrap().field(3).component(1);
             assert_eq!(identifier, patient.to_string().as_bytes());
             let facility = if patient == 4711 { "SOUTH" } else { "NORTH" };
@@ -366,7 +366,7 @@ mod tests {
         }
         let admission = orders.next_admission();
         assert_eq!(admission.control_id, "WRD-000004");
-        let message = Message::read(&admission.payload).unwrap();
+        let message = Hl7Message::read(&admission.payload).unwrap();
         assert_eq!(message.msh().message_type().to_string(), "ADT^A01");
         assert!(!message.msh().message_type().is_order() && message.first("ORC").is_none());
         assert!(matches!(
@@ -436,7 +436,7 @@ mod tests {
     #[test]
     fn debug_output_holds_no_patient() {
         let order = OrderGenerator::new("RAD", 1).next_order();
-        let message = Message::read(&order.payload).unwrap();
+        let message = Hl7Message::read(&order.payload).unwrap();
         let family = message.first("PID").unwrap().field(5).component(1);
         let family = std::str::from_utf8(family).unwrap();
         assert!(!family.is_empty());

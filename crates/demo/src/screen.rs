@@ -73,11 +73,11 @@ impl Screen {
     }
 
     /// Prints the status line of a message, unless the screen is silent or quiet.
-    pub fn message(&self, line: &Line<'_>) {
+    pub fn message(&self, line: &MessageLine<'_>) {
         if self.silent || self.quiet {
             return;
         }
-        let Line {
+        let MessageLine {
             interface,
             sequence,
             message_type,
@@ -128,7 +128,7 @@ impl Screen {
 }
 
 /// The columns of the status line that the demo prints for one message.
-pub struct Line<'a> {
+pub struct MessageLine<'a> {
     /// Name of the interface.
     pub interface: &'a str,
     /// The message's sequence; `None` if it has none, as when it was refused.

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use ordo_client::Outcome;
-use ordo_hl7::message::{Message, Segment};
+use ordo_hl7::message::{Hl7Message, Hl7Segment};
 use ordo_hl7::msh::{MshError, is_blank, printable};
 
 /// The names of the example stages, in the order in which an interface should run them.
@@ -80,7 +80,7 @@ impl std::fmt::Debug for StageResult {
 
 /// Reasons why `validate` rejects a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum OrderValidationError {
     /// The message header (MSH segment) is invalid.
     #[error(transparent)]
     Header(#[from] MshError),
@@ -112,11 +112,11 @@ pub enum Fault {
 
 /// The stage `validate`: rejects a message that a laboratory could not process, and filters HL7 acknowledgments.
 pub fn validate(message: &[u8]) -> StageResult {
-    let message = match Message::read(message) {
+    let message = match Hl7Message::read(message) {
         Ok(message) => message,
         Err(error) => {
             return StageResult::Reject {
-                reason: Fault::from(error).to_string(),
+                reason: OrderValidationError::from(error).to_string(),
             };
         }
     };
@@ -139,45 +139,47 @@ pub fn validate(message: &[u8]) -> StageResult {
     }
 }
 
-fn check<'a>(message: &Message<'a>) -> Result<&'a [u8], Fault> {
+fn check<'a>(message: &Hl7Message<'a>) -> Result<&'a [u8], OrderValidationError> {
     let msh = message.msh();
     if is_blank(msh.field(2)) {
         return Err(MshError::EncodingCharactersMissing.into());
     }
     if is_blank(msh.message_type().code) {
-        return Err(Fault::MessageTypeMissing);
+        return Err(OrderValidationError::MessageTypeMissing);
     }
     let control_id = msh.control_id()?;
     if is_blank(msh.version()) {
-        return Err(Fault::VersionMissing);
+        return Err(OrderValidationError::VersionMissing);
     }
     let is_order = msh.message_type().is_order();
     match message.first("PID") {
-        Some(pid) if !has_identifier(pid) => return Err(Fault::PatientIdentifierMissing),
-        None if is_order => return Err(Fault::PatientMissing),
+        Some(pid) if !has_identifier(pid) => {
+            return Err(OrderValidationError::PatientIdentifierMissing);
+        }
+        None if is_order => return Err(OrderValidationError::PatientMissing),
         Some(_) | None => {}
     }
     if !is_order {
         return Ok(control_id);
     }
     let mut orders = 0;
-    for orc in message.named("ORC") {
+    for orc in message.segments_named("ORC") {
         orders += 1;
         if orc.field(1).is_blank() {
-            return Err(Fault::OrderControlMissing { ordinal: orders });
+            return Err(OrderValidationError::OrderControlMissing { ordinal: orders });
         }
     }
     if orders == 0 {
-        return Err(Fault::CommonOrderMissing);
+        return Err(OrderValidationError::CommonOrderMissing);
     }
     if message.first("OBR").is_none() {
-        return Err(Fault::ObservationRequestMissing);
+        return Err(OrderValidationError::ObservationRequestMissing);
     }
     Ok(control_id)
 }
 
 /// Returns true if any repetition of the patient identifier field (PID-3) has a non-blank first component.
-fn has_identifier(pid: Segment<'_>) -> bool {
+fn has_identifier(pid: Hl7Segment<'_>) -> bool {
     pid.field(3)
         .repetitions()
         .any(|identifier| !is_blank(identifier.component(1)))
@@ -196,18 +198,18 @@ fn has_identifier(pid: Segment<'_>) -> bool {
 /// that ends MSH. The result ends with a terminator only if the original did. A message that already has a ZOR segment
 /// is left unchanged, which makes the stage idempotent.
 pub fn enrich(message: &[u8]) -> StageResult {
-    let view = match Message::read(message) {
+    let view = match Hl7Message::read(message) {
         Ok(view) => view,
         Err(error) => {
             return StageResult::Reject {
-                reason: Fault::from(error).to_string(),
+                reason: OrderValidationError::from(error).to_string(),
             };
         }
     };
     if view.first("ZOR").is_some() {
         return StageResult::unchanged(Vec::new());
     }
-    let requests = view.named("OBR").count().to_string();
+    let requests = view.segments_named("OBR").count().to_string();
     let fields = [
         "ZOR",
         "1",
@@ -218,7 +220,7 @@ pub fn enrich(message: &[u8]) -> StageResult {
     let segment_end = view.segment_end();
     let mut out = Vec::with_capacity(message.len() + 64);
     out.extend_from_slice(message);
-    if !view.is_ended() {
+    if !view.has_final_terminator() {
         out.extend_from_slice(segment_end);
     }
     out.extend_from_slice(
@@ -227,7 +229,7 @@ pub fn enrich(message: &[u8]) -> StageResult {
             .join(&view.msh().field_separator())
             .as_slice(),
     );
-    if view.is_ended() {
+    if view.has_final_terminator() {
         out.extend_from_slice(segment_end);
     }
     StageResult::Complete {
@@ -239,7 +241,7 @@ pub fn enrich(message: &[u8]) -> StageResult {
 /// The stage `route`: sets the headers `lab` (the laboratory for the order) and `priority` (`stat`, `urgent` or
 /// `routine`). The payload is unchanged.
 pub fn route(message: &[u8]) -> StageResult {
-    match Message::read(message) {
+    match Hl7Message::read(message) {
         Ok(view) => StageResult::unchanged(vec![
             ("lab".to_owned(), laboratory(&view).to_owned()),
             (
@@ -248,7 +250,7 @@ pub fn route(message: &[u8]) -> StageResult {
             ),
         ]),
         Err(error) => StageResult::Reject {
-            reason: Fault::from(error).to_string(),
+            reason: OrderValidationError::from(error).to_string(),
         },
     }
 }
@@ -262,11 +264,15 @@ enum Priority {
 }
 
 impl Priority {
-    fn of(message: &Message<'_>) -> Self {
-        let timing = message.named("TQ1").map(|tq1| tq1.field(9).component(1));
-        let common = message.named("ORC").map(|orc| orc.field(7).component(6));
+    fn of(message: &Hl7Message<'_>) -> Self {
+        let timing = message
+            .segments_named("TQ1")
+            .map(|tq1| tq1.field(9).component(1));
+        let common = message
+            .segments_named("ORC")
+            .map(|orc| orc.field(7).component(6));
         let request = message
-            .named("OBR")
+            .segments_named("OBR")
             .flat_map(|obr| [obr.field(5).component(1), obr.field(27).component(6)]);
         timing
             .chain(common)
@@ -305,8 +311,8 @@ impl Priority {
 
 /// Chooses the laboratory from the first OBR segment that has a known diagnostic service section (OBR-24, HL7
 /// table 0074) or the LOINC code of the newborn screening panel (OBR-4). Returns `general` if no segment has either.
-fn laboratory(message: &Message<'_>) -> &'static str {
-    let of_request = |obr: Segment<'_>| match obr.field(24).raw() {
+fn laboratory(message: &Hl7Message<'_>) -> &'static str {
+    let of_request = |obr: Hl7Segment<'_>| match obr.field(24).raw() {
         b"RAD" | b"CT" | b"NMR" | b"RUS" => Some("radiology"),
         b"CH" => Some("chemistry"),
         b"HM" => Some("hematology"),
@@ -317,7 +323,7 @@ fn laboratory(message: &Message<'_>) -> &'static str {
         _ => None,
     };
     message
-        .named("OBR")
+        .segments_named("OBR")
         .find_map(of_request)
         .unwrap_or("general")
 }

@@ -12,15 +12,15 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::denials::Denials;
+use crate::denials::DenialTracker;
 use crate::metrics::Metrics;
 
 /// Pause between two probes of the cluster.
-const ASKED_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for one probe request, including the time to try one node after another.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a probe request with padding, which takes longer on a slow link.
-const PADDED_ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+const PADDED_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Padding that makes a probe larger than an Ethernet jumbo frame, to reveal MTU problems.
 static PADDING: [u8; 10 << 10] = [0; 10 << 10];
 const LARGE_PACKETS_LOST: &str =
@@ -36,20 +36,20 @@ pub(crate) struct ClusterHealth {
     state: Mutex<State>,
     /// The cluster's authorization refusals for the interfaces and stages that the configuration names. The gateway is
     /// not ready while such a refusal lasts.
-    pub(crate) denials: Denials,
+    pub(crate) denials: DenialTracker,
     /// The cluster's authorization refusals on listeners that derive the interface from each message's header. These do
     /// not affect readiness, because a sender must not be able to take the gateway out of service by naming an
     /// interface outside the gateway's scope.
-    pub(crate) routed_denials: Denials,
+    pub(crate) routed_denials: DenialTracker,
 }
 
 struct State {
     /// When a leader last answered a probe, or when the gateway started if none has yet.
     answered_at: Instant,
     /// True if a leader has answered at least once.
-    ever: bool,
+    has_been_answered: bool,
     /// The reason why the last probe failed.
-    trouble: String,
+    failure_reason: String,
     reported_at: Option<Instant>,
     stopping: bool,
 }
@@ -58,7 +58,7 @@ struct State {
 #[derive(Debug, PartialEq, Eq)]
 enum HealthChange {
     Nothing,
-    Trouble,
+    Unreachable,
     Recovery,
 }
 
@@ -66,29 +66,31 @@ impl ClusterHealth {
     pub(crate) fn new() -> Self {
         let state = State {
             answered_at: Instant::now(),
-            ever: false,
-            trouble: "no answer yet".to_owned(),
+            has_been_answered: false,
+            failure_reason: "no answer yet".to_owned(),
             reported_at: None,
             stopping: false,
         };
         Self {
             state: Mutex::new(state),
-            denials: Denials::default(),
-            routed_denials: Denials::default(),
+            denials: DenialTracker::default(),
+            routed_denials: DenialTracker::default(),
         }
     }
 
     /// Checks whether the gateway is ready to do its work. The error is a human-readable reason.
     pub(crate) fn ready(&self) -> Result<(), String> {
-        self.denials.current().map_or_else(|| self.reached(), Err)
+        self.denials
+            .current()
+            .map_or_else(|| self.check_reachable(), Err)
     }
 
-    fn reached(&self) -> Result<(), String> {
+    fn check_reachable(&self) -> Result<(), String> {
         let state = self.state();
         if state.stopping {
             Err("the gateway is stopping".to_owned())
-        } else if !state.ever || state.answered_at.elapsed() >= UNHEALTHY_AFTER {
-            Err(state.missing())
+        } else if !state.has_been_answered || state.answered_at.elapsed() >= UNHEALTHY_AFTER {
+            Err(state.describe_outage())
         } else {
             Ok(())
         }
@@ -100,26 +102,26 @@ impl ClusterHealth {
     }
 
     /// Records the result of a probe, and returns what to log.
-    fn note(&self, answer: Result<(), String>) -> HealthChange {
+    fn record_probe(&self, answer: Result<(), String>) -> HealthChange {
         let mut state = self.state();
         match answer {
             Ok(()) => {
                 state.answered_at = Instant::now();
-                state.ever = true;
+                state.has_been_answered = true;
                 match state.reported_at.take() {
                     Some(_) => HealthChange::Recovery,
                     None => HealthChange::Nothing,
                 }
             }
             Err(trouble) => {
-                state.trouble = trouble;
+                state.failure_reason = trouble;
                 let silent = state.answered_at.elapsed() >= UNHEALTHY_AFTER;
                 let due = state
                     .reported_at
                     .is_none_or(|at| at.elapsed() >= WARN_EVERY);
                 if silent && due {
                     state.reported_at = Some(Instant::now());
-                    HealthChange::Trouble
+                    HealthChange::Unreachable
                 } else {
                     HealthChange::Nothing
                 }
@@ -134,9 +136,9 @@ impl ClusterHealth {
 }
 
 impl State {
-    fn missing(&self) -> String {
+    fn describe_outage(&self) -> String {
         let seconds = self.answered_at.elapsed().as_secs();
-        let trouble = &self.trouble;
+        let trouble = &self.failure_reason;
         format!("no leader of the cluster has answered for {seconds} s: {trouble}")
     }
 }
@@ -154,19 +156,19 @@ pub(crate) async fn monitor(
             answer = probe(health, cluster) => answer,
         };
         let change = match answer {
-            Err((error, _)) if health.denials.record(error.refusal(), ASKED_EVERY) => {
+            Err((error, _)) if health.denials.record(error.refusal(), PROBE_INTERVAL) => {
                 HealthChange::Nothing
             }
-            answer => health.note(answer.map_err(|(_, trouble)| trouble)),
+            answer => health.record_probe(answer.map_err(|(_, trouble)| trouble)),
         };
-        metrics.cluster_reached(health.reached().is_ok());
+        metrics.cluster_reached(health.check_reachable().is_ok());
         let denials = [&health.denials, &health.routed_denials];
         metrics.credentials_refused(denials.iter().any(|denial| denial.current().is_some()));
         match change {
             HealthChange::Nothing => {}
             HealthChange::Recovery => tracing::info!("the cluster is reachable again"),
-            HealthChange::Trouble => {
-                let missing = health.state().missing();
+            HealthChange::Unreachable => {
+                let missing = health.state().describe_outage();
                 tracing::warn!(
                     "{missing}; until one does, replies are delayed and nothing is delivered"
                 );
@@ -174,7 +176,7 @@ pub(crate) async fn monitor(
         }
         tokio::select! {
             () = end.cancelled() => return,
-            () = sleep(ASKED_EVERY) => {}
+            () = sleep(PROBE_INTERVAL) => {}
         }
     }
 }
@@ -192,13 +194,13 @@ async fn probe(health: &ClusterHealth, cluster: &Cluster) -> Result<(), (CallErr
         let admin = cluster.admin().timeout(limit);
         admin.list_interfaces(question).await
     };
-    if let Err(error) = ask(Bytes::new(), ANSWERED_WITHIN).await {
+    if let Err(error) = ask(Bytes::new(), PROBE_TIMEOUT).await {
         let trouble = error.to_string();
         return Err((error, trouble));
     }
     // Set the reason in advance, because `/readyz` may start failing while the large request is still pending.
-    LARGE_PACKETS_LOST.clone_into(&mut health.state().trouble);
-    if let Err(error) = ask(Bytes::from_static(&PADDING), PADDED_ANSWERED_WITHIN).await {
+    LARGE_PACKETS_LOST.clone_into(&mut health.state().failure_reason);
+    if let Err(error) = ask(Bytes::from_static(&PADDING), PADDED_PROBE_TIMEOUT).await {
         let trouble = format!("{LARGE_PACKETS_LOST}: {error}");
         return Err((error, trouble));
     }
@@ -216,15 +218,18 @@ mod tests {
         let health = ClusterHealth::new();
         let mut reported = Vec::new();
         for second in 0..=130 {
-            if health.note(Err("nobody".to_owned())) == HealthChange::Trouble {
+            if health.record_probe(Err("nobody".to_owned())) == HealthChange::Unreachable {
                 reported.push(second);
             }
             advance(Duration::from_secs(1)).await;
         }
         assert_eq!(reported, [5, 65, 125]);
-        assert_eq!(health.note(Ok(())), HealthChange::Recovery);
-        assert_eq!(health.note(Ok(())), HealthChange::Nothing);
-        assert_eq!(health.note(Err("nobody".to_owned())), HealthChange::Nothing);
+        assert_eq!(health.record_probe(Ok(())), HealthChange::Recovery);
+        assert_eq!(health.record_probe(Ok(())), HealthChange::Nothing);
+        assert_eq!(
+            health.record_probe(Err("nobody".to_owned())),
+            HealthChange::Nothing
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -232,10 +237,10 @@ mod tests {
         let health = ClusterHealth::new();
         let missing = health.ready().expect_err("no leader has answered yet");
         assert!(missing.contains("no answer yet"), "{missing}");
-        health.note(Ok(()));
+        health.record_probe(Ok(()));
         assert_eq!(health.ready(), Ok(()));
         advance(Duration::from_secs(4)).await;
-        health.note(Err("connection refused".to_owned()));
+        health.record_probe(Err("connection refused".to_owned()));
         assert_eq!(health.ready(), Ok(()), "an election is not reported");
         advance(Duration::from_secs(1)).await;
         let missing = health.ready().expect_err("for too long");
@@ -243,7 +248,7 @@ mod tests {
             missing,
             "no leader of the cluster has answered for 5 s: connection refused"
         );
-        health.note(Ok(()));
+        health.record_probe(Ok(()));
         health.stop();
         assert_eq!(health.ready(), Err("the gateway is stopping".to_owned()));
     }

@@ -112,11 +112,11 @@ mod read;
 mod security;
 mod webhook;
 
-pub use self::security::{CredentialsConfig, Endpoint, SendTls};
+pub use self::security::{CredentialsConfig, EndpointSecurity, SendTls};
 pub use self::webhook::{OnStatus, StageConfig, StatusRules, WebhookConfig, WebhookUrl};
 pub use ordo_hl7::ack::ReplyCodes;
-pub use ordo_hl7::batch::Batch;
-pub use ordo_server::config::{ConfigErrors, Problem};
+pub use ordo_hl7::batch::BatchPolicy;
+pub use ordo_server::config::{ConfigErrors, InvalidSetting};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -132,7 +132,7 @@ use serde::Deserialize;
 use crate::connection::FRAME_END;
 use crate::metrics::Metrics;
 use crate::mllp::PAYLOAD_BYTES_MAX;
-use crate::tls::Tls;
+use crate::tls::GatewayTls;
 
 /// Configuration of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -181,7 +181,7 @@ pub struct ListenConfig {
     /// If `interface` is a template: maps an expanded template to the name of the interface, where the two differ.
     pub names: BTreeMap<String, String>,
     /// If `interface` is a template: what to do with a message for an interface that does not exist.
-    pub unknown: Unknown,
+    pub unknown: OnUnknownInterface,
     /// TLS settings of this listening address.
     pub tls: Settings,
     /// The stage that replies wait for; `None` to reply as soon as a message is stored.
@@ -194,7 +194,7 @@ pub struct ReplyAfter {
     /// The stage's name.
     pub stage: String,
     /// The maximum time that a frame's reply waits for the stage, counted from when the frame's messages are stored.
-    pub limit: Duration,
+    pub timeout: Duration,
 }
 
 impl ReplyAfter {
@@ -202,7 +202,7 @@ impl ReplyAfter {
     pub fn new(stage: impl Into<String>) -> Self {
         Self {
             stage: stage.into(),
-            limit: Duration::from_secs(3),
+            timeout: Duration::from_secs(3),
         }
     }
 }
@@ -215,7 +215,7 @@ impl ListenConfig {
             interface: interface.into(),
             messages: MessageConfig::default(),
             names: BTreeMap::new(),
-            unknown: Unknown::Refuse,
+            unknown: OnUnknownInterface::Refuse,
             tls: Settings::default(),
             reply_after: None,
         }
@@ -228,9 +228,9 @@ pub struct MessageConfig {
     /// Character set to assume for messages whose MSH-18 names none.
     pub charset: Option<Charset>,
     /// Whether a frame with several messages is refused or split.
-    pub batch: Batch,
+    pub batch: BatchPolicy,
     /// The parts of a message by which a duplicate is recognized.
-    pub identity: Identity,
+    pub identity: MessageIdentity,
     /// Fields that may differ between a message and its duplicate without causing a conflict.
     pub ignored: Vec<FieldName>,
     /// Whether HL7's sequence number protocol (MSH-13 and MSA-4) is used.
@@ -259,7 +259,7 @@ pub enum ListenerReplies {
 /// The parts of a message by which a listener recognizes a duplicate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Identity {
+pub enum MessageIdentity {
     /// Messages with the same sender (MSH-3 and MSH-4) and control id (MSH-10) are duplicates.
     #[default]
     ControlId,
@@ -339,7 +339,7 @@ impl fmt::Display for KeyField {
 
 /// What a listener does with a message for an interface that does not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Unknown {
+pub enum OnUnknownInterface {
     /// Rejects the message.
     #[default]
     Refuse,
@@ -366,11 +366,11 @@ pub struct SendConfig {
     /// Character set to assume for messages whose MSH-18 names none.
     pub charset: Option<Charset>,
     /// Rule for matching a reply to a message.
-    pub matching: Match,
+    pub matching: ReplyMatching,
     /// The kind of reply that completes a delivery; `None` for the kind that each message's MSH-15 and MSH-16 ask for.
-    pub awaits: Option<Await>,
+    pub awaits: Option<SettlingReply>,
     /// Which messages the receiver replies to; `None` to learn this from its behavior.
-    pub replies: Option<Replies>,
+    pub replies: Option<ReplyPolicy>,
     /// Whether the receiver follows each commit (CA) with an application reply; `None` to learn this from its behavior.
     pub application_replies: Option<bool>,
     /// Whether the receiver processes messages in commit order, even across connections; `None` to guess from the
@@ -400,9 +400,9 @@ impl SendConfig {
     /// Returns the keys about the receiver's reply behavior that apply but are not set, so that the gateway has to
     /// learn or guess their values.
     #[must_use]
-    pub fn guessed(&self) -> Vec<&'static str> {
+    pub fn guessed_keys(&self) -> Vec<&'static str> {
         let may_commit = self.application_replies != Some(false);
-        let may_reply = self.webhook.is_none() && self.replies != Some(Replies::Never);
+        let may_reply = self.webhook.is_none() && self.replies != Some(ReplyPolicy::Never);
         [
             ("replies", self.replies.is_none()),
             ("application_replies", self.application_replies.is_none()),
@@ -427,7 +427,7 @@ impl SendConfig {
 /// Rule for matching a reply to a message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Match {
+pub enum ReplyMatching {
     /// The reply's MSA-2 must equal the message's MSH-10, byte for byte.
     #[default]
     Strict,
@@ -441,7 +441,7 @@ pub enum Match {
 /// The kind of HL7 reply that completes the delivery of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Await {
+pub enum SettlingReply {
     /// A commit (CA): the receiver has stored the message. A later application reply is only recorded.
     Commit,
     /// An application reply (AA, AE or AR). After a CA the gateway keeps waiting, but does not send the message again.
@@ -466,7 +466,7 @@ pub enum OnReply {
 /// The messages that a receiver replies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Replies {
+pub enum ReplyPolicy {
     /// Every message, whatever its MSH-15 and MSH-16 ask for.
     Always,
     /// Only messages whose MSH-15 and MSH-16 ask for a reply.
@@ -566,7 +566,7 @@ impl Default for SendConfig {
             destination: "default".to_owned(),
             address: String::new(),
             charset: None,
-            matching: Match::default(),
+            matching: ReplyMatching::default(),
             awaits: None,
             replies: None,
             application_replies: None,
@@ -664,7 +664,7 @@ impl GatewayConfig {
         problems.extend(config.problems());
         if config.cluster.is_empty() && !problems.iter().any(|problem| problem.key == "cluster") {
             let allowed = "addresses of the cluster's nodes, such as [\"127.0.0.1:7400\"]";
-            problems.push(Problem::new("cluster", "empty", allowed));
+            problems.push(InvalidSetting::new("cluster", "empty", allowed));
         }
         if problems.is_empty() {
             Ok(config)
@@ -678,7 +678,7 @@ impl GatewayConfig {
     /// # Errors
     /// A file cannot be used. At most one file is reported for each TOML table, under the key that names the file.
     pub fn check_files(&self) -> Result<(), ConfigErrors> {
-        Tls::load(self, &Metrics::new()).map(drop)
+        GatewayTls::load(self, &Metrics::new()).map(drop)
     }
 
     /// Validates a configuration that was built in code.

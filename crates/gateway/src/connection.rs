@@ -22,7 +22,7 @@ use crate::mllp::{FrameError, MllpCodec, MllpError};
 const READ_BYTES: usize = 8 * 1024;
 /// Maximum number of bytes that are buffered while a reply is pending. The gateway reads then only to notice that the
 /// peer has closed the connection.
-const AHEAD_BYTES_MAX: usize = 64 * 1024;
+const PREFETCH_BYTES_MAX: usize = 64 * 1024;
 /// The timeout of an incoming frame restarts each time this many more bytes of the frame have arrived.
 const PROGRESS_BYTES: usize = 64 * 1024;
 /// Default for how long to wait for the CR that should follow a frame's end byte (FS). After that, the frame counts as
@@ -36,14 +36,14 @@ const LINGER_SILENCE: Duration = Duration::from_secs(2);
 
 /// Idle time before the first TCP keepalive probe. Firewalls drop idle connections without telling either side, usually
 /// after some minutes, and the probes also prevent that.
-const PROBED_AFTER: Duration = Duration::from_secs(30);
-const PROBED_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of unanswered keepalive probes after which the peer counts as dead.
-const PROBES_MAX: u32 = 3;
+const KEEPALIVE_PROBES_MAX: u32 = 3;
 
 /// Sets the socket options of an MLLP connection: no Nagle delay, a small buffer for unsent bytes, and keepalive to
 /// detect a dead peer.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
     // With this limit, a write completes when nearly all its bytes are sent, not when the kernel has buffered megabytes
@@ -51,9 +51,9 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     socket.set_tcp_notsent_lowat(16 * 1024)?;
     let probes = TcpKeepalive::new()
-        .with_time(PROBED_AFTER)
-        .with_interval(PROBED_EVERY)
-        .with_retries(PROBES_MAX);
+        .with_time(KEEPALIVE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_PROBES_MAX);
     // `TCP_USER_TIMEOUT` is not used, because it would also end connections to receivers that merely read slowly. See
     // `outbound::transit`.
     socket.set_tcp_keepalive(&probes)
@@ -111,31 +111,31 @@ pub(crate) enum WriteError {
 }
 
 /// One MLLP connection.
-pub(crate) struct Connection<S> {
+pub(crate) struct MllpConnection<S> {
     stream: S,
     codec: MllpCodec,
     buffer: BytesMut,
     /// When the incoming frame began or last made progress, and the number of bytes buffered at that time. `None`
     /// between frames.
-    begun: Option<(Instant, usize)>,
+    frame_progress: Option<(Instant, usize)>,
     /// When bytes last arrived.
     received_at: Instant,
     /// How long to wait for the CR after a frame's end byte (FS), before the frame counts as complete without the CR.
     frame_end: Duration,
     /// True if the peer has closed its sending side.
-    ended: bool,
+    is_eof: bool,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
     pub(crate) fn new(stream: S, payload_bytes_max: usize) -> Self {
         Self {
             stream,
             codec: MllpCodec::new(payload_bytes_max),
             buffer: BytesMut::new(),
-            begun: None,
+            frame_progress: None,
             received_at: Instant::now(),
             frame_end: FRAME_END,
-            ended: false,
+            is_eof: false,
         }
     }
 
@@ -148,8 +148,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Returns true if the decoder can still find the start of the next frame, so that reading can continue after a
     /// framing error.
-    pub(crate) fn is_understood(&self) -> bool {
-        !self.codec.is_lost()
+    pub(crate) fn is_in_sync(&self) -> bool {
+        !self.codec.is_out_of_sync()
     }
 
     /// Reads the next frame. Returns `None` if the peer closed its sending side between frames. Cancel-safe.
@@ -163,25 +163,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ) -> Result<Option<Bytes>, ReadError> {
         let mut idle = pin!(idle);
         loop {
-            let found = if self.ended {
+            let found = if self.is_eof {
                 self.codec.decode_eof(&mut self.buffer)
             } else {
                 self.codec.decode(&mut self.buffer)
             };
-            if self.ended || !matches!(found, Ok(None)) {
-                self.begun = None;
+            if self.is_eof || !matches!(found, Ok(None)) {
+                self.frame_progress = None;
                 return Ok(found?);
             }
             let idles = self.buffer.is_empty();
             let size = self.buffer.len();
             if !idles
                 && self
-                    .begun
+                    .frame_progress
                     .is_none_or(|(_, before)| size >= before + PROGRESS_BYTES)
             {
-                self.begun = Some((Instant::now(), size));
+                self.frame_progress = Some((Instant::now(), size));
             }
-            let slow = self.begun.map(|(begun, _)| begun + frame);
+            let slow = self.frame_progress.map(|(begun, _)| begun + frame);
             let silent = self.received_at + self.frame_end;
             self.buffer.reserve(READ_BYTES);
             let read = read_some(&mut self.stream, &mut self.buffer);
@@ -189,12 +189,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 biased;
                 read = read => {
                     self.received_at = Instant::now();
-                    self.ended = read? == 0;
+                    self.is_eof = read? == 0;
                 }
                 () = &mut idle, if idles => return Err(ReadError::Idle),
                 () = sleep_until(silent), if self.codec.awaits_silence() => {
                     let found = self.codec.after_silence(&mut self.buffer);
-                    self.begun = None;
+                    self.frame_progress = None;
                     return Ok(found?);
                 }
                 () = sleep_until(slow.unwrap_or_else(Instant::now)), if !idles => return Err(ReadError::Slow(frame)),
@@ -203,7 +203,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Returns true if the buffer holds bytes of a frame that has not been returned yet.
-    pub(crate) fn has_begun(&self) -> bool {
+    pub(crate) fn has_partial_frame(&self) -> bool {
         !self.buffer.is_empty()
     }
 
@@ -243,13 +243,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     ///
     /// Detecting the close requires reading, so any further frames are buffered. Once that buffer reaches its limit,
     /// the future never completes.
-    pub(crate) async fn ended(&mut self) -> io::Result<()> {
-        while !self.ended {
-            if self.buffer.len() >= AHEAD_BYTES_MAX {
+    pub(crate) async fn wait_for_eof(&mut self) -> io::Result<()> {
+        while !self.is_eof {
+            if self.buffer.len() >= PREFETCH_BYTES_MAX {
                 return std::future::pending().await;
             }
             self.buffer.reserve(READ_BYTES);
-            self.ended = read_some(&mut self.stream, &mut self.buffer).await? == 0;
+            self.is_eof = read_some(&mut self.stream, &mut self.buffer).await? == 0;
             self.received_at = Instant::now();
         }
         Ok(())
@@ -268,8 +268,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Closes the connection while the peer may still be sending, without losing the last reply to a TCP reset. Shuts
     /// down the sending side, and then discards input until the peer closes or falls silent.
-    pub(crate) async fn close_early(mut self) {
-        if !self.end_writing().await || self.ended {
+    pub(crate) async fn close_after_draining(mut self) {
+        if !self.end_writing().await || self.is_eof {
             return;
         }
         let drain = async {

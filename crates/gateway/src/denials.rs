@@ -21,7 +21,7 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 /// The cluster's latest refusal of the gateway's credentials or role, for one group of requests. Clones are cheap and
 /// share the state.
 #[derive(Clone, Default)]
-pub(crate) struct Denials(Arc<Mutex<Option<Denial>>>);
+pub(crate) struct DenialTracker(Arc<Mutex<Option<Denial>>>);
 
 struct Denial {
     text: String,
@@ -29,7 +29,7 @@ struct Denial {
     logged_at: Instant,
 }
 
-impl Denials {
+impl DenialTracker {
     /// If `refusal` is about the gateway's credentials or role, records it and returns true. `pause` is the longest
     /// time until the caller retries, which determines how long the refusal is reported.
     pub(crate) fn record(&self, refusal: &Refusal, pause: Duration) -> bool {
@@ -90,7 +90,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_denial_is_reported_until_its_retry_has_not_failed() {
         let refusal = |reason| Refusal::from(Failure::new(reason, "no role").to_status());
-        let denials = Denials::default();
+        let denials = DenialTracker::default();
         assert!(!denials.wait_to_retry(&refusal(Reason::TooLarge)).await);
         assert_eq!(denials.current(), None);
         assert!(

@@ -16,25 +16,26 @@ use tokio_util::task::TaskTracker;
 use crate::cluster_health::{ClusterHealth, monitor};
 use crate::config::{ConfigErrors, FieldName, GatewayConfig, ListenConfig};
 use crate::inbound::{
-    ClusterDirectory, ConnectionLimiter, Inbound, Intake, InterfaceProducer, InterfaceRouter,
-    LogThrottle, Numbers, ReplyIds, Route, SHARE_BYTES, StageWait, Target, WAITING_CALLS_MAX,
+    ClusterDirectory, ConnectionLimiter, InboundListener, IngestTarget, Intake,
+    InterfaceNamingRules, InterfaceProducer, InterfaceRouter, LogThrottle, ReplyIds, SHARE_BYTES,
+    SequenceNumberStore, StageWait, WAITING_CALLS_MAX,
 };
 use crate::metrics::Metrics;
-use crate::outbound::dial::Tcp;
-use crate::outbound::{Address, LateReplies, Reporter, Sender, Shared, budget};
-use crate::refusals::Refusals;
+use crate::outbound::dial::ReceiverDialer;
+use crate::outbound::{AddressState, LateReplies, MllpSender, Reporter, SendContext, budget};
+use crate::refusals::RefusalList;
 use crate::refused_frames::RefusedFrames;
-use crate::report::Report;
+use crate::report::GatewayReporter;
 use crate::seams::{Sockets, SystemSockets};
 use crate::template::Template;
-use crate::tls::Tls;
-use crate::webhook::{Endpoint, Receiver, Stage};
+use crate::tls::GatewayTls;
+use crate::webhook::{WebhookEndpoint, WebhookReceiver, WebhookStage};
 
 /// The name under which the cluster shows a gateway's consumer and workers to operators.
 pub(crate) const NAME: &str = "gateway";
 /// Maximum number of bytes in the producer queue of a listener that serves many interfaces. This is enough for 256
 /// interfaces to use their full share.
-const MANY_BYTES_MAX: usize = 256 * SHARE_BYTES;
+const SHARED_QUEUE_BYTES_MAX: usize = 256 * SHARE_BYTES;
 
 /// Reasons why a gateway can't start.
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +94,7 @@ pub struct Gateway {
     listening: Vec<SocketAddr>,
     http: Option<SocketAddr>,
     health: Arc<ClusterHealth>,
-    report: Report,
+    report: GatewayReporter,
     metrics: Metrics,
     producers: Vec<Producer>,
     consumer: Option<Arc<Consumer>>,
@@ -104,7 +105,7 @@ pub struct Gateway {
     /// Aborts the work in flight, when the graceful shutdown has timed out or the gateway is dropped.
     abort: CancellationToken,
     /// Stops the background tasks, such as the HTTP endpoints and the cluster probes, when the gateway is dropped.
-    ended: CancellationToken,
+    stop_background: CancellationToken,
 }
 
 impl Gateway {
@@ -142,13 +143,13 @@ impl Gateway {
     ) -> Result<Self, StartError> {
         config.check()?;
         let metrics = Metrics::new();
-        let tls = Tls::load(&config, &metrics)?;
+        let tls = GatewayTls::load(&config, &metrics)?;
         for warning in config.warnings() {
             tracing::warn!("{warning}");
         }
         let refusals = match &config.state {
-            None => Refusals::in_memory(),
-            Some(directory) => Refusals::open(directory).map_err(|error| StartError::State {
+            None => RefusalList::in_memory(),
+            Some(directory) => RefusalList::open(directory).map_err(|error| StartError::State {
                 directory: directory.clone(),
                 error,
             })?,
@@ -175,7 +176,7 @@ impl Gateway {
             listening: listeners.iter().map(|(_, address)| *address).collect(),
             http: pages.as_ref().map(|(_, address)| *address),
             health: Arc::new(ClusterHealth::new()),
-            report: Report {
+            report: GatewayReporter {
                 admin: cluster.admin(),
                 senders: Arc::default(),
                 partners: Arc::clone(&tls.partners),
@@ -188,14 +189,14 @@ impl Gateway {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
             abort: CancellationToken::new(),
-            ended: CancellationToken::new(),
+            stop_background: CancellationToken::new(),
         };
         gateway.report_health(cluster, pages.map(|(listener, _)| listener), &tls);
         let files = Arc::clone(&tls.files);
-        let ended = gateway.ended.clone();
+        let ended = gateway.stop_background.clone();
         tokio::spawn(async move { ended.run_until_cancelled(files.watch()).await });
         let following = cluster.clone();
-        let ended = gateway.ended.clone();
+        let ended = gateway.stop_background.clone();
         tokio::spawn(async move {
             ended
                 .run_until_cancelled(following.follow_token_file())
@@ -224,7 +225,7 @@ impl Gateway {
             .collect();
         let has_receivers = !tables.is_empty();
         let reporter = Reporter {
-            tables,
+            send_configs: tables,
             reply_within: config.outbound.ack_max,
             cluster: cluster.clone(),
             metrics: gateway.metrics.clone(),
@@ -240,7 +241,7 @@ impl Gateway {
             let interface = listen.interface.clone();
             tracing::info!(interface, %address, tls = %listen.tls.mode, "MLLP listener");
             let mut messages = listen.messages.clone();
-            let mut numbers: Option<Box<dyn Numbers>> = None;
+            let mut numbers: Option<Box<dyn SequenceNumberStore>> = None;
             if messages.sequence_numbers {
                 numbers = Some(Box::new(cluster.admin()));
                 // Ignore MSH-13 when detecting duplicates: after a sender resets its numbering, it resends a message
@@ -250,7 +251,7 @@ impl Gateway {
                     number: 13,
                 });
             }
-            let denials = if Template::is_meant(&interface) {
+            let denials = if Template::is_template_syntax(&interface) {
                 gateway.health.routed_denials.clone()
             } else {
                 gateway.health.denials.clone()
@@ -264,7 +265,7 @@ impl Gateway {
                     (gateway.stop.clone(), config.shutdown),
                 )
             });
-            let inbound = Arc::new(Inbound {
+            let inbound = Arc::new(InboundListener {
                 tls: port.clone(),
                 denials,
                 interface,
@@ -274,11 +275,11 @@ impl Gateway {
                 stage_wait,
                 refusals: refusals.clone(),
                 refused_frames: refused_frames.clone(),
-                troubles: Arc::clone(&gateway.report.senders),
+                sender_problems: Arc::clone(&gateway.report.senders),
                 partners: Arc::clone(&tls.partners),
-                late: has_receivers.then(|| late.clone()),
+                late_replies: has_receivers.then(|| late.clone()),
                 admin: Some(cluster.admin()),
-                router: gateway.router(listen, cluster)?,
+                router: gateway.start_router(listen, cluster)?,
                 limiter: ConnectionLimiter::new(config.inbound.connections),
                 metrics: gateway.metrics.clone(),
                 reply_ids: Arc::clone(&reply_ids),
@@ -296,7 +297,7 @@ impl Gateway {
 
     /// Starts the producer of a listener, and creates the router that finds the interface for each of the listener's
     /// messages.
-    fn router(
+    fn start_router(
         &mut self,
         listen: &ListenConfig,
         cluster: &Cluster,
@@ -315,10 +316,13 @@ impl Gateway {
                 share: None,
             };
             let intake = Intake::new(producer, tasks, abort);
-            return Ok(InterfaceRouter::One(Arc::new(Target { interface, intake })));
+            return Ok(InterfaceRouter::One(Arc::new(IngestTarget {
+                interface,
+                intake,
+            })));
         };
         let producer = InterfaceProducer::builder(cluster)
-            .queue_bytes_max(MANY_BYTES_MAX)
+            .queue_bytes_max(SHARED_QUEUE_BYTES_MAX)
             .start()?;
         self.producers.push(producer.clone());
         let open = move |interface: &str| {
@@ -331,11 +335,11 @@ impl Gateway {
         };
         let prefix = template.prefix().to_owned();
         let directory = ClusterDirectory::new(cluster.admin(), listen.unknown.clone(), prefix);
-        let route = Route::new(template, listen.names.clone());
+        let route = InterfaceNamingRules::new(template, listen.names.clone());
         Ok(InterfaceRouter::many(route, directory, open))
     }
 
-    fn report_health(&self, cluster: &Cluster, pages: Option<TcpListener>, tls: &Tls) {
+    fn report_health(&self, cluster: &Cluster, pages: Option<TcpListener>, tls: &GatewayTls) {
         if let Some(listener) = pages {
             tokio::spawn(crate::http::serve(
                 listener,
@@ -343,14 +347,14 @@ impl Gateway {
                 Arc::clone(&tls.files),
                 self.metrics.clone(),
                 Arc::clone(&self.health),
-                self.ended.clone(),
+                self.stop_background.clone(),
             ));
         }
-        tokio::spawn(self.report.clone().repeat(self.ended.clone()));
+        tokio::spawn(self.report.clone().repeat(self.stop_background.clone()));
         let health = Arc::clone(&self.health);
         let cluster = cluster.clone();
         let metrics = self.metrics.clone();
-        let ended = self.ended.clone();
+        let ended = self.stop_background.clone();
         tokio::spawn(async move { monitor(&health, &cluster, &metrics, &ended).await });
     }
 
@@ -358,7 +362,7 @@ impl Gateway {
         &mut self,
         config: &GatewayConfig,
         cluster: &Cluster,
-        tls: &Tls,
+        tls: &GatewayTls,
         late: LateReplies,
         sockets: &Arc<dyn Sockets>,
     ) -> Result<(), StartError> {
@@ -371,7 +375,7 @@ impl Gateway {
             .close_max(config.shutdown)
             .start()?;
         let consumer = Arc::new(consumer);
-        let shared = Shared {
+        let shared = SendContext {
             consumer: Arc::clone(&consumer),
             admin: cluster.admin(),
             limits: config.outbound.clone(),
@@ -382,7 +386,7 @@ impl Gateway {
             abort: self.abort.clone(),
         };
         let per_prefix = budget::connections_per_prefix(config, sockets.descriptors_max())?;
-        let mut addresses: BTreeMap<&str, Arc<Address>> = BTreeMap::new();
+        let mut addresses: BTreeMap<&str, Arc<AddressState>> = BTreeMap::new();
         for ((to, tls), files) in config.send.iter().zip(&tls.send).zip(&tls.send_webhooks) {
             tracing::info!(
                 interface = to.interface,
@@ -397,8 +401,8 @@ impl Gateway {
                 }
             );
             if let Some((webhook, files)) = to.webhook.clone().zip(files.clone()) {
-                let endpoint = Endpoint::new(webhook, files, config, self.metrics.clone());
-                let receiver = Receiver {
+                let endpoint = WebhookEndpoint::new(webhook, files, config, self.metrics.clone());
+                let receiver = WebhookReceiver {
                     endpoint,
                     config: to.clone(),
                     shared: shared.clone(),
@@ -406,13 +410,13 @@ impl Gateway {
                 self.tasks.spawn(Arc::new(receiver).run(self.tasks.clone()));
                 continue;
             }
-            let tcp = Tcp {
+            let tcp = ReceiverDialer {
                 sockets: Arc::clone(sockets),
                 address: to.address.clone(),
-                limit: config.outbound.connect,
+                timeout: config.outbound.connect,
                 tls: tls.clone(),
             };
-            let sender = Sender {
+            let sender = MllpSender {
                 to: Arc::new(to.clone()),
                 tcp,
                 capacity: to
@@ -427,18 +431,18 @@ impl Gateway {
         Ok(())
     }
 
-    fn start_stages(&self, config: &GatewayConfig, cluster: &Cluster, tls: &Tls) {
+    fn start_stages(&self, config: &GatewayConfig, cluster: &Cluster, tls: &GatewayTls) {
         for (stage, files) in config.stage.iter().zip(&tls.stage_webhooks) {
             let webhook = stage.webhook.clone();
             let metrics = self.metrics.clone();
-            let endpoint = Endpoint::new(webhook, files.clone(), config, metrics);
+            let endpoint = WebhookEndpoint::new(webhook, files.clone(), config, metrics);
             tracing::info!(
                 stage = stage.name,
                 address = endpoint.address(),
                 tls = stage.tls.is_some(),
                 "webhook stage"
             );
-            let stage = Stage::new(
+            let stage = WebhookStage::new(
                 stage,
                 endpoint,
                 config.outbound.pause_min,
@@ -501,7 +505,7 @@ impl Drop for Gateway {
     fn drop(&mut self) {
         self.stop.cancel();
         self.abort.cancel();
-        self.ended.cancel();
+        self.stop_background.cancel();
     }
 }
 

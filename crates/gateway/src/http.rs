@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use ordo_server::http::{OPENMETRICS, Shutdown, accept};
+use ordo_server::http::{HttpShutdown, OPENMETRICS, accept};
 use ordo_server::tls::TlsPort;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +47,7 @@ pub(crate) async fn serve(
             files,
         });
     let incoming = accept(listener, CONNECTIONS_MAX, tls);
-    ordo_server::http::serve(incoming, router, end.cancelled(), Shutdown::Immediate).await;
+    ordo_server::http::serve(incoming, router, end.cancelled(), HttpShutdown::Immediate).await;
 }
 
 async fn show_metrics(State(app): State<AppState>) -> impl IntoResponse {

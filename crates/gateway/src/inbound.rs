@@ -63,7 +63,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use ordo_server::tls::TlsPort;
-use ordo_tls::{Io, Session};
+use ordo_tls::{AcceptedSecurity, Io};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep};
@@ -71,23 +71,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::connection_limiter::ConnectionLimiter;
-pub(crate) use self::intake::{Intake, InterfaceProducer, SHARE_BYTES, Sink};
-pub(crate) use self::numbers::Numbers;
+pub(crate) use self::intake::{IngestSink, Intake, InterfaceProducer, SHARE_BYTES};
+pub(crate) use self::numbers::SequenceNumberStore;
 pub(crate) use self::replies::ReplyIds;
-pub(crate) use self::route::{ClusterDirectory, InterfaceRouter, Route, Target};
+pub(crate) use self::route::{
+    ClusterDirectory, IngestTarget, InterfaceNamingRules, InterfaceRouter,
+};
 pub(crate) use self::stage_wait::{StageWait, WAITING_CALLS_MAX};
 
 use self::connection_limiter::ConnectionSlot;
 
-use self::arrival::Arrival;
+use self::arrival::FrameArrival;
 use crate::config::{InboundConfig, MessageConfig};
-use crate::connection::{Connection, ReadError, WriteError};
-use crate::denials::Denials;
+use crate::connection::{MllpConnection, ReadError, WriteError};
+use crate::denials::DenialTracker;
 use crate::metrics::{Direction, Metrics};
 use crate::outbound::LateReplies;
-use crate::refusals::Refusals;
+use crate::refusals::RefusalList;
 use crate::refused_frames::RefusedFrames;
-use crate::report::{PartnerCertificates, SenderTroubles};
+use crate::report::{PartnerCertificates, SenderProblems};
 use crate::seams::Incoming;
 
 /// Pause after `accept` fails, typically for lack of file descriptors. An immediate retry would not help, because
@@ -103,25 +105,25 @@ const WARNINGS_MAX: u32 = 20;
 const WARNINGS_PERIOD: Duration = Duration::from_secs(10);
 
 /// State shared by the connections of one listening address.
-pub(crate) struct Inbound<K> {
+pub(crate) struct InboundListener<K> {
     /// The listener's name in logs and metrics: the interface name, or the template for interface names.
     pub(crate) interface: String,
     pub(crate) tls: Option<Arc<TlsPort>>,
-    pub(crate) denials: Denials,
+    pub(crate) denials: DenialTracker,
     pub(crate) limits: InboundConfig,
     pub(crate) messages: MessageConfig,
     /// The store of each sender's last HL7 sequence number (MSH-13). `None` unless the listener uses the sequence
     /// number protocol.
-    pub(crate) numbers: Option<Box<dyn Numbers>>,
+    pub(crate) numbers: Option<Box<dyn SequenceNumberStore>>,
     /// Delays replies until a stage has processed the messages. `None` unless the listener has `reply_after`.
     pub(crate) stage_wait: Option<Arc<StageWait>>,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: RefusalList,
     pub(crate) refused_frames: Option<RefusedFrames>,
-    pub(crate) troubles: Arc<SenderTroubles>,
+    pub(crate) sender_problems: Arc<SenderProblems>,
     pub(crate) partners: Arc<PartnerCertificates>,
     /// The queue for late HL7 replies that receivers send to this listener. `None` if the gateway has no MLLP
     /// receivers.
-    pub(crate) late: Option<LateReplies>,
+    pub(crate) late_replies: Option<LateReplies>,
     /// The client that reports oversized messages to the cluster. `None` in tests without a cluster.
     pub(crate) admin: Option<ordo_client::Admin>,
     pub(crate) router: InterfaceRouter<K>,
@@ -175,7 +177,7 @@ impl LogThrottle {
     }
 }
 
-impl<K: Sink> Inbound<K> {
+impl<K: IngestSink> InboundListener<K> {
     /// Accepts connections until `stop` is cancelled.
     pub(crate) async fn listen(self: Arc<Self>, mut incoming: Incoming) {
         loop {
@@ -193,7 +195,7 @@ impl<K: Sink> Inbound<K> {
             };
             // Wait for a slot instead of closing the new connection, because a sender that asks for no replies would
             // not notice the close. Further connections wait in the kernel's accept queue, which keeps their order.
-            while self.limiter.is_full_with_unanswered() && !self.stop.is_cancelled() {
+            while self.limiter.is_full_with_no_reply_sender() && !self.stop.is_cancelled() {
                 sleep(FULL_PAUSE).await;
             }
             let Some(slot) = self.limiter.acquire() else {
@@ -222,7 +224,7 @@ impl<K: Sink> Inbound<K> {
     async fn open(&self, stream: Box<dyn Io>, peer: SocketAddr, slot: &ConnectionSlot) {
         let _open = self.metrics.connection(Direction::In, &self.interface);
         let accepted = match &self.tls {
-            None => Some((stream, Session::default())),
+            None => Some((stream, AcceptedSecurity::default())),
             // The connection counts as idle during the handshake, so that stalled handshakes cannot keep other senders
             // out.
             Some(port) => tokio::select! {
@@ -237,11 +239,11 @@ impl<K: Sink> Inbound<K> {
         };
         self.report_connection(peer, &session);
         // Restart the idle timer, which was running during the handshake.
-        slot.busy();
+        slot.mark_busy();
         let _transport = self
             .metrics
             .transport(Direction::In, &self.interface, session.is_tls);
-        let connection = Connection::new(slot.watch(stream), self.limits.payload_bytes)
+        let connection = MllpConnection::new(slot.watch(stream), self.limits.payload_bytes)
             .with_frame_end(self.limits.frame_end);
         self.serve(connection, peer, slot).await;
     }
@@ -249,7 +251,7 @@ impl<K: Sink> Inbound<K> {
     /// Serves one connection until it ends.
     pub(crate) async fn serve<S>(
         &self,
-        mut connection: Connection<S>,
+        mut connection: MllpConnection<S>,
         peer: SocketAddr,
         slot: &ConnectionSlot,
     ) where
@@ -265,25 +267,25 @@ impl<K: Sink> Inbound<K> {
                 biased;
                 // At shutdown, finish a frame that has begun if the sender asks for no replies, because that sender
                 // would not resend it.
-                () = self.stop.cancelled(), if !(is_unanswered && connection.has_begun()) => break,
+                () = self.stop.cancelled(), if !(is_unanswered && connection.has_partial_frame()) => break,
                 read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
-            let arrival = Arrival::now(peer);
+            let arrival = FrameArrival::now(peer);
             let replies = match read {
                 Ok(Some(payload)) => {
-                    let unanswered = self.unanswered_interface(&payload);
+                    let unanswered = self.no_reply_interface(&payload);
                     is_unanswered = unanswered.is_some();
-                    slot.handles(unanswered.as_deref(), payload.len());
+                    slot.record_frame(unanswered.as_deref(), payload.len());
                     if std::mem::take(&mut is_first)
                         && let Some(interface) = &unanswered
                     {
-                        slot.follow_earlier(interface).await;
+                        slot.wait_for_earlier_connections(interface).await;
                     }
                     let mut answer = pin!(self.answer(&payload, &arrival));
                     let gone = async {
-                        if connection.ended().await.is_ok() {
+                        if connection.wait_for_eof().await.is_ok() {
                             if !is_unanswered {
-                                arrival.leave();
+                                arrival.mark_sender_left();
                             }
                             sleep(self.limits.frame).await;
                         }
@@ -310,18 +312,18 @@ impl<K: Sink> Inbound<K> {
                     }
                     // Only half-close, so that whatever the sender writes without noticing the close is still read,
                     // until another connection needs the slot.
-                    if slot.is_given_away() || !connection.end_writing().await {
+                    if slot.is_evicted() || !connection.end_writing().await {
                         break;
                     }
                     idle_max = Duration::MAX;
                     continue;
                 }
-                Err(error @ ReadError::Frame(_)) if connection.is_understood() => {
+                Err(error @ ReadError::Frame(_)) if connection.is_in_sync() => {
                     let broken = connection.broken_frame();
-                    self.answer_broken(broken, peer, &error).await
+                    self.answer_malformed_frame(broken, peer, &error).await
                 }
                 Err(error) => {
-                    self.end_broken(connection, peer, &error).await;
+                    self.close_after_read_error(connection, peer, &error).await;
                     return;
                 }
             };
@@ -338,9 +340,9 @@ impl<K: Sink> Inbound<K> {
 
     /// Closes a connection after a fatal read error. A malformed frame gets an error reply first, if its header
     /// identifies the message.
-    async fn end_broken<S>(
+    async fn close_after_read_error<S>(
         &self,
-        mut connection: Connection<S>,
+        mut connection: MllpConnection<S>,
         peer: SocketAddr,
         error: &ReadError,
     ) where
@@ -358,7 +360,7 @@ impl<K: Sink> Inbound<K> {
                     tracing::warn!(interface, %peer, %error, "MLLP connection is closed");
                 }
                 let reply = match connection.broken_frame() {
-                    Some(broken) => self.answer_lost(&broken, peer, error).await,
+                    Some(broken) => self.answer_fatal_frame(&broken, peer, error).await,
                     None => None,
                 };
                 if let Some(reply) = reply
@@ -367,7 +369,7 @@ impl<K: Sink> Inbound<K> {
                     self.log_unwritten(peer, &error);
                     return;
                 }
-                connection.close_early().await;
+                connection.close_after_draining().await;
             }
         }
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_client::SendError;
-use ordo_tls::{Cause, FileStatus};
+use ordo_tls::{FileStatus, HandshakeFailureCause};
 use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -29,13 +29,13 @@ const INTERFACES_MAX: usize = 200;
 /// collide with one.
 const OTHERS: &str = "(others)";
 
-type OfInterface = [(&'static str, Arc<str>); 1];
-type OfTwo = [(&'static str, Arc<str>); 2];
-type OfThree = [(&'static str, Arc<str>); 3];
+type InterfaceLabel = [(&'static str, Arc<str>); 1];
+type TwoLabels = [(&'static str, Arc<str>); 2];
+type ThreeLabels = [(&'static str, Arc<str>); 3];
 /// A label set that names a table of the configuration file, such as `listen[0].tls`.
-type OfTable = [(&'static str, String); 1];
+type ConfigTableLabel = [(&'static str, String); 1];
 type Days = Gauge<f64, AtomicU64>;
-type Histograms = Family<OfInterface, Histogram, fn() -> Histogram>;
+type Histograms = Family<InterfaceLabel, Histogram, fn() -> Histogram>;
 type Seconds = Gauge<f64, AtomicU64>;
 
 /// Direction of a message.
@@ -59,7 +59,7 @@ impl Direction {
 
 /// A handle to all metrics of a gateway. Clones are cheap and share the values.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics(Arc<Registered>);
+pub(crate) struct Metrics(Arc<GatewayMetricSet>);
 
 fn histograms() -> Histograms {
     Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 16)))
@@ -67,23 +67,23 @@ fn histograms() -> Histograms {
 
 ordo_server::metrics! {
     #[derive(Debug)]
-    struct Registered {
+    struct GatewayMetricSet {
         names: LabelValues,
         tables: LabelValues,
-        waiting: Mutex<Waits>,
+        waiting: Mutex<MeasuredWaits>,
         #[metric("connections",
             "Number of open MLLP connections, by direction")]
-        connections: Family<OfTwo, Gauge>,
+        connections: Family<TwoLabels, Gauge>,
         #[metric("frames", "Number of MLLP frames received from senders, valid or not")]
-        frames: Family<OfInterface, Counter>,
+        frames: Family<InterfaceLabel, Counter>,
         #[metric("refusals", "Number of inbound messages that were refused, by reason")]
-        refusals: Family<OfTwo, Counter>,
+        refusals: Family<TwoLabels, Counter>,
         #[metric("all_refusals",
             "Sum of ordo_gateway_refusals_total. It is there from the start, so that rate() sees the first refusal")]
         all_refusals: Counter,
         #[metric("stage_rejections",
             "Number of inbound messages, including repeats, that were refused because a stage has finally rejected them")]
-        stage_rejections: Family<OfInterface, Counter>,
+        stage_rejections: Family<InterfaceLabel, Counter>,
         #[metric("stage_waits",
             "Number of inbound messages on listeners with reply_after, by the result of the wait for the stage")]
         stage_waits: Family<[(&'static str, &'static str); 1], Counter>,
@@ -91,7 +91,7 @@ ordo_server::metrics! {
             "Number of idle connections that were closed although their senders ask for no replies, and so may not notice")]
         unread_closes: Counter,
         #[metric("duplicates", "Number of inbound messages that the cluster recognized as duplicates")]
-        duplicates: Family<OfInterface, Counter>,
+        duplicates: Family<InterfaceLabel, Counter>,
         #[metric("accept",
             "Time in seconds from the end of an inbound frame until its message is on disk on a quorum", Seconds)]
         #[default(histograms())]
@@ -100,20 +100,20 @@ ordo_server::metrics! {
         #[default(histograms())]
         ack_seconds: Histograms,
         #[metric("repeats", "Number of times a message was resent after an attempt without a response")]
-        repeats: Family<OfInterface, Counter>,
+        repeats: Family<InterfaceLabel, Counter>,
         #[metric("all_repeats",
             "Sum of ordo_gateway_repeats_total. It is there from the start, so that rate() sees the first repeat")]
         all_repeats: Counter,
         #[metric("unavailable",
             "Number of delivery attempts in which the receiver was unreachable, did not respond or reported that it is unavailable")]
-        unavailable: Family<OfInterface, Counter>,
+        unavailable: Family<InterfaceLabel, Counter>,
         #[metric("surplus_replies",
             "Number of replies from receivers that were ignored because they were duplicates or matched no message")]
-        surplus_replies: Family<OfInterface, Counter>,
+        surplus_replies: Family<InterfaceLabel, Counter>,
         #[metric("late_replies", "Number of replies from receivers to messages that were already settled, by MSA-1 code")]
-        late_replies: Family<OfTwo, Counter>,
+        late_replies: Family<TwoLabels, Counter>,
         #[metric("unmatched_rejections", "Number of rejections from receivers that match no message")]
-        unmatched_rejections: Family<OfInterface, Counter>,
+        unmatched_rejections: Family<InterfaceLabel, Counter>,
         #[metric("dropped_replies", "Number of late replies that were dropped because too many waited to be stored")]
         dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("evicted_connections", "Deprecated, and always 0: interfaces share connections when file descriptors are short")]
@@ -122,12 +122,12 @@ ordo_server::metrics! {
         refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("unanswered",
             "Number of messages that a receiver committed (CA) without sending an application acknowledgement in time")]
-        unanswered: Family<OfInterface, Counter>,
+        unanswered: Family<InterfaceLabel, Counter>,
         #[metric("repeat_alarms", "Number of messages that reached outbound.repeats_max attempts without a response")]
-        repeat_alarms: Family<OfInterface, Counter>,
+        repeat_alarms: Family<InterfaceLabel, Counter>,
         #[metric("waiting",
             "Longest current wait in seconds: of a sender for its acknowledgement (in), or of a message for its receiver (out)", Seconds)]
-        waiting_seconds: Family<OfTwo, Seconds>,
+        waiting_seconds: Family<TwoLabels, Seconds>,
         #[metric("cluster_reached", "Whether a leader confirmed by a quorum has responded recently (1) or not (0)")]
         cluster_reached: Gauge,
         #[metric("credentials_refused",
@@ -135,21 +135,21 @@ ordo_server::metrics! {
         credentials_refused: Gauge,
         #[metric("transport_connections",
             "Number of established MLLP connections, by direction and transport (tls or plaintext)")]
-        transports: Family<OfThree, Gauge>,
+        transports: Family<ThreeLabels, Gauge>,
         #[metric("tls_handshake_failures",
             "Number of failed TLS handshakes, by configuration table (such as listen[0].tls) and cause")]
-        handshake_failures: Family<OfTwo, Counter>,
+        handshake_failures: Family<TwoLabels, Counter>,
         #[metric("tls_certificate_expiry_days",
             "Days until the certificate in use expires, by configuration table; negative once it has expired")]
-        certificate_expiry_days: Family<OfTable, Days>,
+        certificate_expiry_days: Family<ConfigTableLabel, Days>,
         #[metric("tls_ca_expiry_days", "Days until the first of the trusted CA certificates expires, by configuration table")]
-        ca_expiry_days: Family<OfTable, Days>,
+        ca_expiry_days: Family<ConfigTableLabel, Days>,
         #[metric("tls_reload_failed",
             "1 while a table's certificate, key, CA or webhook secret file cannot be used and the previous files stay in use, otherwise 0")]
-        reload_failed: Family<OfTable, Gauge>,
+        reload_failed: Family<ConfigTableLabel, Gauge>,
         #[metric("webhook_requests",
             "Number of webhook requests, by configuration table (such as send[0] or stage[0]) and HTTP status; the status is none without a response")]
-        webhook_requests: Family<OfTwo, Counter>,
+        webhook_requests: Family<TwoLabels, Counter>,
         #[metric("webhook_request",
             "Time in seconds that a webhook request took, including connecting, by configuration table", Seconds)]
         #[default(histograms())]
@@ -162,14 +162,14 @@ ordo_server::metrics! {
 struct LabelValues(Mutex<HashMap<String, Arc<str>>>);
 
 #[derive(Debug, Default)]
-struct Waits {
+struct MeasuredWaits {
     next: u64,
-    since: BTreeMap<u64, Wait>,
+    since: BTreeMap<u64, MeasuredWait>,
 }
 
 #[derive(Debug)]
-struct Wait {
-    labels: OfTwo,
+struct MeasuredWait {
+    labels: TwoLabels,
     since: Instant,
     /// When the wait stops counting toward the metric. `None` means that it counts until its guard is dropped.
     until: Option<Instant>,
@@ -211,7 +211,7 @@ impl Metrics {
 
     /// Counts a failed TLS handshake under the configuration `table`, such as `listen[0].tls`. The label `table` has
     /// the same limit on distinct values as the label `interface`.
-    pub(crate) fn handshake_failed(&self, table: &str, cause: Cause) {
+    pub(crate) fn handshake_failed(&self, table: &str, cause: HandshakeFailureCause) {
         let labels = [self.table(table), ("cause", cause.label().into())];
         self.0.handshake_failures.get_or_create(&labels).inc();
     }
@@ -404,19 +404,19 @@ impl Metrics {
 
     /// Starts measuring a wait, which lasts until the returned guard is dropped. Inbound, a sender waits for a reply.
     /// Outbound, a message waits for its receiver.
-    pub(crate) fn waiting(&self, direction: Direction, interface: &str) -> Waiting {
+    pub(crate) fn waiting(&self, direction: Direction, interface: &str) -> WaitGaugeGuard {
         let labels = [direction.label(), self.interface(interface)];
         let mut waits = self.0.waiting.lock();
         let number = waits.next;
         waits.next += 1;
-        let wait = Wait {
+        let wait = MeasuredWait {
             labels,
             since: Instant::now(),
             until: None,
         };
         waits.since.insert(number, wait);
         drop(waits);
-        Waiting {
+        WaitGaugeGuard {
             metrics: self.clone(),
             number,
         }
@@ -429,7 +429,7 @@ impl Metrics {
 
     /// Formats all metrics as OpenMetrics text.
     pub(crate) fn text(&self) -> String {
-        self.look();
+        self.update_wait_gauges();
         let mut text = String::new();
         let mut registry = Registry::with_prefix("ordo_gateway");
         self.0.register(&mut registry);
@@ -438,11 +438,11 @@ impl Metrics {
     }
 
     /// Sets the gauge `waiting_seconds` to the age of the oldest current wait for each direction and interface.
-    fn look(&self) {
-        let mut oldest: BTreeMap<&OfTwo, Instant> = BTreeMap::new();
+    fn update_wait_gauges(&self) {
+        let mut oldest: BTreeMap<&TwoLabels, Instant> = BTreeMap::new();
         let waits = self.0.waiting.lock();
         let now = Instant::now();
-        let counts = |wait: &&Wait| wait.until.is_none_or(|until| now < until);
+        let counts = |wait: &&MeasuredWait| wait.until.is_none_or(|until| now < until);
         for wait in waits.since.values().filter(counts) {
             let earliest = oldest.entry(&wait.labels).or_insert(wait.since);
             *earliest = wait.since.min(*earliest);
@@ -475,7 +475,7 @@ impl Metrics {
 
     fn table(&self, name: &str) -> (&'static str, Arc<str>) {
         let start_at_zero = |value: &Arc<str>| {
-            for cause in Cause::ALL {
+            for cause in HandshakeFailureCause::ALL {
                 let labels = [
                     ("table", Arc::clone(value)),
                     ("cause", cause.label().into()),
@@ -529,19 +529,19 @@ impl Drop for ConnectionGauge {
 
 /// A guard that keeps a wait in the gauge `waiting_seconds` until the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitGaugeGuard {
     metrics: Metrics,
     number: u64,
 }
 
-impl Waiting {
+impl WaitGaugeGuard {
     /// Stops counting the wait once `time` has passed, unless [`Self::keep_counting`] is called.
     pub(crate) fn ends_after(&self, time: Duration) {
         self.set_until(Some(Instant::now() + time));
     }
 
     /// Cancels an expiry set by `ends_after`, so that the wait counts until the guard is dropped.
-    pub(crate) fn goes_on(&self) {
+    pub(crate) fn keep_counting(&self) {
         self.set_until(None);
     }
 
@@ -552,7 +552,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitGaugeGuard {
     fn drop(&mut self) {
         self.metrics.0.waiting.lock().since.remove(&self.number);
     }
@@ -611,7 +611,7 @@ mod tests {
         second.ends_after(Duration::from_secs(1));
         tokio::time::advance(Duration::from_secs(1)).await;
         assert_eq!(reported(), None);
-        second.goes_on();
+        second.keep_counting();
         assert_eq!(reported().as_deref(), Some("2.0"));
         drop(second);
         assert_eq!(reported(), None);

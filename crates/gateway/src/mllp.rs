@@ -154,15 +154,15 @@ pub struct MllpCodec {
     /// Bytes of padding since the last frame.
     padding: usize,
     /// State of the frame at the beginning of the buffer.
-    frame: Frame,
+    frame: FrameScan,
     /// The permanent framing error, after which nothing more can be decoded.
-    lost: Option<FrameError>,
+    fatal_error: Option<FrameError>,
     rejected: Option<Bytes>,
 }
 
 /// The scan state of a frame that is being received, or of a broken frame that is being skipped.
 #[derive(Clone, Copy, Default)]
-struct Frame {
+struct FrameScan {
     /// Position of the frame's VT in the buffer; `None` until a VT is found.
     start: Option<usize>,
     /// Buffered bytes already examined, so that a frame that arrives in a thousand pieces is read only once.
@@ -174,7 +174,7 @@ struct Frame {
 }
 
 /// Whether an FS byte ends its frame, judging by the bytes that follow.
-enum End {
+enum FrameEnd {
     /// The frame ends, and includes this many bytes after the FS.
     After(usize),
     /// More bytes are needed to decide. `if_nothing_comes` is true if the FS ends the frame should no more arrive.
@@ -190,8 +190,8 @@ impl MllpCodec {
             payload_bytes_max,
             offset: 0,
             padding: 0,
-            frame: Frame::default(),
-            lost: None,
+            frame: FrameScan::default(),
+            fatal_error: None,
             rejected: None,
         }
     }
@@ -204,15 +204,15 @@ impl MllpCodec {
 
     /// Returns true if a permanent framing error has occurred, so that the codec no longer knows where a message
     /// begins.
-    pub fn is_lost(&self) -> bool {
-        self.lost.is_some()
+    pub fn is_out_of_sync(&self) -> bool {
+        self.fatal_error.is_some()
     }
 
     /// Returns true if the buffered bytes would yield a frame or an error should the peer send nothing more. Call this
     /// after [`decode`](Decoder::decode) has returned `None`; see [`MllpCodec::after_silence`].
     pub fn awaits_silence(&self) -> bool {
         let unframed = self.frame.start.is_none() && self.frame.fault.is_some();
-        self.lost.is_none() && (self.frame.ends_in_silence || unframed)
+        self.fatal_error.is_none() && (self.frame.ends_in_silence || unframed)
     }
 
     /// Decodes like `decode`, but assumes that the peer has stopped sending: a frame that ends with an FS alone is
@@ -231,7 +231,7 @@ impl MllpCodec {
             .frame
             .fault
             .expect("it waits for a VT, having found text");
-        Err(self.lose(src, error))
+        Err(self.fail_permanently(src, error))
     }
 
     /// Skips the padding that is allowed between frames. Returns true if the buffer then begins with a byte that is
@@ -247,7 +247,7 @@ impl MllpCodec {
             }
             if self.padding + length > PADDING_BYTES_MAX {
                 let offset = self.offset + (PADDING_BYTES_MAX - self.padding) as u64;
-                return Err(self.lose(src, FrameError::Padding { offset }));
+                return Err(self.fail_permanently(src, FrameError::Padding { offset }));
             }
         }
         self.padding += length;
@@ -275,7 +275,7 @@ impl MllpCodec {
                 // Only the bytes up to the limit count as scanned, so that the result does not depend on how much
                 // arrived at once.
                 self.frame.scanned = mark - payload + self.payload_bytes_max + 1;
-                return Err(self.lose(src, self.frame.fault.unwrap_or(oversized)));
+                return Err(self.fail_permanently(src, self.frame.fault.unwrap_or(oversized)));
             }
             self.frame.scanned = mark;
             let offset = self.offset + mark as u64;
@@ -296,17 +296,20 @@ impl MllpCodec {
                             });
                         return self.complete(src, mark, mark);
                     }
-                    Some(false) => self.pass_over(FrameError::StartInsideText { offset }),
+                    Some(false) => self.skip_stray_byte(FrameError::StartInsideText { offset }),
                 },
                 (Some(_), _) => match end_of_frame(&src[mark + 1..]) {
-                    End::After(length) => return self.complete(src, mark, mark + 1 + length),
-                    End::Unknown { if_nothing_comes } => {
+                    FrameEnd::After(length) => return self.complete(src, mark, mark + 1 + length),
+                    FrameEnd::Unknown { if_nothing_comes } => {
                         self.frame.ends_in_silence = if_nothing_comes;
                         return Ok(None);
                     }
-                    End::Text { found, at } => {
+                    FrameEnd::Text { found, at } => {
                         let offset = offset + 1 + at as u64;
-                        self.pass_over(FrameError::EndWithoutCarriageReturn { found, offset });
+                        self.skip_stray_byte(FrameError::EndWithoutCarriageReturn {
+                            found,
+                            offset,
+                        });
                     }
                 },
             }
@@ -314,7 +317,7 @@ impl MllpCodec {
     }
 
     /// Skips a stray VT or FS at `scanned`, and marks the frame as broken. The frame continues after that byte.
-    fn pass_over(&mut self, fault: FrameError) {
+    fn skip_stray_byte(&mut self, fault: FrameError) {
         self.frame.fault.get_or_insert(fault);
         self.frame.scanned += 1;
     }
@@ -334,16 +337,16 @@ impl MllpCodec {
             self.advance(src, end - text_end);
             return Ok(Some(frame));
         };
-        let fault = self.reject(src, text_end, fault);
+        let fault = self.record_rejected(src, text_end, fault);
         self.advance(src, end);
         Err(fault.into())
     }
 
     /// Stops decoding permanently. Keeps the beginning of the broken frame for the error reply, and drops the rest of
     /// the buffer.
-    fn lose(&mut self, src: &mut BytesMut, error: FrameError) -> MllpError {
-        let error = self.reject(src, self.frame.scanned.min(src.len()), error);
-        self.lost = Some(error);
+    fn fail_permanently(&mut self, src: &mut BytesMut, error: FrameError) -> MllpError {
+        let error = self.record_rejected(src, self.frame.scanned.min(src.len()), error);
+        self.fatal_error = Some(error);
         let length = src.len();
         self.advance(src, length);
         error.into()
@@ -351,7 +354,12 @@ impl MllpCodec {
 
     /// Keeps the beginning of the broken frame for the error reply. Returns the error to report, which is a UTF-16
     /// error if that encoding explains the failure.
-    fn reject(&mut self, src: &BytesMut, text_end: usize, error: FrameError) -> FrameError {
+    fn record_rejected(
+        &mut self,
+        src: &BytesMut,
+        text_end: usize,
+        error: FrameError,
+    ) -> FrameError {
         let (before, text) = match self.frame.start {
             Some(start) => (&src[..start], &src[start + 1..text_end.max(start + 1)]),
             None => (&src[..0], &src[..text_end]),
@@ -370,7 +378,7 @@ impl MllpCodec {
     fn advance(&mut self, src: &mut BytesMut, length: usize) {
         self.offset += length as u64;
         src.advance(length);
-        self.frame = Frame::default();
+        self.frame = FrameScan::default();
     }
 }
 
@@ -391,23 +399,23 @@ fn begins_message(bytes: &[u8]) -> Option<bool> {
 }
 
 /// Decides whether an FS ends the current frame, given the `bytes` that follow the FS.
-fn end_of_frame(bytes: &[u8]) -> End {
+fn end_of_frame(bytes: &[u8]) -> FrameEnd {
     let mut at = 0;
     loop {
         let Some(&byte) = bytes.get(at) else {
             let if_nothing_comes = true;
-            return End::Unknown { if_nothing_comes };
+            return FrameEnd::Unknown { if_nothing_comes };
         };
         match byte {
-            b'\r' | b'\n' => return End::After(at + 1),
-            START_OF_FRAME => return End::After(at),
+            b'\r' | b'\n' => return FrameEnd::After(at + 1),
+            START_OF_FRAME => return FrameEnd::After(at),
             b' ' | b'\t' | 0 if at < PADDING_BYTES_MAX => at += 1,
-            _ if bytes[at..].starts_with(BYTE_ORDER_MARK) => return End::After(at),
+            _ if bytes[at..].starts_with(BYTE_ORDER_MARK) => return FrameEnd::After(at),
             _ if BYTE_ORDER_MARK.starts_with(&bytes[at..]) => {
                 let if_nothing_comes = false;
-                return End::Unknown { if_nothing_comes };
+                return FrameEnd::Unknown { if_nothing_comes };
             }
-            found => return End::Text { found, at },
+            found => return FrameEnd::Text { found, at },
         }
     }
 }
@@ -423,7 +431,7 @@ impl fmt::Debug for MllpCodec {
         f.debug_struct("MllpCodec")
             .field("payload_bytes_max", &self.payload_bytes_max)
             .field("offset", &self.offset)
-            .field("lost", &self.lost)
+            .field("lost", &self.fatal_error)
             .finish_non_exhaustive()
     }
 }
@@ -433,7 +441,7 @@ impl Decoder for MllpCodec {
     type Error = MllpError;
 
     fn decode(&mut self, src: &mut BytesMut) -> Result<Option<Bytes>, MllpError> {
-        if let Some(error) = self.lost {
+        if let Some(error) = self.fatal_error {
             let length = src.len();
             self.advance(src, length);
             return Err(error.into());
@@ -459,7 +467,7 @@ impl Decoder for MllpCodec {
     }
 
     fn decode_eof(&mut self, src: &mut BytesMut) -> Result<Option<Bytes>, MllpError> {
-        if self.lost.is_some() && src.is_empty() {
+        if self.fatal_error.is_some() && src.is_empty() {
             // The permanent framing error was already reported, so this is a normal end of the stream.
             return Ok(None);
         }
@@ -485,7 +493,7 @@ impl Decoder for MllpCodec {
                 received: src.len() - start,
             },
         };
-        Err(self.lose(src, error))
+        Err(self.fail_permanently(src, error))
     }
 }
 

@@ -25,15 +25,15 @@ use ordo_client::Delivery;
 
 use crate::backoff::PROBE_EVERY;
 
-pub(crate) use self::address::Address;
+pub(crate) use self::address::AddressState;
 pub(crate) use self::late_replies::{LateReplies, Reporter};
-pub(crate) use self::sender::{Sender, Shared, answer};
+pub(crate) use self::sender::{MllpSender, SendContext, answer};
 
 /// Time after the end of a retry pause for which the metrics still count the message as waiting at this gateway. A
 /// message that is not redelivered by then is assumed to have gone to another gateway.
-const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
+const REDELIVERY_GRACE: Duration = Duration::from_secs(10);
 /// Pause before retrying a delivery that the client library did not allow to begin, for example during a hold.
-pub(crate) const BEGIN_AGAIN: Duration = Duration::from_millis(200);
+pub(crate) const BEGIN_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Prefixes the reason for an outage with the receiver's address, unless the reason already contains it. `ordo status`
 /// groups interfaces by that address.
@@ -63,11 +63,11 @@ pub(crate) fn is_withdrawn(
 }
 
 /// Returns the time within which the cluster is expected to redeliver a message after an answer that asks for `pause`.
-pub(crate) fn comes_again_within(delivery: &Delivery, pause: Duration) -> Duration {
+pub(crate) fn redelivery_timeout(delivery: &Delivery, pause: Duration) -> Duration {
     let wait = if delivery.has_breaker() {
         pause.max(PROBE_EVERY)
     } else {
         pause
     };
-    wait + COMES_AGAIN_WITHIN
+    wait + REDELIVERY_GRACE
 }

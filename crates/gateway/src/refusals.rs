@@ -62,18 +62,18 @@ impl Refused {
 
 /// The list of a gateway's latest refusals. Clones are cheap and share the list.
 #[derive(Clone)]
-pub struct Refusals(Arc<Shared>);
+pub struct RefusalList(Arc<RefusalsInner>);
 
-struct Shared {
+struct RefusalsInner {
     rows: Mutex<VecDeque<Refused>>,
     file: Option<SyncSender<Refused>>,
 }
 
-impl Refusals {
+impl RefusalList {
     /// Creates a list that is kept only in memory.
     #[must_use]
     pub fn in_memory() -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(RefusalsInner {
             rows: Mutex::default(),
             file: None,
         }))
@@ -90,7 +90,7 @@ impl Refusals {
             .mode(0o700)
             .create(directory)?;
         let rows: VecDeque<_> = read(directory)?.into();
-        let mut store = Store {
+        let mut store = RefusalFileWriter {
             path: directory.join(FILE_NAME),
             lines: 0,
             rows: rows.clone(),
@@ -101,7 +101,7 @@ impl Refusals {
         std::thread::Builder::new()
             .name("ordo-refusals".to_owned())
             .spawn(move || store.run(&receiver))?;
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(RefusalsInner {
             rows: Mutex::new(rows),
             file: Some(sender),
         })))
@@ -155,7 +155,7 @@ pub fn read(directory: &Path) -> io::Result<Vec<Refused>> {
 }
 
 /// The state of the thread that writes the list of refusals to its file.
-struct Store {
+struct RefusalFileWriter {
     path: PathBuf,
     /// The newest rows, from which the file is rewritten when it has grown too long.
     rows: VecDeque<Refused>,
@@ -165,7 +165,7 @@ struct Store {
     failed: bool,
 }
 
-impl Store {
+impl RefusalFileWriter {
     fn run(mut self, rows: &Receiver<Refused>) {
         while let Ok(refused) = rows.recv() {
             push(&mut self.rows, refused.clone());
@@ -210,7 +210,7 @@ fn line(refused: &Refused) -> Vec<u8> {
     line
 }
 
-impl std::fmt::Debug for Refusals {
+impl std::fmt::Debug for RefusalList {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Refusals")
             .field("rows", &self.rows().len())
@@ -253,7 +253,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state");
         assert_eq!(read(&state).unwrap(), []);
-        let refusals = Refusals::open(&state).unwrap();
+        let refusals = RefusalList::open(&state).unwrap();
         refusals.add(refused(1));
         refusals.add(refused(2));
         written(&state, 2);
@@ -264,7 +264,7 @@ mod tests {
             .unwrap();
         file.write_all(b"{\"unix_ms\":3,").unwrap();
         drop(refusals);
-        let refusals = Refusals::open(&state).unwrap();
+        let refusals = RefusalList::open(&state).unwrap();
         assert_eq!(refusals.list(), [refused(1), refused(2)]);
         refusals.add(refused(4));
         assert_eq!(written(&state, 4).len(), 3);
@@ -273,7 +273,7 @@ mod tests {
     #[test]
     fn the_list_and_its_file_are_bounded() {
         let directory = tempfile::tempdir().unwrap();
-        let refusals = Refusals::open(directory.path()).unwrap();
+        let refusals = RefusalList::open(directory.path()).unwrap();
         let last = 3 * LINES_MAX;
         for number in 1..=last {
             refusals.add(refused(number));
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn without_a_directory_it_is_kept_in_memory() {
-        let refusals = Refusals::in_memory();
+        let refusals = RefusalList::in_memory();
         refusals.add(refused(1));
         assert_eq!(refusals.list(), [refused(1)]);
     }

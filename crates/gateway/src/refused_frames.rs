@@ -37,9 +37,9 @@ const REPLY_BYTES_MAX: usize = 4 << 10;
 const OVERHEAD_BYTES: usize = 1 << 10;
 const HOUR: Duration = Duration::from_secs(60 * 60);
 /// Timeout for storing one frame in the cluster.
-const STORED_WITHIN: Duration = Duration::from_secs(30);
 /// Timeout at shutdown for storing the queued frames, and for closing the consumer.
-const LAST_STORED_WITHIN: Duration = Duration::from_secs(1);
+const STORE_TIMEOUT: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the worker or the consumer for refused frames is restarted after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -51,7 +51,7 @@ pub(crate) struct RefusedFrames {
 }
 
 /// The budget that enforces `inbound.refused_bytes_per_hour`.
-struct Allowance {
+struct HourlyByteBudget {
     each_hour: usize,
     left: usize,
     since: Instant,
@@ -68,13 +68,13 @@ impl RefusedFrames {
         stop: &CancellationToken,
     ) -> Result<Self, StartError> {
         let producer = cluster.producer().on_refusal(OnRefusal::GiveUp);
-        let producer = producer.give_up_after(STORED_WITHIN).start()?;
+        let producer = producer.give_up_after(STORE_TIMEOUT).start()?;
         let consumer = cluster.consumer().name(NAME).start()?;
         let (queue, frames) = mpsc::channel(QUEUED_MAX);
-        let store = Store {
+        let store = RefusedFrameWriter {
             producer,
             interface: interface.to_owned(),
-            allowance: Allowance::new(bytes_per_hour),
+            allowance: HourlyByteBudget::new(bytes_per_hour),
             metrics: metrics.clone(),
             is_failing: false,
         };
@@ -105,7 +105,7 @@ impl RefusedFrames {
         }
         if self
             .queue
-            .send_timeout(message, STORED_WITHIN)
+            .send_timeout(message, STORE_TIMEOUT)
             .await
             .is_err()
         {
@@ -133,7 +133,7 @@ impl RefusedFrames {
     }
 }
 
-impl Allowance {
+impl HourlyByteBudget {
     fn new(each_hour: usize) -> Self {
         Self {
             each_hour,
@@ -154,16 +154,16 @@ impl Allowance {
     }
 }
 
-struct Store {
+struct RefusedFrameWriter {
     producer: Producer,
     interface: String,
-    allowance: Allowance,
+    allowance: HourlyByteBudget,
     metrics: Metrics,
     /// True if the last frame could not be stored, so that a series of failures is logged only once.
     is_failing: bool,
 }
 
-impl Store {
+impl RefusedFrameWriter {
     async fn run(mut self, mut frames: mpsc::Receiver<Message>, stop: CancellationToken) {
         let store_all = async {
             loop {
@@ -180,7 +180,7 @@ impl Store {
         };
         let cut_off = async {
             stop.cancelled().await;
-            sleep(LAST_STORED_WITHIN).await;
+            sleep(SHUTDOWN_TIMEOUT).await;
         };
         tokio::select! {
             () = store_all => {}
@@ -225,7 +225,7 @@ async fn filter(cluster: Cluster, interface: String, stop: CancellationToken) {
             }
         });
         let result = worker.run_until(stop.cancelled()).await;
-        if !pauses_after(result, &interface, &mut logged, &stop).await {
+        if !pause_before_retry(result, &interface, &mut logged, &stop).await {
             return;
         }
     }
@@ -250,9 +250,9 @@ async fn acknowledge(consumer: Consumer, interface: String, stop: CancellationTo
             Ok(())
         };
         let result = stop.run_until_cancelled(run).await.unwrap_or(Ok(()));
-        if !pauses_after(result, &interface, &mut logged, &stop).await {
+        if !pause_before_retry(result, &interface, &mut logged, &stop).await {
             // If closing times out, the grant ends when its lease expires.
-            let _ = timeout(LAST_STORED_WITHIN, consumer.close()).await;
+            let _ = timeout(SHUTDOWN_TIMEOUT, consumer.close()).await;
             return;
         }
     }
@@ -260,7 +260,7 @@ async fn acknowledge(consumer: Consumer, interface: String, stop: CancellationTo
 
 /// Handles the end of a run of the worker or the consumer. After an error, logs the error unless it equals `logged`,
 /// pauses, and returns true to retry. Returns false if the run ended normally or `stop` is cancelled.
-async fn pauses_after(
+async fn pause_before_retry(
     result: Result<(), impl Display>,
     interface: &str,
     logged: &mut Option<String>,
@@ -286,7 +286,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_allowance_begins_again_after_an_hour() {
-        let mut allowance = Allowance::new(3 * OVERHEAD_BYTES);
+        let mut allowance = HourlyByteBudget::new(3 * OVERHEAD_BYTES);
         let taken = [OVERHEAD_BYTES, 1, 0, 0].map(|bytes| allowance.take(bytes));
         assert_eq!(taken, [true, false, true, false]);
         sleep(HOUR).await;

@@ -18,18 +18,18 @@ use tokio_util::sync::CancellationToken;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::certificates::PartnerCertificates;
-pub(crate) use self::senders::SenderTroubles;
+pub(crate) use self::senders::SenderProblems;
 use crate::tls::TlsFiles;
 
 /// Timeout for sending one report. This is also the longest delay that the final report adds to a shutdown.
-const REPORTED_WITHIN: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A hash that identifies what a warning is about, such as a sender or a certificate. Every gateway computes the same
 /// hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Subject(u64);
+pub(crate) struct WarningSubject(u64);
 
-impl Subject {
+impl WarningSubject {
     pub(crate) fn of(parts: &[&[u8]]) -> Self {
         let hash = |seed, part: &&[u8]| xxh3_64_with_seed(part, seed);
         Self(parts.iter().fold(0, hash))
@@ -47,14 +47,14 @@ impl Subject {
 
 /// Collects a gateway's warnings, and sends them to the cluster periodically.
 #[derive(Clone)]
-pub(crate) struct Report {
+pub(crate) struct GatewayReporter {
     pub(crate) admin: Admin,
-    pub(crate) senders: Arc<SenderTroubles>,
+    pub(crate) senders: Arc<SenderProblems>,
     pub(crate) partners: Arc<PartnerCertificates>,
     pub(crate) files: Arc<TlsFiles>,
 }
 
-impl Report {
+impl GatewayReporter {
     pub(crate) async fn repeat(self, end: CancellationToken) {
         let repeat = async {
             loop {
@@ -89,7 +89,7 @@ impl Report {
     /// `cluster_health` already warns of a cluster that is unreachable or denies the gateway, and because older nodes
     /// do not support the call.
     async fn send(&self, request: ReportGatewayRequest) {
-        match timeout(REPORTED_WITHIN, self.admin.report_gateway(request)).await {
+        match timeout(REPORT_TIMEOUT, self.admin.report_gateway(request)).await {
             Ok(Ok(response)) => self.senders.take_response(&response),
             Ok(Err(error)) => tracing::debug!(%error, "the report to the cluster has failed"),
             Err(_) => tracing::debug!("the report to the cluster has timed out"),

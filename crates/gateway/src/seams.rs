@@ -20,7 +20,7 @@ use crate::{connection, tcp};
 pub type Incoming = BoxStream<'static, io::Result<(Box<dyn Io>, SocketAddr)>>;
 
 /// An established outbound connection.
-pub struct Dialed {
+pub struct DialedConnection {
     /// The connection's byte stream, for reading and writing.
     pub stream: Box<dyn Io>,
     /// Access to the TCP socket under `stream`, which remains usable after TLS has taken ownership of the stream.
@@ -57,7 +57,7 @@ pub trait Sockets: Send + Sync + 'static {
         &'a self,
         address: &'a str,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Dialed, String>>;
+    ) -> BoxFuture<'a, Result<DialedConnection, String>>;
     /// Listens on `address`. Returns the stream of accepted connections, and the address that was actually bound.
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<(Incoming, SocketAddr)>>;
     /// Returns the process's limit on open file descriptors.
@@ -72,7 +72,7 @@ impl Sockets for SystemSockets {
         &'a self,
         address: &'a str,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Dialed, String>> {
+    ) -> BoxFuture<'a, Result<DialedConnection, String>> {
         Box::pin(async move {
             let deadline = Instant::now() + limit;
             let resolved: Vec<SocketAddr> = match timeout_at(deadline, lookup_host(address)).await {
@@ -114,7 +114,7 @@ impl Sockets for SystemSockets {
 }
 
 fn prepared(stream: TcpStream) -> TcpStream {
-    if let Err(error) = connection::prepare(&stream) {
+    if let Err(error) = connection::set_socket_options(&stream) {
         tracing::debug!(%error, "the options of a connection could not be set");
     }
     stream

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ordo_client::proto::{Interface, OnReject};
 use ordo_client::{Admin, CallError, Reason};
 
-use crate::config::{GatewayConfig, ListenConfig, Unknown};
+use crate::config::{GatewayConfig, ListenConfig, OnUnknownInterface};
 use crate::template::Template;
 
 /// Maximum number of interfaces that one warning lists by name.
@@ -58,7 +58,7 @@ async fn interfaces_of(listen: &ListenConfig, admin: &Admin) -> Result<Vec<Inter
     };
     let mut interfaces = admin.all_interfaces(template.prefix()).await?;
     let mut others: BTreeSet<_> = listen.names.values().collect();
-    if let Unknown::Create { template, .. } = &listen.unknown {
+    if let OnUnknownInterface::Create { template, .. } = &listen.unknown {
         others.insert(template);
     }
     others.retain(|name| !name.starts_with(template.prefix()));

@@ -14,14 +14,14 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::seams::{Dialed, TcpControl, Transmission};
+use crate::seams::{DialedConnection, TcpControl, Transmission};
 
 struct SharedSocket(Arc<TcpStream>);
 
 /// Splits a socket into a byte stream and a control handle. The socket is closed when both are dropped.
-pub(crate) fn split(socket: TcpStream) -> Dialed {
+pub(crate) fn split(socket: TcpStream) -> DialedConnection {
     let socket = Arc::new(socket);
-    Dialed {
+    DialedConnection {
         stream: Box::new(SharedSocket(Arc::clone(&socket))),
         control: Box::new(SharedSocket(socket)),
     }

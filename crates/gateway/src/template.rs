@@ -4,7 +4,7 @@
 //! rewritten, truncated or omitted. A value with characters that a name cannot have is refused. So is a value that
 //! contains one of the template's separators, because `A.B` and `C` would look like `A` and `B.C`.
 
-use ordo_hl7::ack::{ErrorCondition, Refusal};
+use ordo_hl7::ack::{AckRefusal, ErrorCondition};
 use ordo_hl7::msh::Msh;
 
 pub(crate) use ordo_wire::limits::INTERFACE_NAME_BYTES_MAX as NAME_BYTES_MAX;
@@ -22,26 +22,26 @@ pub(crate) fn is_name_byte(byte: u8) -> bool {
 /// A template that turns an MSH header into an interface name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Template {
-    parts: Vec<Part>,
+    parts: Vec<TemplatePart>,
     /// The bytes of the literal text between the template's fields. Field values must not contain them, or the name
     /// would be ambiguous.
     separators: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Part {
+enum TemplatePart {
     Text(String),
-    Field(Field),
+    Field(TemplateField),
 }
 
 /// A reference to a field of MSH, or to one of its components, such as `MSH-4.1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Field {
+struct TemplateField {
     number: usize,
     component: Option<usize>,
 }
 
-impl Field {
+impl TemplateField {
     fn parse(text: &str) -> Option<Self> {
         let numbers = text.strip_prefix("MSH-")?;
         let (number, component) = match numbers.split_once('.') {
@@ -73,8 +73,8 @@ impl Field {
         components.nth(component - 1).unwrap_or_default()
     }
 
-    fn refusal(self, condition: ErrorCondition, why: &str) -> Refusal {
-        Refusal {
+    fn refusal(self, condition: ErrorCondition, why: &str) -> AckRefusal {
+        AckRefusal {
             condition,
             msh_field: Some(self.number),
             text: format!("{self} can't name an interface: it {why}"),
@@ -82,7 +82,7 @@ impl Field {
     }
 }
 
-impl std::fmt::Display for Field {
+impl std::fmt::Display for TemplateField {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "MSH-{}", self.number)?;
         match self.component {
@@ -94,7 +94,7 @@ impl std::fmt::Display for Field {
 
 impl Template {
     /// Returns true if a listener's `interface` setting is meant as a template, valid or not, and not as a plain name.
-    pub(crate) fn is_meant(text: &str) -> bool {
+    pub(crate) fn is_template_syntax(text: &str) -> bool {
         text.contains(['{', '}'])
     }
 
@@ -111,17 +111,19 @@ impl Template {
                 return Err(ALLOWED);
             }
             if !before.is_empty() {
-                parts.push(Part::Text(before.to_owned()));
+                parts.push(TemplatePart::Text(before.to_owned()));
             }
             let Some(after) = after else { break };
             let (field, behind) = after.split_once('}').ok_or(ALLOWED)?;
-            if let Some(Part::Field(_)) = parts.last() {
+            if let Some(TemplatePart::Field(_)) = parts.last() {
                 return Err(ALLOWED);
             }
-            parts.push(Part::Field(Field::parse(field).ok_or(ALLOWED)?));
+            parts.push(TemplatePart::Field(
+                TemplateField::parse(field).ok_or(ALLOWED)?,
+            ));
             rest = behind;
         }
-        let is_field = |part: &Part| matches!(part, Part::Field(_));
+        let is_field = |part: &TemplatePart| matches!(part, TemplatePart::Field(_));
         let (Some(first), Some(last)) = (
             parts.iter().position(is_field),
             parts.iter().rposition(is_field),
@@ -129,8 +131,8 @@ impl Template {
             return Err(ALLOWED);
         };
         let between = parts[first..last].iter().filter_map(|part| match part {
-            Part::Text(text) => Some(text.bytes()),
-            Part::Field(_) => None,
+            TemplatePart::Text(text) => Some(text.bytes()),
+            TemplatePart::Field(_) => None,
         });
         let separators = between.flatten().collect();
         Ok(Self { parts, separators })
@@ -139,7 +141,7 @@ impl Template {
     /// Returns the literal text with which every generated name begins, which may be empty.
     pub(crate) fn prefix(&self) -> &str {
         match self.parts.first() {
-            Some(Part::Text(text)) => text,
+            Some(TemplatePart::Text(text)) => text,
             _ => "",
         }
     }
@@ -159,25 +161,25 @@ impl Template {
         self.values().first().map(|field| field.number)
     }
 
-    fn values(&self) -> Vec<Field> {
-        let field = |part: &Part| match part {
-            Part::Field(field) => Some(*field),
-            Part::Text(_) => None,
+    fn values(&self) -> Vec<TemplateField> {
+        let field = |part: &TemplatePart| match part {
+            TemplatePart::Field(field) => Some(*field),
+            TemplatePart::Text(_) => None,
         };
         self.parts.iter().filter_map(field).collect()
     }
 
     /// Substitutes the header's raw field values into the template. Refuses an empty value or one that contains a
     /// separator, so that the result is unambiguous. The result is not necessarily a valid interface name.
-    pub(crate) fn fill(&self, msh: &Msh<'_>) -> Result<Vec<u8>, Refusal> {
+    pub(crate) fn fill(&self, msh: &Msh<'_>) -> Result<Vec<u8>, AckRefusal> {
         let mut made = Vec::new();
         for part in &self.parts {
             let field = match part {
-                Part::Text(text) => {
+                TemplatePart::Text(text) => {
                     made.extend_from_slice(text.as_bytes());
                     continue;
                 }
-                Part::Field(field) => *field,
+                TemplatePart::Field(field) => *field,
             };
             let value = field.value(msh);
             if value.is_empty() {
@@ -194,7 +196,7 @@ impl Template {
 
     /// Checks that `made`, the result of `fill` for this header, is a valid interface name. The refusal names the
     /// offending fields.
-    pub(crate) fn check(&self, msh: &Msh<'_>, made: &[u8]) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, msh: &Msh<'_>, made: &[u8]) -> Result<(), AckRefusal> {
         for field in self.values() {
             if !field.value(msh).iter().copied().all(is_name_byte) {
                 let why = "contains a character other than A-Z a-z 0-9 . _ / -";
@@ -207,9 +209,9 @@ impl Template {
                 self.fields(),
                 made.len()
             );
-            return Err(Refusal {
+            return Err(AckRefusal {
                 msh_field: self.first_field(),
-                ..Refusal::new(ErrorCondition::TooLong, text)
+                ..AckRefusal::new(ErrorCondition::TooLong, text)
             });
         }
         Ok(())

@@ -9,13 +9,13 @@ use ordo_tls::{
     Reload, Settings,
 };
 
-use crate::config::{ConfigErrors, GatewayConfig, Problem, SendTls, WebhookConfig};
+use crate::config::{ConfigErrors, GatewayConfig, InvalidSetting, SendTls, WebhookConfig};
 use crate::metrics::Metrics;
 use crate::report::PartnerCertificates;
-use crate::webhook::{EndpointFiles, Secrets};
+use crate::webhook::{EndpointFiles, WebhookSecrets};
 
 /// The TLS acceptors and connectors for all addresses in a gateway's configuration. `None` stands for plaintext.
-pub(crate) struct Tls {
+pub(crate) struct GatewayTls {
     /// The TLS port of each `[[listen]]` table, in order. `None` for a plaintext listener.
     pub(crate) listen: Vec<Option<Arc<TlsPort>>>,
     /// The TLS client of each `[[send]]` table, in order. `None` for a plaintext receiver or a webhook.
@@ -42,10 +42,10 @@ pub(crate) struct TlsClient {
     partners: Arc<PartnerCertificates>,
 }
 
-impl Tls {
+impl GatewayTls {
     /// Reads all TLS and secret files. The error lists every configuration table that names an unusable file.
     pub(crate) fn load(config: &GatewayConfig, metrics: &Metrics) -> Result<Self, ConfigErrors> {
-        let mut loader = Loader::default();
+        let mut loader = TlsFileLoader::default();
         let listen = config.listen.iter().enumerate().map(|(i, listen)| {
             loader.port(
                 format!("listen[{i}].tls"),
@@ -98,7 +98,7 @@ impl Tls {
         // The client library loads the cluster credentials itself. They are loaded here too, only for their expiry and
         // reload metrics.
         if let Some(settings) = config.cluster_tls() {
-            loader.keep("credentials", Connector::new(settings, Protocol::Grpc));
+            loader.register("credentials", Connector::new(settings, Protocol::Grpc));
         }
         if !loader.problems.is_empty() {
             return Err(ConfigErrors(loader.problems));
@@ -154,7 +154,7 @@ impl TlsClient {
     pub(crate) async fn connect(&self, stream: Box<dyn Io>) -> Result<Box<dyn Io>, HandshakeError> {
         let (stream, certificate) = self.connector.connect(stream, &self.server_name).await?;
         self.partners
-            .receiver(&self.table, &self.server_name, certificate);
+            .record_receiver(&self.table, &self.server_name, certificate);
         Ok(stream)
     }
 
@@ -164,14 +164,14 @@ impl TlsClient {
 }
 
 #[derive(Default)]
-struct Loader {
+struct TlsFileLoader {
     files: TlsFiles,
     partners: Arc<PartnerCertificates>,
     connectors: Vec<(Settings, Protocol, Arc<Connector>)>,
-    problems: Vec<Problem>,
+    problems: Vec<InvalidSetting>,
 }
 
-impl Loader {
+impl TlsFileLoader {
     fn port(
         &mut self,
         table: String,
@@ -182,7 +182,7 @@ impl Loader {
         if settings.mode == Mode::Off {
             return None;
         }
-        let acceptor = self.keep(&table, Acceptor::new(settings.clone(), protocol))?;
+        let acceptor = self.register(&table, Acceptor::new(settings.clone(), protocol))?;
         let name = table.clone();
         let metrics = metrics.clone();
         let count = move |cause| metrics.handshake_failed(&table, cause);
@@ -205,9 +205,9 @@ impl Loader {
         }
         let has_trust = settings.ca.is_some() || !settings.fingerprints.is_empty();
         let connector = if protocol == Protocol::Http && !has_trust {
-            Arc::clone(&self.keep(table, SystemTrust::new(settings))?.0)
+            Arc::clone(&self.register(table, SystemTrust::new(settings))?.0)
         } else {
-            self.keep(table, Connector::new(settings.clone(), protocol))?
+            self.register(table, Connector::new(settings.clone(), protocol))?
         };
         self.connectors
             .push((settings.clone(), protocol, Arc::clone(&connector)));
@@ -222,9 +222,9 @@ impl Loader {
         tls: Option<&SendTls>,
         metrics: &Metrics,
     ) -> Option<EndpointFiles> {
-        let secrets = Secrets::load(webhook).map(Arc::new);
+        let secrets = WebhookSecrets::load(webhook).map(Arc::new);
         let secrets =
-            secrets.inspect_err(|error| self.problems.push(Secrets::problem(&table, error)));
+            secrets.inspect_err(|error| self.problems.push(WebhookSecrets::problem(&table, error)));
         let tls = match tls {
             None => None,
             Some(tls) => {
@@ -242,7 +242,7 @@ impl Loader {
         let secrets = secrets.ok()?;
         self.files
             .0
-            .push((table.clone(), Arc::<Secrets>::clone(&secrets)));
+            .push((table.clone(), Arc::<WebhookSecrets>::clone(&secrets)));
         Some(EndpointFiles {
             table,
             secrets,
@@ -251,7 +251,7 @@ impl Loader {
     }
 
     /// Registers successfully loaded files for reloading, or records the error as a problem and returns `None`.
-    fn keep<T: Reload>(&mut self, table: &str, loaded: Result<T, LoadError>) -> Option<Arc<T>> {
+    fn register<T: Reload>(&mut self, table: &str, loaded: Result<T, LoadError>) -> Option<Arc<T>> {
         let loaded = loaded.inspect_err(|error| self.problems.push(file_problem(table, error)));
         let loaded = Arc::new(loaded.ok()?);
         self.files

@@ -13,7 +13,7 @@ mod receiver;
 mod secrets;
 mod stage;
 
-pub(crate) use self::endpoint::{Endpoint, EndpointFiles};
-pub(crate) use self::receiver::Receiver;
-pub(crate) use self::secrets::Secrets;
-pub(crate) use self::stage::Stage;
+pub(crate) use self::endpoint::{EndpointFiles, WebhookEndpoint};
+pub(crate) use self::receiver::WebhookReceiver;
+pub(crate) use self::secrets::WebhookSecrets;
+pub(crate) use self::stage::WebhookStage;

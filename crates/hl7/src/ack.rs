@@ -43,7 +43,7 @@ use serde::Deserialize;
 pub use self::received::{AckError, ReceivedAck};
 
 use crate::charset::Charset;
-use crate::message::Message;
+use crate::message::Hl7Message;
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
 use crate::time::Hl7Time;
 
@@ -108,11 +108,11 @@ impl AckCode {
     }
 
     /// Returns the meaning of the code under the common convention, which is the same in original and enhanced mode.
-    pub fn verdict(self) -> Verdict {
+    pub fn verdict(self) -> AckVerdict {
         match self {
-            Self::ApplicationAccept | Self::CommitAccept => Verdict::Accept,
-            Self::ApplicationError | Self::CommitError => Verdict::Error,
-            Self::ApplicationReject | Self::CommitReject => Verdict::Reject,
+            Self::ApplicationAccept | Self::CommitAccept => AckVerdict::Accept,
+            Self::ApplicationError | Self::CommitError => AckVerdict::Error,
+            Self::ApplicationReject | Self::CommitReject => AckVerdict::Reject,
         }
     }
 }
@@ -137,7 +137,7 @@ pub enum ReplyCodes {
 
 /// A receiver's decision on a message, independent of whether original or enhanced mode is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
+pub enum AckVerdict {
     /// The message is accepted, and the receiver is now responsible for it.
     Accept,
     /// The message is refused, but may be accepted if it is sent again later.
@@ -180,18 +180,18 @@ impl AckMode {
 
     /// Returns the code that conveys `verdict` in this mode; `None` if the sender wants no acknowledgement in this
     /// case.
-    pub fn code(self, verdict: Verdict) -> Option<AckCode> {
-        let accepted = verdict == Verdict::Accept;
+    pub fn code(self, verdict: AckVerdict) -> Option<AckCode> {
+        let accepted = verdict == AckVerdict::Accept;
         match (self, verdict) {
-            (Self::Original, Verdict::Accept) => Some(AckCode::ApplicationAccept),
-            (Self::Original, Verdict::Error) => Some(AckCode::ApplicationError),
-            (Self::Original, Verdict::Reject) => Some(AckCode::ApplicationReject),
+            (Self::Original, AckVerdict::Accept) => Some(AckCode::ApplicationAccept),
+            (Self::Original, AckVerdict::Error) => Some(AckCode::ApplicationError),
+            (Self::Original, AckVerdict::Reject) => Some(AckCode::ApplicationReject),
             (Self::Never, _) => None,
             (Self::OnError, _) if accepted => None,
             (Self::OnSuccess, _) if !accepted => None,
-            (_, Verdict::Accept) => Some(AckCode::CommitAccept),
-            (_, Verdict::Error) => Some(AckCode::CommitError),
-            (_, Verdict::Reject) => Some(AckCode::CommitReject),
+            (_, AckVerdict::Accept) => Some(AckCode::CommitAccept),
+            (_, AckVerdict::Error) => Some(AckCode::CommitError),
+            (_, AckVerdict::Reject) => Some(AckCode::CommitReject),
         }
     }
 }
@@ -234,7 +234,7 @@ impl ErrorCondition {
 
 /// The reason why a received message is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AckRefusal {
     /// The kind of error, for the ERR segment.
     pub condition: ErrorCondition,
     /// Number of the MSH field at fault, if there is one.
@@ -244,7 +244,7 @@ pub struct Refusal {
     pub text: String,
 }
 
-impl Refusal {
+impl AckRefusal {
     /// Creates a refusal that names no field.
     pub fn new(condition: ErrorCondition, text: impl Into<String>) -> Self {
         Self {
@@ -255,7 +255,7 @@ impl Refusal {
     }
 }
 
-impl From<MshError> for Refusal {
+impl From<MshError> for AckRefusal {
     fn from(error: MshError) -> Self {
         let condition = match error {
             MshError::EncodingCharactersMissing
@@ -281,27 +281,27 @@ impl From<MshError> for Refusal {
 
 /// Result of handling a received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AckOutcome {
     /// The message was accepted (AA or CA).
     Accepted,
     /// A transient failure (AE or CE): the message may be sent again unchanged.
-    Failed(Refusal),
+    Failed(AckRefusal),
     /// A permanent refusal (AR or CR): the message must be changed before it is sent again.
-    Rejected(Refusal),
+    Rejected(AckRefusal),
 }
 
-impl Outcome {
+impl AckOutcome {
     /// Returns the outcome without its reason.
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> AckVerdict {
         match self {
-            Self::Accepted => Verdict::Accept,
-            Self::Failed(_) => Verdict::Error,
-            Self::Rejected(_) => Verdict::Reject,
+            Self::Accepted => AckVerdict::Accept,
+            Self::Failed(_) => AckVerdict::Error,
+            Self::Rejected(_) => AckVerdict::Reject,
         }
     }
 
     /// Returns the reason why the message was refused; `None` if it was accepted.
-    pub fn refusal(&self) -> Option<&Refusal> {
+    pub fn refusal(&self) -> Option<&AckRefusal> {
         match self {
             Self::Accepted => None,
             Self::Failed(refusal) | Self::Rejected(refusal) => Some(refusal),
@@ -311,7 +311,7 @@ impl Outcome {
 
 /// Returns true if the message is a reply that must not be acknowledged: MSH-9.1 is ACK, or an MSA follows its header
 /// in original mode.
-pub fn is_final(message: &Message<'_>) -> bool {
+pub fn is_final(message: &Hl7Message<'_>) -> bool {
     let msh = message.msh();
     let follows = message.segments().nth(1);
     let is_reply = follows.is_some_and(|segment| segment.name() == b"MSA");
@@ -321,7 +321,7 @@ pub fn is_final(message: &Message<'_>) -> bool {
 /// Returns true if the message is an application acknowledgement whose MSH-15 asks for an accept acknowledgement (CA,
 /// CE or CR) with this verdict. Answering it starts no endless exchange, since an accept acknowledgement is never
 /// acknowledged.
-pub fn asks_commit(message: &Message<'_>, verdict: Verdict) -> bool {
+pub fn asks_commit(message: &Hl7Message<'_>, verdict: AckVerdict) -> bool {
     let mode = AckMode::of(&message.msh());
     let is_of_application = message
         .first("MSA")
@@ -331,12 +331,12 @@ pub fn asks_commit(message: &Message<'_>, verdict: Verdict) -> bool {
 
 /// Returns the code for the reply to the message with header `msh`, or `None` if no reply is wanted. MSH-15 decides,
 /// and MSH-16 only if MSH-15 asks for no reply.
-pub fn reply_code(msh: &Msh<'_>, verdict: Verdict) -> Option<AckCode> {
+pub fn reply_code(msh: &Msh<'_>, verdict: AckVerdict) -> Option<AckCode> {
     let application = || {
         let asked = match msh.application_acknowledgement_type().trim_ascii() {
             b"AL" => true,
-            b"ER" => verdict != Verdict::Accept,
-            b"SU" => verdict == Verdict::Accept,
+            b"ER" => verdict != AckVerdict::Accept,
+            b"SU" => verdict == AckVerdict::Accept,
             _ => false,
         };
         asked.then(|| AckMode::Original.code(verdict)).flatten()
@@ -350,7 +350,7 @@ pub fn reply_code(msh: &Msh<'_>, verdict: Verdict) -> Option<AckCode> {
 /// before 2.7.
 pub fn acknowledge(
     msh: &Msh<'_>,
-    outcome: &Outcome,
+    outcome: &AckOutcome,
     time: Hl7Time,
     control_id: &str,
 ) -> Option<Bytes> {
@@ -362,7 +362,7 @@ pub fn acknowledge(
 pub fn acknowledge_with(
     codes: ReplyCodes,
     msh: &Msh<'_>,
-    outcome: &Outcome,
+    outcome: &AckOutcome,
     expected: Option<i64>,
     time: Hl7Time,
     control_id: &str,
@@ -377,7 +377,7 @@ pub fn acknowledge_with(
 pub fn acknowledge_unasked(
     codes: ReplyCodes,
     msh: &Msh<'_>,
-    outcome: &Outcome,
+    outcome: &AckOutcome,
     expected: Option<i64>,
     time: Hl7Time,
     control_id: &str,
@@ -395,14 +395,14 @@ pub fn acknowledge_unasked(
 
 /// Builds the reply to bytes without a readable header: an AR with an empty MSA-2, because their sender is waiting for
 /// some reply. The reply uses the usual separators and is addressed to nobody.
-pub fn reject_unreadable(refusal: &Refusal, time: Hl7Time, control_id: &str) -> Bytes {
+pub fn reject_unreadable(refusal: &AckRefusal, time: Hl7Time, control_id: &str) -> Bytes {
     reject_unreadable_with(ReplyCodes::Common, refusal, time, control_id)
 }
 
 /// Like [`reject_unreadable`], but with the convention `codes` for the reply code.
 pub fn reject_unreadable_with(
     codes: ReplyCodes,
-    refusal: &Refusal,
+    refusal: &AckRefusal,
     time: Hl7Time,
     control_id: &str,
 ) -> Bytes {
@@ -421,12 +421,12 @@ pub fn reject_unreadable_with(
 fn build(
     msh: &Msh<'_>,
     code: AckCode,
-    refusal: Option<&Refusal>,
+    refusal: Option<&AckRefusal>,
     expected: Option<i64>,
     time: Hl7Time,
     control_id: &str,
 ) -> Bytes {
-    let mut out = Segments {
+    let mut out = SegmentWriter {
         bytes: Vec::with_capacity(512),
         separator: msh.field_separator(),
     };
@@ -450,7 +450,7 @@ fn build(
         event => joined(&[b"ACK", event]),
     };
     // Even times and numbers are escaped, because a sender may use `+` or `.` as its field separator.
-    let escaped = |text: &str| escaped(text, out.separator, encoding, msh.charset());
+    let escaped = |text: &str| escape_text(text, out.separator, encoding, msh.charset());
     let time = escaped(&time.to_string());
     let mut header: [&[u8]; 18] = [b""; 18];
     header[2 - 1] = declared;
@@ -493,12 +493,12 @@ fn build(
     out.bytes.into()
 }
 
-struct Segments {
+struct SegmentWriter {
     bytes: Vec<u8>,
     separator: u8,
 }
 
-impl Segments {
+impl SegmentWriter {
     /// Writes a segment, leaving out the empty fields at its end.
     fn segment(&mut self, name: &[u8], fields: &[&[u8]]) {
         self.bytes.extend_from_slice(name);
@@ -516,7 +516,12 @@ impl Segments {
 
 /// Encodes `text` in the sender's character set, with the message's separators escaped and `?` for characters that the
 /// set does not have.
-fn escaped(text: &str, separator: u8, encoding: EncodingCharacters, charset: Charset) -> Vec<u8> {
+fn escape_text(
+    text: &str,
+    separator: u8,
+    encoding: EncodingCharacters,
+    charset: Charset,
+) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for character in text.chars().take(REASON_CHARACTERS_MAX) {
         let written = charset.encode(character).unwrap_or_else(|| vec![b'?']);

@@ -9,7 +9,7 @@ use serde::Deserialize;
 pub use self::envelope::EnvelopeError;
 
 use self::envelope::Envelope;
-use crate::charset::Reading;
+use crate::charset::ReadingMode;
 use crate::msh::{from_header, is_segment_end};
 
 /// Maximum number of messages that one frame may be split into.
@@ -18,7 +18,7 @@ pub const MESSAGES_MAX: usize = 10_000;
 /// What a listener does with a frame that holds several messages, in a batch (BHS, FHS) or concatenated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Batch {
+pub enum BatchPolicy {
     /// Refuses all messages of the frame.
     #[default]
     Refuse,
@@ -27,7 +27,7 @@ pub enum Batch {
 }
 
 /// The messages of a frame, or of a file.
-pub struct Frame {
+pub struct BatchFrame {
     /// The raw bytes of each message, up to the next message or the next segment of the envelope.
     pub messages: Vec<Bytes>,
     /// The first defect of the envelope. If there is one, none of the messages may be accepted.
@@ -40,7 +40,7 @@ pub struct Frame {
 
 /// The kinds of segment at which a frame is split: MSH, FHS, BHS, BTS and FTS.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum BoundarySegment {
     Message,
     File,
     Batch,
@@ -48,7 +48,7 @@ enum Kind {
     FileEnd,
 }
 
-impl Kind {
+impl BoundarySegment {
     /// Classifies a line; `None` if the line belongs to the preceding message. `separator` is the field separator of
     /// the frame's first segment. A header with a different separator counts only at the very start of its line, so
     /// that free text with line breaks does not split a message.
@@ -69,13 +69,13 @@ impl Kind {
     }
 }
 
-impl Frame {
+impl BatchFrame {
     /// Splits a frame into its messages without copying them. Returns `None` if there is nothing to split: the frame is
     /// one plain message, or does not begin with an MSH or envelope segment.
     pub fn open(payload: &Bytes) -> Option<Self> {
         let header = from_header(payload);
         let separator = header.get(3);
-        let first = Kind::of(header, separator)?;
+        let first = BoundarySegment::of(header, separator)?;
         let mut frame = Self {
             messages: Vec::new(),
             fault: None,
@@ -89,18 +89,18 @@ impl Frame {
         for line in header.split(|byte| is_segment_end(*byte)) {
             let text = without_padding(line);
             let segment = from_header(text);
-            let checked = match Kind::of(text, separator) {
+            let checked = match BoundarySegment::of(text, separator) {
                 Some(kind) => {
                     if let Some(begin) = message.take() {
                         frame.messages.push(payload.slice(begin..at));
                     }
                     match kind {
-                        Kind::Message => message = Some(at),
-                        Kind::File => frame.file = Some(payload.slice_ref(segment)),
-                        Kind::Batch => frame.batch = Some(payload.slice_ref(segment)),
-                        Kind::BatchEnd | Kind::FileEnd => {}
+                        BoundarySegment::Message => message = Some(at),
+                        BoundarySegment::File => frame.file = Some(payload.slice_ref(segment)),
+                        BoundarySegment::Batch => frame.batch = Some(payload.slice_ref(segment)),
+                        BoundarySegment::BatchEnd | BoundarySegment::FileEnd => {}
                     }
-                    envelope.take(kind, segment)
+                    envelope.check_segment(kind, segment)
                 }
                 None if message.is_some() || segment.is_empty() => Ok(()),
                 None => Err(EnvelopeError::SegmentOutside { at }),
@@ -112,20 +112,20 @@ impl Frame {
             frame.messages.push(payload.slice(begin..));
         }
         frame.fault = frame.fault.or(envelope.finish().err());
-        let is_single = first == Kind::Message && frame.messages.len() == 1;
+        let is_single = first == BoundarySegment::Message && frame.messages.len() == 1;
         (!is_single || frame.fault.is_some()).then_some(frame)
     }
 
     /// Returns the reason, with a remedy, why the whole frame is refused; `None` if a listener with this setting
     /// accepts the messages one by one.
-    pub fn refusal(&self, setting: Batch) -> Option<String> {
+    pub fn refusal(&self, setting: BatchPolicy) -> Option<String> {
         let count = self.messages.len();
         let is_bare = self.file.is_none() && self.batch.is_none();
         Some(match (self.fault, setting) {
-            (Some(fault), Batch::Split) => format!(
+            (Some(fault), BatchPolicy::Split) => format!(
                 "{fault}; none of its messages was stored: send the complete batch, with the same control ids"
             ),
-            (Some(fault), Batch::Refuse) => format!(
+            (Some(fault), BatchPolicy::Refuse) => format!(
                 "the message is an HL7 batch or file in which {fault}; nothing was stored: send its messages one by one"
             ),
             _ if count == 0 => {
@@ -135,12 +135,12 @@ impl Frame {
             _ if count > MESSAGES_MAX => format!(
                 "the frame holds {count} messages; the limit is {MESSAGES_MAX} per frame, with batch = \"split\""
             ),
-            (None, Batch::Split) => return None,
-            (None, Batch::Refuse) if is_bare => format!(
+            (None, BatchPolicy::Split) => return None,
+            (None, BatchPolicy::Refuse) if is_bare => format!(
                 "the frame holds {count} messages (MSH segments); send each in a separate frame, or let this listener \
                  split them (batch = \"split\")"
             ),
-            (None, Batch::Refuse) => format!(
+            (None, BatchPolicy::Refuse) => format!(
                 "the message is an HL7 batch or file (FHS or BHS segment) of {count} messages; send them one by one, or \
                  let this listener split it (batch = \"split\")"
             ),
@@ -153,7 +153,7 @@ impl Frame {
     pub fn reply(
         &self,
         replies: &[Bytes],
-        reading: Reading,
+        reading: ReadingMode,
         time: &str,
         control_id: &str,
     ) -> Option<Bytes> {
@@ -193,7 +193,7 @@ fn without_padding(line: &[u8]) -> &[u8] {
 
 /// Builds the FHS or BHS segment that answers the header `line`. Sender and receiver are swapped, and field 12 refers
 /// to the control id of `line`.
-fn header(name: &[u8], line: &[u8], reading: Reading, time: &str, control_id: &str) -> Vec<u8> {
+fn header(name: &[u8], line: &[u8], reading: ReadingMode, time: &str, control_id: &str) -> Vec<u8> {
     let separator = line.get(3).copied().unwrap_or(b'|');
     let fields: Vec<_> = reading.split(line, separator).collect();
     // `fields[0]` is the segment's name, and field 1 is the separator itself, as in MSH.
@@ -226,8 +226,8 @@ mod tests {
     const ONE: &str = "MSH|^~\\&|A|B|C|D|||ORM^O01|1|P|2.5\rPID|1\r";
     const TWO: &str = "MSH|^~\\&|A|B|C|D|||ORM^O01|2|P|2.5\rNTE|1||MSHORT\r";
 
-    fn open(text: &str) -> Option<Frame> {
-        Frame::open(&Bytes::copy_from_slice(text.as_bytes()))
+    fn open(text: &str) -> Option<BatchFrame> {
+        BatchFrame::open(&Bytes::copy_from_slice(text.as_bytes()))
     }
 
     #[test]
@@ -244,22 +244,22 @@ mod tests {
             let two = TWO.replace('\r', end);
             let bare = open(&[&one[..], &two].concat()).unwrap();
             assert_eq!(bare.messages, [one.clone(), two.clone()]);
-            assert!(bare.reply(&[], Reading::Bytes, "T", "C").is_none());
+            assert!(bare.reply(&[], ReadingMode::Bytes, "T", "C").is_none());
             let text = format!(
                 "\u{feff}FHS|^~\\&|F{end}BHS|^~\\&|S|SF|R|RF|||||B7{end}{one}{two}BTS|2{end}FTS|1{end}"
             );
             let enveloped = open(&text).unwrap();
             assert_eq!(enveloped.messages, [one, two]);
-            assert_eq!(enveloped.refusal(Batch::Split), None);
+            assert_eq!(enveloped.refusal(BatchPolicy::Split), None);
             assert!(
                 enveloped
-                    .refusal(Batch::Refuse)
+                    .refusal(BatchPolicy::Refuse)
                     .unwrap()
                     .contains("2 messages")
             );
             let reply = enveloped.reply(
                 &["MSA|1\r".into(), "MSA|2\r".into()],
-                Reading::Bytes,
+                ReadingMode::Bytes,
                 "T",
                 "C",
             );
@@ -274,7 +274,7 @@ mod tests {
     fn an_envelope_of_nothing_is_one() {
         let frame = open("BHS|^~\\&|A\rBTS|0").unwrap();
         assert!(frame.messages.is_empty());
-        for setting in [Batch::Refuse, Batch::Split] {
+        for setting in [BatchPolicy::Refuse, BatchPolicy::Split] {
             let text = frame.refusal(setting).unwrap();
             assert!(
                 text.contains("of 0 messages") && !text.contains("split"),

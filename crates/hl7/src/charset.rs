@@ -29,7 +29,7 @@ const SHIFT_IN: u8 = 0x0f;
 /// A character set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Charset {
-    pub(crate) reading: Reading,
+    pub(crate) reading: ReadingMode,
     /// The codec for text in this set; `None` if only the set's ASCII part can be decoded.
     pub(crate) encoding: Option<&'static Encoding>,
 }
@@ -37,7 +37,7 @@ pub struct Charset {
 /// How a character set is scanned for separators, that is, how to tell an ASCII byte from a part of a multibyte
 /// character.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub enum ReadingMode {
     /// Every byte below 0x80 is an ASCII character.
     Bytes,
     /// ISO 2022: escape sequences and shifts decide whether a byte is an ASCII character.
@@ -49,7 +49,7 @@ pub enum Reading {
 impl Charset {
     /// The default for messages whose character set is neither declared nor configured.
     pub const ASCII: Self = Self {
-        reading: Reading::Bytes,
+        reading: ReadingMode::Bytes,
         encoding: None,
     };
 
@@ -62,7 +62,7 @@ impl Charset {
     /// Returns true if a byte below 0x80 may be part of a multibyte character in this set.
     #[must_use]
     pub fn is_multibyte(self) -> bool {
-        self.reading != Reading::Bytes
+        self.reading != ReadingMode::Bytes
     }
 
     /// Parses MSH-18, which may list several sets. Text begins in the first set other than ASCII, and escape sequences
@@ -71,7 +71,7 @@ impl Charset {
         let names = field.split(|byte| *byte == repetition);
         names.filter_map(Self::named).reduce(|first, next| Self {
             reading: match first.reading {
-                Reading::Bytes => next.reading,
+                ReadingMode::Bytes => next.reading,
                 reading => reading,
             },
             encoding: first.encoding.or(next.encoding),
@@ -98,11 +98,11 @@ impl Charset {
         };
         let declared = || strictly(self.encoding?);
         match self.reading {
-            Reading::Bytes => utf_8.or_else(declared).or_else(|| strictly(WINDOWS_1252)),
-            Reading::Iso2022 if text.contains(&ESCAPE) || text.contains(&SHIFT_OUT) => {
+            ReadingMode::Bytes => utf_8.or_else(declared).or_else(|| strictly(WINDOWS_1252)),
+            ReadingMode::Iso2022 if text.contains(&ESCAPE) || text.contains(&SHIFT_OUT) => {
                 strictly(ISO_2022_JP).map(|text| with_ascii_delimiters(&text).into())
             }
-            Reading::Iso2022 | Reading::Decoded(_) => declared().or(utf_8),
+            ReadingMode::Iso2022 | ReadingMode::Decoded(_) => declared().or(utf_8),
         }
     }
 
@@ -127,7 +127,7 @@ impl Charset {
     }
 }
 
-impl Reading {
+impl ReadingMode {
     /// All modes in which a separator byte may be part of a multibyte character.
     pub(crate) const MULTIPLE_BYTES: [Self; 5] = [
         Self::Iso2022,
@@ -174,7 +174,7 @@ pub fn is_utf16(text: &[u8]) -> bool {
 pub(crate) struct Pieces<'a> {
     rest: Option<&'a [u8]>,
     separator: u8,
-    reading: Reading,
+    reading: ReadingMode,
 }
 
 impl<'a> Iterator for Pieces<'a> {
@@ -300,7 +300,7 @@ mod tests {
             "ISO IR6",
             "EUC-JP",
         ] {
-            assert_eq!(named(name).reading, Reading::Bytes, "{name}");
+            assert_eq!(named(name).reading, ReadingMode::Bytes, "{name}");
             assert_eq!(split(name, b"A|\xc3\x7c|C"), 4, "{name}");
         }
         for name in ["", "nonsense", "UTF-16", "8859/99"] {
@@ -311,10 +311,10 @@ mod tests {
     #[test]
     fn msh_18_may_name_several_sets() {
         let declared = |field: &str| Charset::declared(field.as_bytes(), b'~');
-        assert_eq!(declared("~ISO IR87").unwrap().reading, Reading::Iso2022);
+        assert_eq!(declared("~ISO IR87").unwrap().reading, ReadingMode::Iso2022);
         assert_eq!(
             declared("ISO IR6~ISO IR87").unwrap().reading,
-            Reading::Iso2022
+            ReadingMode::Iso2022
         );
         assert_eq!(declared("8859/1~"), Some(named("8859/1")));
         assert_eq!(declared(""), None);
@@ -335,7 +335,7 @@ mod tests {
     proptest! {
         #[test]
         fn pieces_and_separators_are_the_text(text in proptest::collection::vec(any::<u8>(), 0..60)) {
-            for reading in Reading::MULTIPLE_BYTES.into_iter().chain([Reading::Bytes]) {
+            for reading in ReadingMode::MULTIPLE_BYTES.into_iter().chain([ReadingMode::Bytes]) {
                 let pieces: Vec<_> = reading.split(&text, b'|').collect();
                 prop_assert_eq!(pieces.join(&b'|'), text.clone());
             }

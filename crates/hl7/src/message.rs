@@ -8,34 +8,34 @@
 //! Segments end in CR, LF or CRLF, which may be mixed. A line that is not a segment, such as free text after a line
 //! break, is treated as a segment with an unknown name and so ignored.
 
-use crate::charset::{Charset, Pieces, Reading};
+use crate::charset::{Charset, Pieces, ReadingMode};
 use crate::msh::{self, EncodingCharacters, Msh, MshError, from_header, is_segment_end};
 
 /// A message and its separators. Anything before its header (a byte order mark, blanks) is left out.
 #[derive(Clone, Copy)]
-pub struct Message<'a> {
+pub struct Hl7Message<'a> {
     bytes: &'a [u8],
     msh: Msh<'a>,
 }
 
 /// One segment, without its terminator.
 #[derive(Clone, Copy)]
-pub struct Segment<'a> {
+pub struct Hl7Segment<'a> {
     bytes: &'a [u8],
     separator: u8,
     encoding: EncodingCharacters,
-    reading: Reading,
+    reading: ReadingMode,
 }
 
 /// One field as raw bytes, neither unescaped nor decoded.
 #[derive(Clone, Copy)]
-pub struct Field<'a> {
+pub struct Hl7Field<'a> {
     bytes: &'a [u8],
     encoding: EncodingCharacters,
-    reading: Reading,
+    reading: ReadingMode,
 }
 
-impl<'a> Message<'a> {
+impl<'a> Hl7Message<'a> {
     /// Parses only the header. The other segments are scanned on demand.
     ///
     /// # Errors
@@ -61,14 +61,14 @@ impl<'a> Message<'a> {
     }
 
     /// Returns all segments in order, beginning with MSH. Empty lines are skipped.
-    pub fn segments(&self) -> impl Iterator<Item = Segment<'a>> + use<'a> {
+    pub fn segments(&self) -> impl Iterator<Item = Hl7Segment<'a>> + use<'a> {
         let separator = self.msh.field_separator();
         let encoding = self.msh.encoding_characters();
         let reading = self.msh.reading();
         self.bytes
             .split(|byte| is_segment_end(*byte))
             .filter(|bytes| !bytes.is_empty())
-            .map(move |bytes| Segment {
+            .map(move |bytes| Hl7Segment {
                 bytes,
                 separator,
                 encoding,
@@ -77,19 +77,22 @@ impl<'a> Message<'a> {
     }
 
     /// Returns all segments with the given name, in order.
-    pub fn named(&self, name: &'static str) -> impl Iterator<Item = Segment<'a>> + use<'a> {
+    pub fn segments_named(
+        &self,
+        name: &'static str,
+    ) -> impl Iterator<Item = Hl7Segment<'a>> + use<'a> {
         self.segments()
             .filter(move |segment| segment.name() == name.as_bytes())
     }
 
     /// Returns the first segment with the given name.
-    pub fn first(&self, name: &'static str) -> Option<Segment<'a>> {
-        self.named(name).next()
+    pub fn first(&self, name: &'static str) -> Option<Hl7Segment<'a>> {
+        self.segments_named(name).next()
     }
 
     /// Returns field `number` of the first segment named `segment`, which may be MSH; `None` if there is no such
     /// segment.
-    pub fn field(&self, segment: &str, number: usize) -> Option<Field<'a>> {
+    pub fn field(&self, segment: &str, number: usize) -> Option<Hl7Field<'a>> {
         let mut segments = self.segments();
         let found = segments.find(|found| found.name() == segment.as_bytes())?;
         // MSH-1 is the separator itself, so the fields of MSH are shifted by one.
@@ -107,12 +110,12 @@ impl<'a> Message<'a> {
     }
 
     /// Returns true if the last segment has a terminator, which some senders omit.
-    pub fn is_ended(&self) -> bool {
+    pub fn has_final_terminator(&self) -> bool {
         self.bytes.last().is_some_and(|byte| is_segment_end(*byte))
     }
 }
 
-impl<'a> Segment<'a> {
+impl<'a> Hl7Segment<'a> {
     /// Name of the segment: everything before the first separator.
     pub fn name(&self) -> &'a [u8] {
         self.pieces().next().unwrap_or_default()
@@ -123,10 +126,10 @@ impl<'a> Segment<'a> {
     }
 
     /// All fields after the name, in order. For MSH, the first one is MSH-2.
-    pub fn fields(&self) -> impl Iterator<Item = Field<'a>> + use<'a> {
+    pub fn fields(&self) -> impl Iterator<Item = Hl7Field<'a>> + use<'a> {
         let encoding = self.encoding;
         let reading = self.reading;
-        self.pieces().skip(1).map(move |bytes| Field {
+        self.pieces().skip(1).map(move |bytes| Hl7Field {
             bytes,
             encoding,
             reading,
@@ -135,8 +138,8 @@ impl<'a> Segment<'a> {
 
     /// Field `number`, empty where the segment ends before it. Not for MSH, whose numbers are shifted by one: see
     /// [`Msh::field`].
-    pub fn field(&self, number: usize) -> Field<'a> {
-        Field {
+    pub fn field(&self, number: usize) -> Hl7Field<'a> {
+        Hl7Field {
             bytes: self.pieces().nth(number).unwrap_or_default(),
             encoding: self.encoding,
             reading: self.reading,
@@ -144,7 +147,7 @@ impl<'a> Segment<'a> {
     }
 }
 
-impl<'a> Field<'a> {
+impl<'a> Hl7Field<'a> {
     /// Returns the field's bytes, neither unescaped nor decoded.
     pub fn raw(&self) -> &'a [u8] {
         self.bytes
@@ -156,12 +159,12 @@ impl<'a> Field<'a> {
     }
 
     /// Returns the repetitions of the field. A field that does not repeat yields one item, which may be empty.
-    pub fn repetitions(&self) -> impl Iterator<Item = Field<'a>> + use<'a> {
+    pub fn repetitions(&self) -> impl Iterator<Item = Hl7Field<'a>> + use<'a> {
         let encoding = self.encoding;
         let reading = self.reading;
         reading
             .split(self.bytes, encoding.repetition)
-            .map(move |bytes| Field {
+            .map(move |bytes| Hl7Field {
                 bytes,
                 encoding,
                 reading,
@@ -193,7 +196,7 @@ mod tests {
             let text = format!(
                 "MSH|^~\\&|A{end}PID|1||77^^^MR~88^^^XX||DOE^JANE{end}free text{end}OBR|1{end}OBR|2"
             );
-            let message = Message::read(text.as_bytes()).unwrap();
+            let message = Hl7Message::read(text.as_bytes()).unwrap();
             let names: Vec<_> = message.segments().map(|segment| segment.name()).collect();
             assert_eq!(names, [&b"MSH"[..], b"PID", b"free text", b"OBR", b"OBR"]);
             let identifier = message.first("PID").unwrap().field(3);
@@ -204,25 +207,29 @@ mod tests {
             assert_eq!(identifier.component(0), b"");
             assert_eq!(identifier.repetitions().nth(1).unwrap().component(1), b"88");
             assert!(message.first("PID").unwrap().field(30).is_blank());
-            assert_eq!(message.named("OBR").count(), 2);
+            assert_eq!(message.segments_named("OBR").count(), 2);
             assert_eq!(message.segment_end(), end.as_bytes());
-            assert!(!message.is_ended());
+            assert!(!message.has_final_terminator());
         }
     }
 
     #[test]
     fn a_header_alone_counts_as_ended_by_a_carriage_return() {
-        let message = Message::read(b"MSH|^~\\&|A").unwrap();
+        let message = Hl7Message::read(b"MSH|^~\\&|A").unwrap();
         assert_eq!(message.segment_end(), b"\r");
-        assert!(!message.is_ended());
-        assert!(Message::read(b"MSH|^~\\&|A\r").unwrap().is_ended());
+        assert!(!message.has_final_terminator());
+        assert!(
+            Hl7Message::read(b"MSH|^~\\&|A\r")
+                .unwrap()
+                .has_final_terminator()
+        );
     }
 
     proptest! {
         #[test]
         fn no_bytes_make_the_view_panic(tail in "[A-Z0-9|^~\r\n\\\\&\u{0}-\u{ff}]{0,200}") {
             let text = format!("MSH|^~\\&|{tail}");
-            let message = Message::read(text.as_bytes()).unwrap();
+            let message = Hl7Message::read(text.as_bytes()).unwrap();
             for segment in message.segments() {
                 for number in 0..12 {
                     let field = segment.field(number);

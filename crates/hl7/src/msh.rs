@@ -17,7 +17,7 @@ use std::fmt;
 
 use uuid::Uuid;
 
-use crate::charset::{BYTE_ORDER_MARK, Charset, Pieces, Reading, is_utf16};
+use crate::charset::{BYTE_ORDER_MARK, Charset, Pieces, ReadingMode, is_utf16};
 
 /// Namespace of the message ids derived from HL7 headers: UUIDv5 of the DNS name `hl7.ordo.invalid`.
 ///
@@ -285,9 +285,9 @@ impl<'a> Msh<'a> {
             // A header of printable ASCII is split the same way in every character set.
             said
         } else {
-            let multibyte = Reading::MULTIPLE_BYTES.into_iter().find_map(declared);
+            let multibyte = ReadingMode::MULTIPLE_BYTES.into_iter().find_map(declared);
             // If no multibyte set finds an MSH-18 that names it, the header is scanned byte by byte.
-            let reading = Reading::Bytes;
+            let reading = ReadingMode::Bytes;
             multibyte.or(said.map(|said| Charset { reading, ..said }))
         };
         found.or(otherwise).unwrap_or(Charset::ASCII)
@@ -323,7 +323,7 @@ impl<'a> Msh<'a> {
     }
 
     /// Returns how the message's character set is scanned for separators.
-    pub fn reading(&self) -> Reading {
+    pub fn reading(&self) -> ReadingMode {
         self.charset.reading
     }
 

@@ -16,16 +16,16 @@ mod uploader;
 pub(crate) use mark_watcher::MarkWatcher;
 pub(crate) use snapshot::BackupSnapshot;
 
-use crate::backup_status::{BackupStatus, Observation};
+use crate::backup_status::{BackupObservation, BackupStatus};
 use crate::context::Context;
 use crate::error::ServeError;
-use crate::limits::{RESOURCES_ANSWERED_WITHIN, RESOURCES_ASKED_EVERY};
+use crate::limits::{RESOURCE_POLL_INTERVAL, RESOURCE_POLL_TIMEOUT};
 use crate::metrics::gauge_of;
 use archiver::Archiver;
-use checker::Checker;
+use checker::RepositoryChecker;
 use futures_util::future::{join, join3};
 use openraft::async_runtime::WatchReceiver;
-use ordo_backup::{Repository, Writer};
+use ordo_backup::{Repository, RepositoryWriter};
 use ordo_storage::log::Log;
 use ordo_storage::{LogError, StoreError};
 use scheduler::Scheduler;
@@ -37,7 +37,7 @@ use uploader::Uploader;
 /// Interval at which the backup tasks poll for work.
 const TICK: Duration = Duration::from_millis(100);
 /// Timeout for finding out whether the repository is encrypted.
-const ENCRYPTION_KNOWN_WITHIN: Duration = Duration::from_secs(180);
+const ENCRYPTION_QUERY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Niceness of the archiver's thread. The priority is lowered only slightly, because the archive must keep up with full
 /// load, and archiving takes the same CPU time at any priority.
 const ARCHIVE_NICENESS: i32 = 2;
@@ -54,7 +54,7 @@ pub(crate) enum BackupError {
     #[error(transparent)]
     Log(#[from] LogError),
     #[error("the repository did not respond within {} s", .0.as_secs())]
-    Silent(Duration),
+    TimedOut(Duration),
     #[error("it cannot reach a leader with a quorum: {0}")]
     NoLeader(String),
     #[error("{0}")]
@@ -90,7 +90,7 @@ pub(crate) enum BackupError {
 
 impl BackupError {
     /// Converts the status of a failed call to the leader. `Unimplemented` means that the leader runs an older version.
-    pub(crate) fn not_forwarded(status: &tonic::Status) -> Self {
+    pub(crate) fn from_forward_failure(status: &tonic::Status) -> Self {
         let text = status.message().to_owned();
         match status.code() {
             tonic::Code::Unimplemented => Self::OldLeader(text),
@@ -99,7 +99,7 @@ impl BackupError {
     }
 
     /// Returns the error message followed by its chain of causes, omitting causes that the text already contains.
-    fn text(&self) -> String {
+    fn text_with_causes(&self) -> String {
         let mut text = self.to_string();
         let causes = std::iter::successors(self.source(), |&cause| cause.source());
         for cause in causes.map(ToString::to_string) {
@@ -141,7 +141,8 @@ pub(crate) async fn run(
         uploader("ordo-archive", ARCHIVE_NICENESS)?,
     );
     let scheduler = Scheduler::new(&context, status, uploader("ordo-backup", BACKUP_NICENESS)?);
-    let checker = Checker::new(&context, status, uploader("ordo-check", ARCHIVE_NICENESS)?);
+    let checker =
+        RepositoryChecker::new(&context, status, uploader("ordo-check", ARCHIVE_NICENESS)?);
     let others = join3(
         observe(&context, status, &log),
         scheduler.run(),
@@ -161,8 +162,8 @@ async fn observe(context: &Context, status: &BackupStatus, log: &Log) {
             let own = metrics.membership_config.get_node(&metrics.id);
             (metrics.current_leader, own.is_some())
         };
-        let hears_leader = leader.is_some() && !context.resources.is_apart(&context.raft);
-        status.observe(Observation {
+        let hears_leader = leader.is_some() && !context.resources.is_out_of_touch(&context.raft);
+        status.observe(BackupObservation {
             leader,
             log_first_index: log.bounds().first,
             committed_index: log.committed(),
@@ -186,10 +187,10 @@ async fn refuse_plaintext(
     if !status.config.lacks_keys() {
         return Ok(());
     }
-    let ask = |writer: Writer| async move { Ok(writer.directory().encryption().await?) };
+    let ask = |writer: RepositoryWriter| async move { Ok(writer.directory().encryption().await?) };
     let reason = match status.encrypting_node() {
         Some(node_id) => Some(format!("node {node_id} encrypts its backups")),
-        None if asks_repository => uploader.run(ENCRYPTION_KNOWN_WITHIN, ask).await?,
+        None if asks_repository => uploader.run(ENCRYPTION_QUERY_TIMEOUT, ask).await?,
         None => None,
     };
     reason.map_or(Ok(()), |reason| Err(BackupError::Unencrypted(reason)))
@@ -197,12 +198,12 @@ async fn refuse_plaintext(
 
 /// Returns the time within which every running member has answered a status poll, and so has delivered its backup
 /// report. Zero in a single-node cluster.
-fn exchange_time(context: &Context) -> Duration {
+fn report_exchange_time(context: &Context) -> Duration {
     let metrics = context.raft.metrics();
     let is_alone = metrics.borrow_watched().membership_config.nodes().count() == 1;
     if is_alone {
         Duration::ZERO
     } else {
-        2 * RESOURCES_ASKED_EVERY + RESOURCES_ANSWERED_WITHIN
+        2 * RESOURCE_POLL_INTERVAL + RESOURCE_POLL_TIMEOUT
     }
 }

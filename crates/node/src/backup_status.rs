@@ -17,10 +17,10 @@ pub(crate) use mark::{mark_from_proto, mark_to_proto};
 
 use crate::checks::settings;
 use crate::config::BackupConfig;
-use crate::limits::RESOURCES_OLD;
+use crate::limits::RESOURCES_STALE_AFTER;
 use crate::metrics::Metrics;
-use crate::resources::disk_space::Space;
-use check::Checks;
+use crate::resources::disk_space::DiskMeasurement;
+use check::RepositoryCheckState;
 use ordo_backup::CLOCK_SKEW_MS_MAX;
 use ordo_storage::log::Log;
 use ordo_wire::internal::v1::{BackupReport, GetRoomResponse, SharedSetting};
@@ -38,7 +38,7 @@ const ERROR_CHARS_MAX: usize = 600;
 
 /// The status of backups on a node that has a `[backup]` section.
 pub(crate) struct BackupStatus {
-    own: u64,
+    node_id: u64,
     pub(crate) config: BackupConfig,
     /// The repository location (`config.to`), in the form in which nodes compare their settings.
     repository: SharedSetting,
@@ -72,12 +72,12 @@ struct State {
     /// there, so a jump of the wall clock does not affect the schedule. `None` if the backup's timestamp is in the
     /// future and no node has measured its age.
     backup_age: Option<(Duration, Instant)>,
-    checks: Checks,
+    checks: RepositoryCheckState,
 }
 
 /// The node's Raft and log state as far as backups need it, sampled several times a second.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Observation {
+pub(crate) struct BackupObservation {
     pub(crate) leader: Option<u64>,
     pub(crate) log_first_index: u64,
     pub(crate) committed_index: Option<u64>,
@@ -88,7 +88,7 @@ pub(crate) struct Observation {
 
 /// The part of the log that must not be purged because it is not archived yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Retained {
+pub(crate) struct RetainedLog {
     pub(crate) first_index: u64,
     pub(crate) bytes: u64,
 }
@@ -99,7 +99,7 @@ impl BackupStatus {
         (state.report.location, state.report.history) = (config.to.to_string(), 1);
         (state.report.can_check, state.report.encrypts) = (true, config.has_keys());
         Self {
-            own,
+            node_id: own,
             repository: settings::repository(&config),
             config,
             metrics,
@@ -113,7 +113,7 @@ impl BackupStatus {
     }
 
     /// Records this node's current Raft and log state, expires stale reports of other members, and updates the metrics.
-    pub(crate) fn observe(&self, seen: Observation) {
+    pub(crate) fn observe(&self, seen: BackupObservation) {
         let mut state = self.lock();
         (state.leader, state.wall_ms) = (seen.leader, seen.wall_ms);
         state.report.log_first_index = seen.log_first_index;
@@ -121,9 +121,9 @@ impl BackupStatus {
         state.report.is_connected = seen.is_connected;
         state
             .others
-            .retain(|_, (_, at)| at.elapsed() < RESOURCES_OLD);
+            .retain(|_, (_, at)| at.elapsed() < RESOURCES_STALE_AFTER);
         state.sample();
-        state.follow_checks();
+        state.remember_latest_check();
         if !state.is_due(&self.config) {
             (state.due_since, state.backup_error) = (None, None);
         } else if seen.is_connected {
@@ -171,22 +171,28 @@ impl BackupStatus {
     /// Returns the id of a node that uses the same repository as this node and encrypts its backups, if there is one.
     pub(crate) fn encrypting_node(&self) -> Option<u64> {
         let state = self.lock();
-        let found = state.reports(self.own).find(|(_, report)| report.encrypts);
+        let found = state
+            .reports(self.node_id)
+            .find(|(_, report)| report.encrypts);
         found.map(|(node_id, _)| node_id)
     }
 
     /// Returns the unarchived part of the log, which must not be purged. Returns `None` if that part exceeds the
     /// retention limit, and so is no longer protected.
-    pub(crate) fn retained(&self, log: &Log, space: Option<&Space>) -> Option<Retained> {
+    pub(crate) fn retained(
+        &self,
+        log: &Log,
+        space: Option<&DiskMeasurement>,
+    ) -> Option<RetainedLog> {
         let first_index = self.archive_next_index().unwrap_or(0);
         let bytes = log.bytes_from(first_index);
-        (bytes <= self.retained_bytes_max(space)).then_some(Retained { first_index, bytes })
+        (bytes <= self.retained_bytes_max(space)).then_some(RetainedLog { first_index, bytes })
     }
 
     /// Returns the maximum bytes of unarchived log to retain. This is `backup.unarchived_bytes`, reduced when disk
     /// space is short so that the retained log takes no more space than remains for ingest. The reduction stops at one
     /// log segment, since a purge cannot free less.
-    pub(crate) fn retained_bytes_max(&self, space: Option<&Space>) -> u64 {
+    pub(crate) fn retained_bytes_max(&self, space: Option<&DiskMeasurement>) -> u64 {
         let fits = space.map_or(u64::MAX, |space| space.headroom().max(space.limits.segment));
         self.config.unarchived_bytes.min(fits)
     }
@@ -198,7 +204,7 @@ impl BackupStatus {
     }
 
     /// Records where this node has seen the archive end, and the last gap before that point.
-    pub(crate) fn archived(&self, next_index: u64, gap: Option<ArchiveGap>) {
+    pub(crate) fn record_archive_end(&self, next_index: u64, gap: Option<ArchiveGap>) {
         let mut state = self.lock();
         state.unchecked_gap = state.unchecked_gap.max(gap.map(|gap| gap.last_index));
         state.learn_archive(Some(next_index), gap);
@@ -208,7 +214,7 @@ impl BackupStatus {
     /// The nodes' reports name such a backup, but it may have been lost along with the gap's entries.
     pub(crate) fn gap_to_check(&self) -> Option<u64> {
         let state = self.lock();
-        let is_settled = !state.is_due(&self.config) && state.running_on(self.own).is_none();
+        let is_settled = !state.is_due(&self.config) && state.running_on(self.node_id).is_none();
         if is_settled && state.report.is_connected {
             state.unchecked_gap
         } else {
@@ -218,7 +224,7 @@ impl BackupStatus {
 
     /// Records that the repository has a backup through `last_index`, which settles any gap that ends at or before that
     /// index.
-    pub(crate) fn gap_checked(&self, last_index: u64) {
+    pub(crate) fn clear_gap_through(&self, last_index: u64) {
         self.lock()
             .unchecked_gap
             .take_if(|index| *index <= last_index);
@@ -238,25 +244,25 @@ impl BackupStatus {
     /// Returns the lowest id among the nodes that have the committed entry at `index`. That node archives the entry if
     /// the leader lacks it, as after installing a snapshot.
     pub(crate) fn holder_of(&self, index: u64) -> Option<u64> {
-        self.lock().holder_of(self.own, index)
+        self.lock().holder_of(self.node_id, index)
     }
 
     /// Returns true if the leader's log lacks the next entry to archive, and this node should archive in the leader's
     /// place.
-    pub(crate) fn stands_in(&self) -> bool {
+    pub(crate) fn is_stand_in_archiver(&self) -> bool {
         let state = self.lock();
         let Some(next) = state.report.archive_next_index else {
             return false;
         };
-        let mut reports = state.reports(self.own);
+        let mut reports = state.reports(self.node_id);
         reports
             .any(|(node_id, report)| Some(node_id) == state.leader && report.log_first_index > next)
-            && state.holder_of(self.own, next) == Some(self.own)
+            && state.holder_of(self.node_id, next) == Some(self.node_id)
     }
 
     /// Records the error of this node's last attempt to archive, or `None` after a success.
     pub(crate) fn set_archive_error(&self, error: Option<&str>) {
-        let sentence = error.map(|error| self.sentence("cannot archive the log", error));
+        let sentence = error.map(|error| self.describe_error("cannot archive the log", error));
         self.lock().report.archive_error = sentence.unwrap_or_default();
     }
 
@@ -274,7 +280,7 @@ impl BackupStatus {
     /// Returns true if this node should take the next backup, and no node is taking one. Followers are preferred to the
     /// leader. Among them, the node that took the last backup is preferred, because its files are already in the
     /// repository.
-    pub(crate) fn is_chosen(&self) -> bool {
+    pub(crate) fn is_chosen_for_backup(&self) -> bool {
         let state = self.lock();
         let last = state.report.last_backup.map(|backup| backup.node_id);
         // Nodes of older versions do not know about damage, histories or requested backups, so they are not eligible in
@@ -283,8 +289,8 @@ impl BackupStatus {
         let wanted =
             state.report.backup_wanted_index > state.report.last_backup.map(|backup| backup.index);
         let needs_history = state.report.history > 1 || wanted;
-        let able = state.reports(self.own).filter(|(node_id, report)| {
-            let is_apart = *node_id == self.own && state.checks.is_apart;
+        let able = state.reports(self.node_id).filter(|(node_id, report)| {
+            let is_apart = *node_id == self.node_id && state.checks.sees_other_repository;
             report.is_connected
                 && !report.is_backing_off
                 && !is_apart
@@ -294,7 +300,7 @@ impl BackupStatus {
         let best = able
             .map(|(node_id, _)| node_id)
             .min_by_key(|id| (Some(*id) == state.leader, Some(*id) != last, *id));
-        best == Some(self.own) && state.running_on(self.own).is_none()
+        best == Some(self.node_id) && state.running_on(self.node_id).is_none()
     }
 
     /// Returns the newest backup that this node knows of.
@@ -303,7 +309,7 @@ impl BackupStatus {
     }
 
     /// Records a backup that is in the repository. `age` is given if this node has measured it.
-    pub(crate) fn backed_up(&self, backup: LastBackup, age: Option<Duration>) {
+    pub(crate) fn record_backup(&self, backup: LastBackup, age: Option<Duration>) {
         self.lock().learn_backup(backup, age);
     }
 
@@ -315,7 +321,7 @@ impl BackupStatus {
     /// Records a failed backup. This node is not chosen for another backup until [`Self::end_backoff`] is called.
     pub(crate) fn backup_failed(&self, error: &str) {
         let mut state = self.lock();
-        state.backup_error = Some(self.sentence("cannot take a full backup", error));
+        state.backup_error = Some(self.describe_error("cannot take a full backup", error));
         (state.report.is_running, state.report.is_backing_off) = (false, true);
     }
 
@@ -325,11 +331,11 @@ impl BackupStatus {
 
     /// Records a failed prune. The error is shown until the next backup.
     pub(crate) fn prune_failed(&self, error: &str) {
-        self.lock().prune_error = Some(self.sentence("cannot prune old backups", error));
+        self.lock().prune_error = Some(self.describe_error("cannot prune old backups", error));
     }
 
-    fn sentence(&self, what: &str, error: &str) -> String {
-        format!("node {} {what}: {}", self.own, printable(error))
+    fn describe_error(&self, what: &str, error: &str) -> String {
+        format!("node {} {what}: {}", self.node_id, printable(error))
     }
 }
 
@@ -343,7 +349,7 @@ impl State {
         let error = self.backup_error.as_ref().or(self.prune_error.as_ref());
         BackupReport {
             backup_error: error.cloned().unwrap_or_default(),
-            is_backing_off: self.report.is_backing_off || self.checks.is_apart,
+            is_backing_off: self.report.is_backing_off || self.checks.sees_other_repository,
             last_backup_age_ms: self.backup_age_ms(),
             check: self.own_check(),
             ..self.report.clone()

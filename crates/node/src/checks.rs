@@ -11,8 +11,8 @@ mod gateways;
 pub(crate) mod settings;
 pub(crate) mod startup;
 
-use crate::limits::RESOURCES_OLD;
-use clocks::Offset;
+use crate::limits::RESOURCES_STALE_AFTER;
+use clocks::ClockOffset;
 use cut_off_clients::CutOffClients;
 use gateways::GatewayWarnings;
 use ordo_wire::internal::v1::{GetRoomResponse, SharedSetting};
@@ -22,37 +22,37 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 /// The latest results of this node's health checks.
-pub(crate) struct Checks {
+pub(crate) struct NodeHealthChecks {
     node_id: u64,
-    state: Mutex<State>,
+    state: Mutex<CheckResults>,
     pub(crate) cut_off_clients: CutOffClients,
     pub(crate) gateways: GatewayWarnings,
 }
 
 #[derive(Default)]
-struct State {
+struct CheckResults {
     settings: Vec<SharedSetting>,
     /// Why this node would not start again with its configuration on disk; `None` if it would.
-    startup: Option<String>,
+    startup_problem: Option<String>,
     configured_peers: Option<Vec<u64>>,
     log_ahead_ms: Option<u64>,
     provider_error: Option<String>,
     /// The deadline by which dropped message contents must be erased from disk, and a text that says what the erasure
     /// is waiting for.
     erasure: Option<(Instant, String)>,
-    others: BTreeMap<u64, Answer>,
+    others: BTreeMap<u64, PeerCheckReport>,
 }
 
 /// The settings and clock offset from another node's latest response to this node's poll.
-struct Answer {
+struct PeerCheckReport {
     at: Instant,
     settings: Vec<SharedSetting>,
     /// The difference between the other node's wall clock and this node's; `None` if the other node does not send its
     /// time.
-    offset: Option<Offset>,
+    offset: Option<ClockOffset>,
 }
 
-impl Checks {
+impl NodeHealthChecks {
     pub(crate) fn new(node_id: u64) -> Self {
         Self {
             node_id,
@@ -69,14 +69,14 @@ impl Checks {
 
     /// Stores this node's settings, and the reason why the node would not start again, if any. Logs every change of
     /// that reason.
-    pub(crate) fn set_own(&self, settings: Vec<SharedSetting>, startup: Option<String>) {
+    pub(crate) fn set_local_results(&self, settings: Vec<SharedSetting>, startup: Option<String>) {
         let mut state = self.lock();
         match &startup {
-            _ if startup == state.startup => {}
+            _ if startup == state.startup_problem => {}
             Some(text) => tracing::error!("{text}"),
             None => tracing::info!("this node would start with its configuration again"),
         }
-        (state.settings, state.startup) = (settings, startup);
+        (state.settings, state.startup_problem) = (settings, startup);
     }
 
     /// Stores how far the log's time is ahead of this leader's wall clock, which gives new entries timestamps in the
@@ -120,10 +120,10 @@ impl Checks {
     /// Stores another node's response to a poll. `asked_ms` has this node's wall-clock times just before the request
     /// and just after the response.
     pub(crate) fn receive(&self, node_id: u64, answer: &GetRoomResponse, asked_ms: [u64; 2]) {
-        let answer = Answer {
+        let answer = PeerCheckReport {
             at: Instant::now(),
             settings: answer.settings.clone(),
-            offset: Offset::measure(answer.wall_clock_ms, asked_ms),
+            offset: ClockOffset::measure(answer.wall_clock_ms, asked_ms),
         };
         self.lock().others.insert(node_id, answer);
     }
@@ -151,7 +151,7 @@ impl Checks {
 
     /// Returns true if this node would fail to restart with its configuration on disk.
     pub(crate) fn would_not_start(&self) -> bool {
-        self.lock().startup.is_some()
+        self.lock().startup_problem.is_some()
     }
 
     /// Returns the largest difference between this node's wall clock and another node's clock or the log's time.
@@ -177,7 +177,7 @@ impl Checks {
         let provider = self.provider_problem();
         problems.extend(provider.map(|text| Kind::IdentityProvider.problem(text)));
         let state = self.lock();
-        let startup = state.startup.iter();
+        let startup = state.startup_problem.iter();
         problems.extend(startup.map(|text| Kind::ConfigurationFile.problem(text)));
         let others = state.others.iter();
         let clocks = others.filter_map(|(id, other)| other.offset?.sentence(self.node_id, *id));
@@ -187,11 +187,11 @@ impl Checks {
     }
 
     /// Locks the results, and first evicts the reports of nodes that have stopped responding.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, CheckResults> {
         let mut state = self.state.lock();
         state
             .others
-            .retain(|_, other| other.at.elapsed() < RESOURCES_OLD);
+            .retain(|_, other| other.at.elapsed() < RESOURCES_STALE_AFTER);
         state
     }
 }
@@ -203,8 +203,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn neither_an_older_node_nor_one_that_has_stopped_answering_differs() {
         let keep = |value| vec![settings::setting("backup.keep", value)];
-        let checks = Checks::new(1);
-        checks.set_own(keep("7"), None);
+        let checks = NodeHealthChecks::new(1);
+        checks.set_local_results(keep("7"), None);
         checks.receive(2, &GetRoomResponse::default(), [90_000; 2]);
         assert_eq!(checks.problems(), []);
 
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(kinds, [Kind::SettingsDiffer, Kind::ClocksDiffer]);
         assert_eq!(checks.clock_difference_ms(), 60_000);
 
-        tokio::time::advance(RESOURCES_OLD).await;
+        tokio::time::advance(RESOURCES_STALE_AFTER).await;
         assert_eq!(checks.problems(), []);
     }
 }

@@ -3,24 +3,24 @@
 mod readiness;
 mod slices;
 
-pub(crate) use slices::Slice;
+pub(crate) use slices::TimeSlice;
 
 use crate::access::Gate;
 use crate::backup_status::BackupStatus;
 use crate::config::Config;
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use crate::ids::draw_uuid;
 use crate::leader::{self, LeaderView};
-use crate::membership::Membership;
+use crate::membership::MembershipManager;
 use crate::metrics::Metrics;
 use crate::overview::Overview;
 use crate::proposer::{Proposer, WallClock};
 use crate::raft::{Forwarder, Peers, Raft};
 use crate::resources::admission::Admission;
 use crate::resources::cluster::ClusterResources;
-use crate::transport::security::Security;
+use crate::transport::security::TransportSecurity;
 use ordo_core::Rules;
-use ordo_storage::{Driver, MachineHandle, StateStore};
+use ordo_storage::{MachineHandle, StateStore, WorkDriver};
 use ordo_wire::lease::BEGIN_WITHIN;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -42,7 +42,7 @@ pub struct Context {
     /// The node's configuration.
     pub config: Arc<Config>,
     /// This node's identity and data directory.
-    pub identity: Arc<Identity>,
+    pub identity: Arc<NodeIdentity>,
     /// The handle to this node's Raft instance.
     pub raft: Raft,
     /// The rules for the checks that the leader makes before proposing. Only simulations override the defaults.
@@ -66,7 +66,7 @@ pub struct Context {
     /// The status of backups and of the log archive; `None` without a `[backup]` section.
     pub(crate) backups: Option<Arc<BackupStatus>>,
     /// The cluster's membership.
-    pub cluster: Arc<Membership>,
+    pub cluster: Arc<MembershipManager>,
     /// Counters and gauges.
     pub metrics: Arc<Metrics>,
     /// Data for the status pages: the cached survey of all interfaces, the open streams and recent activity.
@@ -80,7 +80,7 @@ pub struct Context {
     /// Authenticates callers.
     pub(crate) gate: Arc<Gate>,
     /// The TLS state of the node's ports.
-    pub(crate) security: Arc<Security>,
+    pub(crate) security: Arc<TransportSecurity>,
     /// Cancelled when the node begins to shut down, which ends all client streams.
     pub stop: CancellationToken,
     /// Cancelled together with `stop`, or earlier if the node first hands over its leadership. From then on the node
@@ -94,9 +94,9 @@ pub struct Context {
 
 /// A type-erased query result. Erasing the type means that the channel or task which carries the result is compiled
 /// once, and not once per query.
-struct Erased(Box<dyn Any + Send>);
+struct ErasedQueryResult(Box<dyn Any + Send>);
 
-impl Erased {
+impl ErasedQueryResult {
     fn new(result: impl Any + Send) -> Self {
         Self(Box::new(result))
     }
@@ -113,14 +113,14 @@ impl Context {
         &self,
         question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,
     ) -> Option<T> {
-        let question = Box::new(move |view: LeaderView<'_>| Erased::new(question(view)));
+        let question = Box::new(move |view: LeaderView<'_>| ErasedQueryResult::new(question(view)));
         Some(self.ask_erased(question).await?.take())
     }
 
     async fn ask_erased(
         &self,
-        question: Box<dyn FnOnce(LeaderView<'_>) -> Erased + Send>,
-    ) -> Option<Erased> {
+        question: Box<dyn FnOnce(LeaderView<'_>) -> ErasedQueryResult + Send>,
+    ) -> Option<ErasedQueryResult> {
         let (answer, answered) = oneshot::channel();
         self.machine.send(leader::Event::Ask(Box::new(move |view| {
             // The caller may have been cancelled, in which case the result is dropped.
@@ -145,17 +145,17 @@ impl Context {
         readers: &Arc<Semaphore>,
         read: impl FnOnce(&StateStore) -> T + Send + 'static,
     ) -> Option<T> {
-        let read = Box::new(move |store: &StateStore| Erased::new(read(store)));
+        let read = Box::new(move |store: &StateStore| ErasedQueryResult::new(read(store)));
         Some(self.read_erased(readers, read).await?.take())
     }
 
     async fn read_erased(
         &self,
         readers: &Arc<Semaphore>,
-        read: Box<dyn FnOnce(&StateStore) -> Erased + Send>,
-    ) -> Option<Erased> {
+        read: Box<dyn FnOnce(&StateStore) -> ErasedQueryResult + Send>,
+    ) -> Option<ErasedQueryResult> {
         let store = self.store.clone();
-        if store.driver() == Driver::Tasks {
+        if store.driver() == WorkDriver::Tasks {
             return Some(read(&store));
         }
         let permit = Arc::clone(readers).acquire_owned().await.ok()?;
@@ -189,7 +189,11 @@ impl Context {
     pub(crate) fn may_deliver(&self) -> bool {
         let since = Instant::now().checked_sub(BEGIN_WITHIN);
         self.proposer.has_quorum()
-            && since.is_none_or(|since| self.peers.confirmations.reach(&self.raft, since))
+            && since.is_none_or(|since| {
+                self.peers
+                    .confirmations
+                    .is_confirmed_since(&self.raft, since)
+            })
     }
 
     /// Returns true if this node's state was found to differ from the state on which a majority agrees. A diverged

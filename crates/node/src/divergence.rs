@@ -9,11 +9,11 @@ mod rebuilding;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use rebuilding::Rebuilding;
+pub(crate) use rebuilding::LocalRebuild;
 
 use crate::identity::markers::{Diverged, Marker};
-use crate::identity::{Identity, IdentityError};
-use crate::limits::RESOURCES_OLD;
+use crate::identity::{IdentityError, NodeIdentity};
+use crate::limits::RESOURCES_STALE_AFTER;
 use ordo_storage::{Membership, StateHash};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{self, ClusterProblemKind as Kind};
@@ -29,26 +29,26 @@ const HASHES_KEPT: usize = 4;
 
 /// Tracks the state hashes of this node and the other members, and which nodes have diverged.
 pub(crate) struct Divergence {
-    identity: Arc<Identity>,
+    identity: Arc<NodeIdentity>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    own: Replica,
+    own: ReplicaHashes,
     /// True if `own.diverged_index` has been persisted in the file DIVERGED.
     is_stored: bool,
-    activity: Activity,
+    activity: HashActivity,
     /// True if this node wants a comparison of state hashes before the next periodic one.
     wants_comparison: bool,
-    others: BTreeMap<u64, Other>,
+    others: BTreeMap<u64, PeerHashes>,
     /// The last log index at which this node's hash matched a majority's, and when the match was found.
-    agreed: Option<(u64, Instant)>,
+    last_agreement: Option<(u64, Instant)>,
 }
 
 /// How this node currently handles the `HashState` commands in the log, which ask every node to hash its state.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Activity {
+pub(crate) enum HashActivity {
     /// Comparisons of state hashes are turned off in this node's configuration.
     #[default]
     Off,
@@ -59,7 +59,7 @@ pub(crate) enum Activity {
 }
 
 #[derive(Default)]
-struct Replica {
+struct ReplicaHashes {
     /// The node's most recent state hashes, oldest first.
     hashes: Vec<StateHash>,
     diverged_index: Option<u64>,
@@ -67,9 +67,9 @@ struct Replica {
 
 /// Another member's last report of state hashes, and the result of comparing them with this node's.
 #[derive(Default)]
-struct Other {
+struct PeerHashes {
     storage_id: Uuid,
-    replica: Replica,
+    replica: ReplicaHashes,
     hashes_on_request: bool,
     /// True if the peer's last report asked for a comparison, and this node has not acted on that request yet.
     wants_comparison: bool,
@@ -80,7 +80,7 @@ struct Other {
 }
 
 impl Divergence {
-    pub(crate) fn new(identity: Arc<Identity>) -> Self {
+    pub(crate) fn new(identity: Arc<NodeIdentity>) -> Self {
         Self {
             identity,
             state: Mutex::default(),
@@ -99,7 +99,7 @@ impl Divergence {
         if let Some(marker) =
             marker.filter(|marker| (Some(marker.cluster_id), marker.storage_id) == own)
         {
-            tracing::error!("{}", diverged(identity.node_id(), marker.index));
+            tracing::error!("{}", diverged_message(identity.node_id(), marker.index));
             let mut state = self.lock();
             state.own.diverged_index = Some(marker.index);
             state.is_stored = true;
@@ -129,10 +129,10 @@ impl Divergence {
         Ok(())
     }
 
-    pub(crate) fn set_activity(&self, activity: Activity) {
+    pub(crate) fn set_activity(&self, activity: HashActivity) {
         let mut state = self.lock();
         state.activity = activity;
-        if activity == Activity::Hashing {
+        if activity == HashActivity::Hashing {
             state.wants_comparison = false;
         }
     }
@@ -144,7 +144,7 @@ impl Divergence {
 
     /// Returns true if any member, including this node, has requested a comparison since the last call. Clears the
     /// requests.
-    pub(crate) fn take_wishes(&self) -> bool {
+    pub(crate) fn take_comparison_requests(&self) -> bool {
         let state = &mut *self.lock();
         let mut is_wanted = std::mem::take(&mut state.wants_comparison);
         for other in state.others.values_mut() {
@@ -170,9 +170,9 @@ impl Divergence {
             return Ok(false);
         };
         if let Some(index) = learner.differs_at {
-            return Err(differ(self.identity.node_id(), node_id, index));
+            return Err(mismatch_message(self.identity.node_id(), node_id, index));
         }
-        if state.activity == Activity::Off || !learner.hashes_on_request {
+        if state.activity == HashActivity::Off || !learner.hashes_on_request {
             return Ok(true);
         }
         let others = membership
@@ -181,13 +181,13 @@ impl Divergence {
         let mut voters = others.map(|other| &other.replica).chain([&state.own]);
         Ok(learner.replica.hashes.last().is_some_and(|last| {
             voters.any(|voter| {
-                voter.diverged_index.is_none() && voter.at(last.index) == Some(last.hash)
+                voter.diverged_index.is_none() && voter.hash_at(last.index) == Some(last.hash)
             })
         }))
     }
 
     /// Records a new hash of this node's state, evicting the oldest if `HASHES_KEPT` are already stored.
-    pub(crate) fn hashed(&self, hash: StateHash) {
+    pub(crate) fn record_own_hash(&self, hash: StateHash) {
         let hashes = &mut self.lock().own.hashes;
         if hashes.len() == HASHES_KEPT {
             hashes.remove(0);
@@ -206,34 +206,39 @@ impl Divergence {
         let report = proto::StateHashes {
             hashes: hashes.collect(),
             diverged_index: state.own.diverged_index.unwrap_or(0),
-            is_hashing: state.activity == Activity::Hashing,
-            hashes_on_request: state.activity != Activity::Off,
-            wants_comparison: state.wants_comparison && state.activity == Activity::Waiting,
+            is_hashing: state.activity == HashActivity::Hashing,
+            hashes_on_request: state.activity != HashActivity::Off,
+            wants_comparison: state.wants_comparison && state.activity == HashActivity::Waiting,
         };
         (report != proto::StateHashes::default()).then_some(report)
     }
 
     /// Records the state hashes that another member has reported.
-    pub(crate) fn learn(&self, node_id: u64, storage_id: Uuid, report: Option<proto::StateHashes>) {
+    pub(crate) fn record_peer_report(
+        &self,
+        node_id: u64,
+        storage_id: Uuid,
+        report: Option<proto::StateHashes>,
+    ) {
         let report = report.unwrap_or_default();
         let mut state = self.lock();
         let other = state.others.entry(node_id).or_default();
         if other.storage_id != storage_id {
-            *other = Other {
+            *other = PeerHashes {
                 storage_id,
-                ..Other::default()
+                ..PeerHashes::default()
             };
         }
         let diverged_index = (report.diverged_index > 0).then_some(report.diverged_index);
         if let (None, Some(index)) = (other.replica.diverged_index, diverged_index) {
-            tracing::error!("{}", diverged(node_id, index));
+            tracing::error!("{}", diverged_message(node_id, index));
         }
         let hashes = report.hashes.iter().take(HASHES_KEPT);
         let hashes = hashes.map(|hash| StateHash {
             index: hash.index,
             hash: u128::from(hash.high) << 64 | u128::from(hash.low),
         });
-        other.replica = Replica {
+        other.replica = ReplicaHashes {
             hashes: hashes.collect(),
             diverged_index,
         };
@@ -253,13 +258,13 @@ impl Divergence {
         });
         for (node_id, other) in &mut state.others {
             let mut own = state.own.hashes.iter().rev();
-            let common = own.find_map(|own| Some((own, other.replica.at(own.index)?)));
+            let common = own.find_map(|own| Some((own, other.replica.hash_at(own.index)?)));
             let Some((own, theirs)) = common else {
                 continue;
             };
             let differs_at = (own.hash != theirs).then_some(own.index);
             if let (None, Some(index)) = (other.differs_at, differs_at) {
-                tracing::error!("{}", differ(own_id, *node_id, index));
+                tracing::error!("{}", mismatch_message(own_id, *node_id, index));
             }
             other.differs_at = differs_at;
         }
@@ -268,11 +273,15 @@ impl Divergence {
                 continue;
             };
             if hash != own.hash && state.own.diverged_index.is_none() {
-                tracing::error!("{}", diverged(own_id, own.index));
+                tracing::error!("{}", diverged_message(own_id, own.index));
                 state.own.diverged_index = Some(own.index);
             }
-            if hash == own.hash && state.agreed.is_none_or(|(index, _)| index < own.index) {
-                state.agreed = Some((own.index, Instant::now()));
+            if hash == own.hash
+                && state
+                    .last_agreement
+                    .is_none_or(|(index, _)| index < own.index)
+            {
+                state.last_agreement = Some((own.index, Instant::now()));
             }
         }
     }
@@ -295,7 +304,7 @@ impl Divergence {
     /// Returns a human-readable error if `node_id` is known to have diverged.
     pub(crate) fn check(&self, node_id: u64) -> Result<(), String> {
         let index = self.diverged_index(node_id);
-        index.map_or(Ok(()), |index| Err(diverged(node_id, index)))
+        index.map_or(Ok(()), |index| Err(diverged_message(node_id, index)))
     }
 
     /// Returns true if the state hash of `node_id` differed from this node's at their last comparison.
@@ -309,12 +318,13 @@ impl Divergence {
     pub(crate) fn is_any_hashing(&self) -> bool {
         let state = self.lock();
         let mut others = state.others.values().filter_map(|other| other.hashing_at);
-        state.activity == Activity::Hashing || others.any(|at| at.elapsed() < RESOURCES_OLD)
+        state.activity == HashActivity::Hashing
+            || others.any(|at| at.elapsed() < RESOURCES_STALE_AFTER)
     }
 
     /// Returns the log index and age of the last comparison in which this node's hash matched a majority's.
     pub(crate) fn agreement(&self) -> Option<v1::StateAgreement> {
-        let (index, at) = self.lock().agreed?;
+        let (index, at) = self.lock().last_agreement?;
         let age_ms = at.elapsed().as_millis() as u64;
         Some(v1::StateAgreement { index, age_ms })
     }
@@ -327,12 +337,14 @@ impl Divergence {
         let own = state.own.diverged_index;
         let others = state.others.iter().filter_map(|(node_id, other)| {
             match (other.replica.diverged_index, other.differs_at) {
-                (Some(index), _) => Some(diverged(*node_id, index)),
-                (None, Some(index)) if own.is_none() => Some(differ(own_id, *node_id, index)),
+                (Some(index), _) => Some(diverged_message(*node_id, index)),
+                (None, Some(index)) if own.is_none() => {
+                    Some(mismatch_message(own_id, *node_id, index))
+                }
                 (None, _) => None,
             }
         });
-        let own = own.map(|index| diverged(own_id, index));
+        let own = own.map(|index| diverged_message(own_id, index));
         let texts = own.into_iter().chain(others);
         texts.map(|text| Kind::Diverged.problem(text)).collect()
     }
@@ -345,7 +357,7 @@ impl State {
         let others = self.others.iter().map(|(id, other)| (*id, &other.replica));
         let mut groups: BTreeMap<u128, BTreeSet<u64>> = BTreeMap::new();
         for (node_id, replica) in others.chain([(own_id, &self.own)]) {
-            if let (Some(hash), None) = (replica.at(index), replica.diverged_index) {
+            if let (Some(hash), None) = (replica.hash_at(index), replica.diverged_index) {
                 groups.entry(hash).or_default().insert(node_id);
             }
         }
@@ -358,14 +370,14 @@ impl State {
     }
 }
 
-impl Replica {
-    fn at(&self, index: u64) -> Option<u128> {
+impl ReplicaHashes {
+    fn hash_at(&self, index: u64) -> Option<u128> {
         let found = self.hashes.iter().find(|hash| hash.index == index);
         found.map(|hash| hash.hash)
     }
 }
 
-fn diverged(node_id: u64, index: u64) -> String {
+fn diverged_message(node_id: u64, index: u64) -> String {
     format!(
         "node {node_id} has diverged: its state differed from the majority's at log index {index}, so it does not \
          lead; run `ordo cluster rebuild {node_id}`"
@@ -374,7 +386,7 @@ fn diverged(node_id: u64, index: u64) -> String {
 
 /// Describes a hash mismatch between two nodes. The ids are sorted so that both nodes produce the same text, which
 /// `ordo cluster status` then shows only once.
-fn differ(one: u64, other: u64, index: u64) -> String {
+fn mismatch_message(one: u64, other: u64, index: u64) -> String {
     format!(
         "the states of nodes {} and {} differ at log index {index}, so at least one of them is damaged; see `ordo \
          cluster status` for a node that has diverged from a majority",

@@ -51,13 +51,14 @@ mod workers;
 
 pub use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
 pub(crate) use client_view::WorkerState;
-pub use events::{Event, Question};
+pub use events::{Event, LeaderQuery};
 pub use frames::{
-    Assignment, ChainedStage, ClaimEvent, Content, DeliverPush, Delivery, Freed, HeldAssignment,
-    LastSeen, RunningStage, StoredPosition, SubscribeEvent, WorkPush, WorkerHello, WorkerId,
+    Assignment, ChainedStage, ClaimEvent, DeliverPush, Delivery, DeliveryContent, FreedAssignment,
+    HeldAssignment, LastSeen, RunningStage, StoredPosition, SubscribeEvent, WorkPush, WorkerHello,
+    WorkerId,
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};
-pub(crate) use outcome_waits::Progress;
+pub(crate) use outcome_waits::StageProgress;
 pub use outcome_waits::{OutcomeWait, WaitKey};
 pub use retention::forget_old_records;

@@ -5,7 +5,7 @@
 //! puts the command to raise the level into the first entry of its term. Clients therefore never see the lower level,
 //! even if the node that ran `ordo cluster init` dies.
 
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use ordo_core::FeatureLevel;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,11 +22,11 @@ pub(crate) const SUPPORTED: u32 = FeatureLevel::LATEST.0;
 pub struct ClusterLevel {
     /// The feature level of this node's applied state, or 0 until the state is loaded.
     applied: AtomicU32,
-    identity: Option<Arc<Identity>>,
+    identity: Option<Arc<NodeIdentity>>,
 }
 
 impl ClusterLevel {
-    pub(crate) fn new(identity: Arc<Identity>) -> Self {
+    pub(crate) fn new(identity: Arc<NodeIdentity>) -> Self {
         Self {
             applied: AtomicU32::new(0),
             identity: Some(identity),
@@ -34,7 +34,7 @@ impl ClusterLevel {
     }
 
     /// Records the feature level of this node's applied state.
-    pub(crate) fn applied(&self, level: FeatureLevel) {
+    pub(crate) fn set_applied(&self, level: FeatureLevel) {
         self.applied.store(level.0, Ordering::Release);
     }
 
@@ -43,11 +43,11 @@ impl ClusterLevel {
     #[must_use]
     pub fn get(&self) -> FeatureLevel {
         let applied = || FeatureLevel(self.applied.load(Ordering::Acquire).max(BASE));
-        self.unapplied().unwrap_or_else(applied)
+        self.unapplied_first_level().unwrap_or_else(applied)
     }
 
     /// Returns the level at which the cluster was created, if this node's applied state has not reached that level yet.
-    pub(crate) fn unapplied(&self) -> Option<FeatureLevel> {
+    pub(crate) fn unapplied_first_level(&self) -> Option<FeatureLevel> {
         let first = first_level(self.identity.as_ref()?.cluster_id()?);
         (first > self.applied.load(Ordering::Acquire).max(BASE)).then_some(FeatureLevel(first))
     }

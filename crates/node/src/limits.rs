@@ -43,12 +43,12 @@ pub(crate) const QUORUM_RECHECK: Duration = Duration::from_millis(50);
 pub(crate) const STREAM_QUORUM_RECHECK: Duration = Duration::from_millis(20);
 
 /// Interval at which a node polls each other node for its memory and disk usage.
-pub(crate) const RESOURCES_ASKED_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const RESOURCE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for another node's response to a resource poll.
-pub(crate) const RESOURCES_ANSWERED_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const RESOURCE_POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Age at which the response to a resource poll is stale and ignored. A node that has not responded for this long
 /// counts as unreachable.
-pub(crate) const RESOURCES_OLD: Duration = Duration::from_secs(5);
+pub(crate) const RESOURCES_STALE_AFTER: Duration = Duration::from_secs(5);
 
 /// Upper bound on the extra bytes that a message or report takes in a log entry, compared with its frame. The entry
 /// repeats the interface and the producer for each item, whereas a frame names them once per batch.
@@ -87,8 +87,8 @@ const _: () = assert!(
 );
 const _: () = assert!(STREAM_QUORUM_RECHECK.as_millis() < QUORUM_RECHECK.as_millis());
 const _: () = assert!(
-    2 * (RESOURCES_ASKED_EVERY.as_millis() + RESOURCES_ANSWERED_WITHIN.as_millis())
-        < RESOURCES_OLD.as_millis(),
+    2 * (RESOURCE_POLL_INTERVAL.as_millis() + RESOURCE_POLL_TIMEOUT.as_millis())
+        < RESOURCES_STALE_AFTER.as_millis(),
     "a node is not away for one question without an answer"
 );
 

@@ -11,20 +11,20 @@ mod redirects;
 mod transfer;
 
 use crate::config::{Config, PeerConfig};
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use crate::leader::Event;
 use crate::proposer::WallClock;
-use crate::raft::{Identified, Peers, Raft, Unsupported, check_level};
+use crate::raft::{PeerIdentity, Peers, Raft, UnsupportedLevel, check_level};
 use crate::resources::cluster::ClusterResources;
-use crate::transport::security::Security;
+use crate::transport::security::TransportSecurity;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy, ServerState};
 use ordo_storage::log::Log;
 use ordo_storage::{MachineHandle, Member, TypeConfig};
-use ordo_tls::{Cause, HandshakeError};
+use ordo_tls::{HandshakeError, HandshakeFailureCause};
 use ordo_wire::status::Failure;
-use ordo_wire::tolerance::{Answers, Change};
+use ordo_wire::tolerance::{NodeStatusResults, PlannedMemberChange};
 use ordo_wire::v1::Reason;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,36 +50,36 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// transfer.
 const CAUGHT_UP_ENTRIES: u64 = 1_000;
 /// Delay before a retry after a transient failure, such as an unreachable node that may still be starting.
-const REACH_AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Pause between attempts to complete an interrupted membership change.
-const END_AGAIN: Duration = Duration::from_millis(500);
+const COMPLETE_CHANGE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The operator's operations on the cluster's membership and leadership, as served by the admin service. A node that is
 /// not the leader refuses operations that need the leader, and names the leader if possible.
-pub struct Membership {
+pub struct MembershipManager {
     pub(crate) raft: Raft,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<NodeIdentity>,
     pub(crate) config: Arc<Config>,
     pub(crate) peers: Peers,
     pub(crate) log: Log,
     pub(crate) machine: MachineHandle<Event>,
     pub(crate) resources: Arc<ClusterResources>,
-    pub(crate) security: Arc<Security>,
+    pub(crate) security: Arc<TransportSecurity>,
     pub(crate) wall: WallClock,
     /// Generates the cluster id when the cluster is initialized.
     pub(crate) rng: Arc<parking_lot::Mutex<StdRng>>,
     /// Held during a membership change or leadership transfer, so that this node runs only one at a time.
-    pub(crate) changing: Mutex<()>,
+    pub(crate) change_lock: Mutex<()>,
     /// This node's peer address in the membership, once a call to that address has been answered by this very process.
     /// See `redirects.rs`.
-    pub(crate) found_at: parking_lot::Mutex<Option<String>>,
+    pub(crate) confirmed_peer_address: parking_lot::Mutex<Option<String>>,
 }
 
-impl Membership {
+impl MembershipManager {
     /// Initializes the cluster, with the `[[peers]]` of this node's configuration as its first members, and returns the
     /// cluster id. Called once, on any node. After a failure, another call resumes the initialization.
     pub async fn init(&self) -> Result<Uuid, Failure> {
-        let _alone = self.changing.lock().await;
+        let _alone = self.change_lock.lock().await;
         let initialized = self.raft.is_initialized().await;
         if initialized.map_err(|error| refused(format!("this node is stopping: {error}")))? {
             let cluster_id = self.identity.cluster_id().unwrap_or_default();
@@ -107,8 +107,10 @@ impl Membership {
         // Wait for a leader so that the operator's next command finds one. The cluster is initialized even if the wait
         // times out.
         let level = &self.peers.levels.cluster;
-        self.wait(|metrics| metrics.current_leader.is_some() && level.unapplied().is_none())
-            .await;
+        self.wait(|metrics| {
+            metrics.current_leader.is_some() && level.unapplied_first_level().is_none()
+        })
+        .await;
         Ok(cluster_id)
     }
 
@@ -116,8 +118,8 @@ impl Membership {
     /// storage id, `replace` removes that member first. Returns a warning if the node's public address could not be
     /// verified.
     pub async fn add(&self, node: PeerConfig, replace: bool) -> Result<Option<String>, Failure> {
-        let _alone = self.changing.lock().await;
-        let metrics = self.settled().await?;
+        let _alone = self.change_lock.lock().await;
+        let metrics = self.require_settled_leader().await?;
         let found = self.identify(&node).await?;
         // The leader cannot replace itself: openraft would mistake the leader's own log for that of the new node.
         if node.node_id == self.own_id() && found.name.storage_id != self.identity.storage_id() {
@@ -134,7 +136,7 @@ impl Membership {
             Some(known) if known.storage_id == found.name.storage_id => {
                 let public = node.public.is_empty() || known.public == node.public;
                 return if known.peer == node.peer && public {
-                    self.agreed(&metrics).await.map(|()| None)
+                    self.confirm_membership(&metrics).await.map(|()| None)
                 } else {
                     Err(refused(format!(
                         "node {} is already a member, at {}, with the same data directory: if it was moved, run `ordo \
@@ -184,7 +186,7 @@ impl Membership {
         self.adopt(node.node_id, &member, own).await?;
         self.check_adopted(node.node_id, &member).await?;
         if replaced {
-            self.take_out(&metrics, node.node_id).await?;
+            self.remove_other_member(&metrics, node.node_id).await?;
         }
         match timeout(
             CHANGE_WITHIN,
@@ -194,24 +196,24 @@ impl Membership {
         {
             Ok(Ok(_)) => Ok(warning),
             Ok(Err(error)) => Err(self.change_failed(error)),
-            Err(_) => Err(slow()),
+            Err(_) => Err(quorum_timeout()),
         }
     }
 
     /// Changes the addresses of a member that has moved with its data directory. Returns a warning if the new public
     /// address could not be verified.
     pub async fn move_node(&self, node: PeerConfig) -> Result<Option<String>, Failure> {
-        let _alone = self.changing.lock().await;
-        let metrics = self.settled().await?;
+        let _alone = self.change_lock.lock().await;
+        let metrics = self.require_settled_leader().await?;
         let node_id = node.node_id;
         let membership = &metrics.membership_config;
         let Some(known) = membership.get_node(&node_id) else {
-            self.agreed(&metrics).await?;
-            return Err(unknown(node_id));
+            self.confirm_membership(&metrics).await?;
+            return Err(not_a_member(node_id));
         };
         let found = self.identify(&node).await?;
         if found.name.storage_id != known.storage_id {
-            return Err(refused(replaced(
+            return Err(refused(replaced_message(
                 node_id,
                 &Member {
                     peer: node.peer,
@@ -233,7 +235,7 @@ impl Membership {
         let warning = self.check_public(node_id, &member).await?;
         // The call is idempotent, so that a client can retry after a lost response.
         if member == *known {
-            self.agreed(&metrics).await?;
+            self.confirm_membership(&metrics).await?;
         } else {
             self.change(ChangeMembers::SetNodes(BTreeMap::from([(node_id, member)])))
                 .await?;
@@ -243,23 +245,26 @@ impl Membership {
 
     /// Removes a node from the membership.
     pub async fn remove(&self, node_id: u64) -> Result<(), Failure> {
-        let alone = self.changing.lock().await;
-        let metrics = self.settled().await?;
+        let alone = self.change_lock.lock().await;
+        let metrics = self.require_settled_leader().await?;
         if node_id == self.own_id() {
             // A leader does not remove itself. It transfers leadership, and redirects the caller to the new leader.
-            self.check_quorum(Change::Remove(node_id), &Answers::new())
-                .await?;
+            self.check_quorum(
+                PlannedMemberChange::Remove(node_id),
+                &NodeStatusResults::new(),
+            )
+            .await?;
             drop(alone);
             let leader = self.transfer(None).await?;
             return Err(self.redirect_to(Some(leader)));
         }
-        self.take_out(&metrics, node_id).await
+        self.remove_other_member(&metrics, node_id).await
     }
 
     /// Records the operator's decision to abandon the data of an outsider: a non-member whose log conflicts with the
     /// cluster's. The other members learn of the decision with their next poll.
     pub fn give_up_outsider(&self, node_id: u64) -> Result<(), Failure> {
-        self.leading()?;
+        self.require_leader()?;
         self.peers
             .histories
             .give_up_outsider(node_id)
@@ -269,8 +274,8 @@ impl Membership {
     /// Transfers leadership to the voter `node_id`, or for `None` to the most up-to-date voter, preferring healthy ones
     /// with enough memory and disk. Returns the new leader's id.
     pub async fn transfer(&self, node_id: Option<u64>) -> Result<u64, Failure> {
-        let _alone = self.changing.lock().await;
-        let metrics = self.leading()?;
+        let _alone = self.change_lock.lock().await;
+        let metrics = self.require_leader()?;
         let own = self.own_id();
         let voters = metrics
             .membership_config
@@ -280,7 +285,7 @@ impl Membership {
         match node_id {
             Some(node_id) if node_id == own => return Ok(own),
             Some(node_id) if metrics.membership_config.get_node(&node_id).is_none() => {
-                return Err(unknown(node_id));
+                return Err(not_a_member(node_id));
             }
             Some(node_id) if !voters.contains(&node_id) => {
                 return Err(refused(format!(
@@ -291,7 +296,7 @@ impl Membership {
                 self.peers.levels.check(node_id).map_err(unsupported)?;
                 self.peers.divergence.check(node_id).map_err(refused)?;
                 // A node with a stalled disk would step down again immediately.
-                if !self.is_storing(node_id) {
+                if !self.has_working_disk(node_id) {
                     return Err(refused(format!(
                         "the disk of node {node_id} hangs or is very slow"
                     )));
@@ -306,7 +311,7 @@ impl Membership {
                          while other voters cannot reach each other"
                     )));
                 }
-                if let Some(lacks) = self.resources.lacks(node_id) {
+                if let Some(lacks) = self.resources.shortage_of(node_id) {
                     return Err(refused(format!("node {node_id} lacks capacity: {lacks}")));
                 }
             }
@@ -316,7 +321,7 @@ impl Membership {
             Some(node_id) => BTreeSet::from([node_id]),
             None => voters,
         };
-        match (self.hand_to(&metrics, &wanted).await?, node_id) {
+        match (self.transfer_to_best_of(&metrics, &wanted).await?, node_id) {
             (Some(leader), Some(node_id)) if leader != node_id => Err(refused(format!(
                 "node {node_id} did not take over, and node {leader} was elected instead"
             ))),
@@ -329,32 +334,34 @@ impl Membership {
     /// Transfers leadership to a healthy voter that has caught up and is known to have spare memory and disk. Returns
     /// the new leader's id.
     pub async fn transfer_to_ample_node(&self) -> Result<u64, Failure> {
-        let _alone = self.changing.lock().await;
-        let metrics = self.leading()?;
+        let _alone = self.change_lock.lock().await;
+        let metrics = self.require_leader()?;
         let own = self.own_id();
         let last = metrics.last_log_index.unwrap_or(0);
         let able = metrics.membership_config.voter_ids().filter(|voter| {
-            let has = matched(&metrics, *voter).unwrap_or(0);
+            let has = matched_index(&metrics, *voter).unwrap_or(0);
             let is_fit = self.resources.is_ample(*voter) && self.is_fit_to_lead(*voter);
             *voter != own && has + CAUGHT_UP_ENTRIES >= last && is_fit
         });
         let able: BTreeSet<u64> = able.collect();
-        let leader = self.hand_to(&metrics, &able).await?;
+        let leader = self.transfer_to_best_of(&metrics, &able).await?;
         leader.ok_or_else(|| refused("no voter that has caught up and has capacity answers"))
     }
 
     /// Transfers leadership to the voter `node_id` because this leader has a fault. Does not wait for a membership
     /// change in progress, which a faulty leader may be unable to commit. Returns the new leader's id.
-    pub(crate) async fn give_way(&self, node_id: u64) -> Result<u64, Failure> {
+    pub(crate) async fn step_down_for(&self, node_id: u64) -> Result<u64, Failure> {
         let voters = BTreeSet::from([node_id]);
-        let leader = self.hand_to(&self.leading()?, &voters).await?;
+        let leader = self
+            .transfer_to_best_of(&self.require_leader()?, &voters)
+            .await?;
         leader.ok_or_else(|| refused(format!("node {node_id} does not answer")))
     }
 }
 
-impl Membership {
+impl MembershipManager {
     /// Asks the node at `node.peer` for its identity. Fails if the node there has another node id.
-    async fn identify(&self, node: &PeerConfig) -> Result<Identified, Failure> {
+    async fn identify(&self, node: &PeerConfig) -> Result<PeerIdentity, Failure> {
         let found = self.peers.identify(node.node_id, &node.peer).await;
         let found = found.map_err(|status| unreachable(node.node_id, &node.peer, &status))?;
         let other = found.name.node_id;
@@ -377,7 +384,7 @@ impl Membership {
 
     /// Returns the Raft metrics if this node is the leader, and otherwise an error that redirects the caller to the
     /// leader.
-    fn leading(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
+    fn require_leader(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
         let metrics = self.metrics();
         if metrics.membership_config.nodes().next().is_none() {
             return Err(Failure::new(Reason::NotInitialized, NOT_A_MEMBER));
@@ -392,15 +399,15 @@ impl Membership {
 
     /// Completes any membership change that was left in joint consensus, and then returns the Raft metrics. Fails with
     /// a redirect if this node is not the leader.
-    async fn settled(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
-        let metrics = self.leading()?;
+    async fn require_settled_leader(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
+        let metrics = self.require_leader()?;
         let membership = metrics.membership_config.membership();
         let [_, .., wanted] = membership.get_joint_config().as_slice() else {
             return Ok(metrics);
         };
         // The joint membership may not be committed yet, and openraft refuses the final membership until then.
-        if !self.committed(&metrics).await {
-            return Err(slow());
+        if !self.wait_until_committed(&metrics).await {
+            return Err(quorum_timeout());
         }
         tracing::info!(voters = ?wanted, "completing a membership change that was interrupted");
         let wanted = ChangeMembers::ReplaceAllVoters(wanted.clone());
@@ -410,19 +417,19 @@ impl Membership {
             membership.get_joint_config().len() == 1
         };
         if self.wait(is_whole).await {
-            self.leading()
+            self.require_leader()
         } else {
-            Err(slow())
+            Err(quorum_timeout())
         }
     }
 
     /// Waits until the membership in `metrics` is committed, and confirms with a quorum that this node still leads
     /// under that membership. Call this before replying on the basis of the membership alone: a membership takes effect
     /// when written and may still be lost, and a deposed leader may not have noticed its successor.
-    async fn agreed(&self, metrics: &RaftMetrics<TypeConfig>) -> Result<(), Failure> {
+    async fn confirm_membership(&self, metrics: &RaftMetrics<TypeConfig>) -> Result<(), Failure> {
         let written = metrics.membership_config.log_id();
         let confirmed = async {
-            self.committed(metrics).await
+            self.wait_until_committed(metrics).await
                 && self
                     .raft
                     .ensure_linearizable(ReadPolicy::ReadIndex)
@@ -430,15 +437,15 @@ impl Membership {
                     .is_ok()
         };
         let confirmed = timeout(CHANGE_WITHIN, confirmed).await;
-        if self.leading()?.membership_config.log_id() == written && confirmed == Ok(true) {
+        if self.require_leader()?.membership_config.log_id() == written && confirmed == Ok(true) {
             Ok(())
         } else {
-            Err(slow())
+            Err(quorum_timeout())
         }
     }
 
     /// Waits until the membership in `metrics` is committed. Returns false on a timeout.
-    async fn committed(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
+    async fn wait_until_committed(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
         let written = metrics.membership_config.log_id();
         self.wait(|now| now.local_committed >= *written).await
     }
@@ -447,7 +454,7 @@ impl Membership {
         match timeout(CHANGE_WITHIN, self.raft.change_membership(members, false)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(self.change_failed(error)),
-            Err(_) => Err(slow()),
+            Err(_) => Err(quorum_timeout()),
         }
     }
 
@@ -468,19 +475,22 @@ impl Membership {
     }
 
     /// Removes a member other than this node, provided that the remaining voters keep a healthy quorum.
-    async fn take_out(
+    async fn remove_other_member(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
         node_id: u64,
     ) -> Result<(), Failure> {
         if metrics.membership_config.get_node(&node_id).is_none() {
-            self.agreed(metrics).await?;
-            return Err(unknown(node_id));
+            self.confirm_membership(metrics).await?;
+            return Err(not_a_member(node_id));
         }
-        self.check_quorum(Change::Remove(node_id), &Answers::new())
-            .await?;
+        self.check_quorum(
+            PlannedMemberChange::Remove(node_id),
+            &NodeStatusResults::new(),
+        )
+        .await?;
         let out = BTreeSet::from([node_id]);
-        if votes(metrics, node_id) {
+        if is_voter(metrics, node_id) {
             self.change(ChangeMembers::RemoveVoters(out)).await
         } else {
             self.change(ChangeMembers::RemoveNodes(out)).await
@@ -492,19 +502,19 @@ impl Membership {
     ///
     /// A change of voters takes two log entries, between which the cluster is in joint consensus. openraft leaves the
     /// second entry to the caller that requested the change, so nobody writes that entry if the leader dies in between.
-    pub(crate) async fn end_changes(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn complete_interrupted_changes(self: Arc<Self>, stop: CancellationToken) {
         let mut metrics = self.raft.server_metrics();
         loop {
             let joint = {
                 let metrics = metrics.borrow_watched();
                 let membership = metrics.membership_config.membership();
-                self.peers.set_places(membership.nodes());
+                self.peers.set_member_addresses(membership.nodes());
                 metrics.state.is_leader() && membership.get_joint_config().len() > 1
             };
             let ended = async {
                 if joint {
-                    self.end_change().await;
-                    tokio::time::sleep(END_AGAIN).await;
+                    self.complete_interrupted_change().await;
+                    tokio::time::sleep(COMPLETE_CHANGE_RETRY_DELAY).await;
                     true
                 } else {
                     metrics.changed().await.is_ok()
@@ -518,10 +528,10 @@ impl Membership {
         }
     }
 
-    async fn end_change(&self) {
+    async fn complete_interrupted_change(&self) {
         // If this node is in the middle of a change of its own, that change ends before the lock is acquired.
-        let _alone = self.changing.lock().await;
-        if let Err(failure) = self.settled().await {
+        let _alone = self.change_lock.lock().await;
+        if let Err(failure) = self.require_settled_leader().await {
             tracing::warn!(
                 "an interrupted membership change could not be completed: {}",
                 failure.text
@@ -548,7 +558,7 @@ fn refused(text: impl Into<String>) -> Failure {
     Failure::new(Reason::Membership, text)
 }
 
-fn unsupported(error: Unsupported) -> Failure {
+fn unsupported(error: UnsupportedLevel) -> Failure {
     refused(error.to_string())
 }
 
@@ -564,22 +574,25 @@ fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {
             "it requires TLS, and tls.peer.mode is \"off\" on this node",
         ));
     }
-    let handshake = causes.find_map(|cause| HandshakeError::within(cause.downcast_ref()?));
-    if let Some(error) =
-        handshake.filter(|error| !matches!(error.cause, Cause::Closed | Cause::Timeout))
-    {
+    let handshake = causes.find_map(|cause| HandshakeError::find_in(cause.downcast_ref()?));
+    if let Some(error) = handshake.filter(|error| {
+        !matches!(
+            error.cause,
+            HandshakeFailureCause::Closed | HandshakeFailureCause::Timeout
+        )
+    }) {
         return refused(text(&error.to_string()));
     }
     match status.code() {
         // A gRPC server answered, but does not implement the peer service.
         Code::Unimplemented => refused(text("this is not a node's `peer` address")),
         Code::InvalidArgument => refused(text(status.message())),
-        _ => refused(text(status.message())).retry_after(REACH_AGAIN),
+        _ => refused(text(status.message())).retry_after(RETRY_DELAY),
     }
 }
 
 /// Returns the error for a membership change that was not committed in time, and whose outcome is therefore unknown.
-fn slow() -> Failure {
+fn quorum_timeout() -> Failure {
     let text = format!(
         "no quorum agreed within {} s; the change may still be made",
         CHANGE_WITHIN.as_secs()
@@ -588,18 +601,18 @@ fn slow() -> Failure {
 }
 
 /// Returns the last log index that this leader knows to be replicated to `node_id`.
-fn matched(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> Option<u64> {
+fn matched_index(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> Option<u64> {
     let progress = metrics.replication.as_ref()?.get(&node_id)?.as_ref()?;
     Some(progress.index)
 }
 
-fn votes(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> bool {
+fn is_voter(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> bool {
     let mut voters = metrics.membership_config.voter_ids();
     voters.any(|voter| voter == node_id)
 }
 
 /// Returns the error text, with advice, for a member whose storage id is not the one recorded in the membership.
-fn replaced(node_id: u64, member: &Member) -> String {
+fn replaced_message(node_id: u64, member: &Member) -> String {
     format!(
         "node {node_id} was replaced: its data directory is not the one recorded in the membership, so it does not \
          participate. With an empty data directory, `ordo cluster add {node_id} --peer {} --public {} --replace` adds it \
@@ -608,6 +621,6 @@ fn replaced(node_id: u64, member: &Member) -> String {
     )
 }
 
-fn unknown(node_id: u64) -> Failure {
+fn not_a_member(node_id: u64) -> Failure {
     refused(format!("node {node_id} is not a member of this cluster"))
 }

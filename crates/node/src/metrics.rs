@@ -17,12 +17,12 @@ pub(crate) use checks::CheckMetrics;
 pub(crate) use connections::ConnectionMetrics;
 pub(crate) use divergence::DivergenceMetrics;
 pub use interfaces::InterfaceMetrics;
-pub(crate) use interfaces::Survey;
+pub(crate) use interfaces::MetricsSurvey;
 pub(crate) use liveness::LivenessMetrics;
 pub(crate) use problems::{KeyHoldCounts, ProblemCount, ProblemMetrics};
 pub(crate) use timings::TimingMetrics;
 
-use ordo_storage::{Step, StepWatch};
+use ordo_storage::{MachineStep, StepWatch};
 use ordo_wire::v1::Reason;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -239,7 +239,7 @@ impl Metrics {
     }
 
     /// Counts one refused message, report or answer under its `reason`.
-    pub fn refused(&self, reason: Reason) {
+    pub fn count_refusal(&self, reason: Reason) {
         self.refusals.get_or_create(&label_of(reason)).inc();
     }
 
@@ -247,13 +247,13 @@ impl Metrics {
     #[must_use]
     pub fn steps(&self) -> StepWatch {
         let steps = [
-            Step::Apply,
-            Step::Write,
-            Step::Save,
-            Step::Install,
-            Step::Event,
-            Step::Query,
-            Step::Idle,
+            MachineStep::Apply,
+            MachineStep::Write,
+            MachineStep::Save,
+            MachineStep::Install,
+            MachineStep::Event,
+            MachineStep::Query,
+            MachineStep::Idle,
         ];
         let seconds = steps.map(|step| {
             let label = [("step", step.name())];
@@ -267,19 +267,19 @@ impl Metrics {
     }
 
     /// Counts applied worker reports with the given `outcome`.
-    pub fn reported(&self, outcome: &'static str, reports: u64) {
+    pub fn count_reports(&self, outcome: &'static str, reports: u64) {
         let counter = self.reports.get_or_create(&[("outcome", outcome)]);
         counter.inc_by(reports);
     }
 
     /// Counts consumer answers of the kind `answer`.
-    pub fn answered(&self, answer: &'static str, answers: u64) {
+    pub fn count_answers(&self, answer: &'static str, answers: u64) {
         let counter = self.answers.get_or_create(&[("answer", answer)]);
         counter.inc_by(answers);
     }
 
     /// Counts the messages that an operator changed with `action`.
-    pub fn operated(&self, action: &'static str, messages: usize) {
+    pub fn count_operator_action(&self, action: &'static str, messages: usize) {
         let counter = self.operator_actions.get_or_create(&[("action", action)]);
         counter.inc_by(messages as u64);
     }
@@ -332,7 +332,7 @@ pub fn gauge_of(number: u64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::Metrics;
-    use ordo_storage::Step;
+    use ordo_storage::MachineStep;
     use ordo_wire::v1::Reason;
     use std::time::Duration;
 
@@ -340,11 +340,11 @@ mod tests {
     fn counters_have_their_names_and_labels() {
         let metrics = Metrics::default();
         metrics.ingested.inc_by(3);
-        metrics.refused(Reason::WindowFull);
-        metrics.reported("retry", 1);
+        metrics.count_refusal(Reason::WindowFull);
+        metrics.count_reports("retry", 1);
         let stream = metrics.stream("work");
         metrics.raft.term.set(7);
-        (metrics.steps().0)(Step::Apply, Duration::from_millis(300));
+        (metrics.steps().0)(MachineStep::Apply, Duration::from_millis(300));
         let text = metrics.text();
         for line in [
             "ordo_ingested_total 3",

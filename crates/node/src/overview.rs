@@ -16,15 +16,15 @@ mod survey;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use activity::{Reading, SAMPLE_EVERY};
-pub(crate) use cause::{ProblemId, Reason};
-pub(crate) use findings::{Member, missing_text};
-pub(crate) use key_holds::Parked;
+pub(crate) use activity::{ActivityReading, SAMPLE_EVERY};
+pub(crate) use cause::{FindingReason, ProblemId};
+pub(crate) use findings::{AffectedMessage, missing_text};
+pub(crate) use key_holds::ParkedSummary;
 pub(crate) use outages::{Casualties, dependency_name};
-pub(crate) use problems::{Listed, problems_of, totals_of};
-pub(crate) use query::Query;
-pub(crate) use standstills::{Sampling, Standstills};
-pub(crate) use survey::{Row, Survey};
+pub(crate) use problems::{ProblemDraft, problems_of, totals_of};
+pub(crate) use query::SurveyQuery;
+pub(crate) use standstills::{StandstillSampler, Standstills};
+pub(crate) use survey::{InterfaceSurvey, SurveyRow};
 
 use crate::config::StatusConfig;
 use std::sync::Arc;
@@ -33,9 +33,9 @@ use std::sync::Arc;
 pub(crate) struct Overview {
     /// The cached survey of all interfaces. The lock is held while a new survey is taken, so that only one runs at a
     /// time.
-    pub(crate) survey: tokio::sync::Mutex<Option<Arc<Survey>>>,
-    pub(crate) sessions: sessions::Sessions,
-    pub(crate) activity: activity::History,
+    pub(crate) survey: tokio::sync::Mutex<Option<Arc<InterfaceSurvey>>>,
+    pub(crate) sessions: sessions::SessionRegistry,
+    pub(crate) activity: activity::ActivityHistory,
     /// The latest sample of stuck and late messages.
     pub(crate) standstills: tokio::sync::watch::Sender<Arc<Standstills>>,
 }
@@ -44,8 +44,8 @@ impl Overview {
     pub(crate) fn new(config: &StatusConfig) -> Self {
         Self {
             survey: tokio::sync::Mutex::default(),
-            sessions: sessions::Sessions::default(),
-            activity: activity::History::default(),
+            sessions: sessions::SessionRegistry::default(),
+            activity: activity::ActivityHistory::default(),
             standstills: tokio::sync::watch::Sender::new(Arc::new(Standstills::new(config))),
         }
     }

@@ -24,8 +24,8 @@ mod wall_steps;
 
 pub use clock::ClusterClock;
 pub use leadership::{LeadershipStatus, QuorumAge, QuorumLease, RunId};
-pub use tag::{Period, Tag};
-pub use task::{LeaderId, LoopsLink, ProposerTask, Replicate, SubmitError, Submitted};
+pub use tag::{ProposalTag, TimedHold};
+pub use task::{LeaderId, LoopsLink, ProposerTask, Replicate, SubmitError, SubmittedEntry};
 pub(crate) use wall_steps::WallTimes;
 
 use crate::level::ClusterLevel;
@@ -49,7 +49,7 @@ use wall_steps::WallSteps;
 pub type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// Result of a proposal: one reply per command, in order.
-pub type Proposed = Result<Vec<Reply>, ProposeError>;
+pub type ProposalResult = Result<Vec<Reply>, ProposeError>;
 
 /// Why a proposal got no replies.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +81,7 @@ pub enum ProposeError {
 
 /// The queue that a proposal waits in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum ProposalClass {
     /// Submitted before any queued ingest.
     Urgent,
     /// Ingest from a stream that belongs to this run. The proposal is submitted in that run or not at all.
@@ -92,26 +92,26 @@ pub(crate) enum Class {
 pub(crate) enum Listener {
     /// A caller, which may have stopped waiting. The permits keep the messages' capacity reserved until the proposal
     /// has a result.
-    Caller(oneshot::Sender<Proposed>, Vec<AdmissionPermit>),
+    Caller(oneshot::Sender<ProposalResult>, Vec<AdmissionPermit>),
     /// The leader's loops (the dispatcher and the releaser in `leader.rs`), which identify the proposal by its tag.
-    Loops(Tag),
+    Loops(ProposalTag),
 }
 
 /// Commands that must go into the same log entry.
 pub(crate) struct Proposal {
     pub(crate) commands: Vec<Command>,
     pub(crate) bytes: usize,
-    pub(crate) class: Class,
+    pub(crate) class: ProposalClass,
     pub(crate) listener: Listener,
 }
 
 /// A future that resolves to a proposal's replies.
-pub struct Pending(oneshot::Receiver<Proposed>);
+pub struct PendingProposal(oneshot::Receiver<ProposalResult>);
 
-impl Future for Pending {
-    type Output = Proposed;
+impl Future for PendingProposal {
+    type Output = ProposalResult;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Proposed> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<ProposalResult> {
         // The task drops a sender only if it ends while entries are in flight, whose outcome is then unknown.
         Pin::new(&mut self.0)
             .poll(context)
@@ -135,7 +135,7 @@ pub(crate) struct SharedProposer {
     pub(crate) clock: ClusterClock,
     pub(crate) quorum: QuorumLease,
     pub(crate) level: Arc<ClusterLevel>,
-    pub(crate) period_runs: AtomicBool,
+    pub(crate) needs_cluster_time: AtomicBool,
     /// True if a quorum still follows this leader, but a saturated network link delays its acknowledgments.
     is_link_full: AtomicBool,
     /// The last log index that this node has applied.
@@ -179,7 +179,7 @@ impl Proposer {
             clock: ClusterClock::default(),
             quorum: QuorumLease::new(boot),
             level,
-            period_runs: AtomicBool::new(false),
+            needs_cluster_time: AtomicBool::new(false),
             is_link_full: AtomicBool::new(false),
             applied_index: AtomicU64::new(0),
             wall,
@@ -192,10 +192,10 @@ impl Proposer {
 
     /// Proposes `commands` as urgent: they go into one entry together, ahead of any queued ingest.
     #[must_use]
-    pub fn propose(&self, commands: Vec<Command>) -> Pending {
+    pub fn propose(&self, commands: Vec<Command>) -> PendingProposal {
         let (sender, receiver) = oneshot::channel();
         self.urgent(commands, Listener::Caller(sender, Vec::new()));
-        Pending(receiver)
+        PendingProposal(receiver)
     }
 
     /// Proposes ingest from a stream that belongs to `run`. The proposal fails if that run ends before it is submitted.
@@ -209,10 +209,10 @@ impl Proposer {
         commands: Vec<Command>,
         permits: Vec<AdmissionPermit>,
         run: RunId,
-    ) -> Result<Pending, ProposeError> {
+    ) -> Result<PendingProposal, ProposeError> {
         let (sender, receiver) = oneshot::channel();
         let listener = Listener::Caller(sender, permits);
-        let proposal = Proposal::new(commands, Class::Ingest(run), listener);
+        let proposal = Proposal::new(commands, ProposalClass::Ingest(run), listener);
         let waiting_bytes = &self.shared.ingest_bytes;
         let bytes = proposal.bytes;
         let waiting = waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -225,7 +225,7 @@ impl Proposer {
             });
         }
         send(&self.shared.ingest, proposal);
-        Ok(Pending(receiver))
+        Ok(PendingProposal(receiver))
     }
 
     /// Proposes one urgent command and waits for its reply.
@@ -248,7 +248,7 @@ impl Proposer {
     ) -> Result<Reply, ProposeError> {
         let (sender, receiver) = oneshot::channel();
         self.urgent(vec![command], Listener::Caller(sender, permits));
-        let replies = Pending(receiver).await?;
+        let replies = PendingProposal(receiver).await?;
         replies
             .into_iter()
             .next()
@@ -257,14 +257,14 @@ impl Proposer {
 
     /// Proposes on behalf of the leader's loops; the result goes to them as
     /// [`Event::Proposed`](crate::leader::Event::Proposed).
-    pub(crate) fn propose_for_loops(&self, commands: Vec<Command>, tag: Tag) {
+    pub(crate) fn propose_for_loops(&self, commands: Vec<Command>, tag: ProposalTag) {
         self.urgent(commands, Listener::Loops(tag));
     }
 
     fn urgent(&self, commands: Vec<Command>, listener: Listener) {
         send(
             &self.shared.urgent,
-            Proposal::new(commands, Class::Urgent, listener),
+            Proposal::new(commands, ProposalClass::Urgent, listener),
         );
     }
 
@@ -288,7 +288,7 @@ impl Proposer {
 
     /// Records the feature level of this node's state. New entries are stamped with that level.
     pub(crate) fn level_applied(&self, level: FeatureLevel) {
-        self.shared.level.applied(level);
+        self.shared.level.set_applied(level);
         let gauges = &self.shared.metrics.raft;
         gauges.feature_level.set(level.0.into());
     }
@@ -317,8 +317,10 @@ impl Proposer {
 
     /// Sets whether the leader's loops are waiting for a deadline in cluster time, such as the end of a failure hold.
     /// While they are, an idle proposer writes empty entries, so that the next leader knows how much time has passed.
-    pub(crate) fn set_period_runs(&self, runs: bool) {
-        self.shared.period_runs.store(runs, Ordering::Relaxed);
+    pub(crate) fn set_needs_cluster_time(&self, runs: bool) {
+        self.shared
+            .needs_cluster_time
+            .store(runs, Ordering::Relaxed);
     }
 
     /// Returns the wall-clock time, in milliseconds since 1970.
@@ -341,7 +343,7 @@ impl Proposer {
 }
 
 impl Proposal {
-    fn new(commands: Vec<Command>, class: Class, listener: Listener) -> Self {
+    fn new(commands: Vec<Command>, class: ProposalClass, listener: Listener) -> Self {
         debug_assert!(
             !commands.is_empty(),
             "an entry without commands is the task's own affair"
@@ -375,9 +377,9 @@ impl Listener {
 /// Sends a proposal's result to its caller. The permits are released first, so that the caller can reserve that
 /// capacity again as soon as the result arrives.
 fn notify_caller(
-    sender: oneshot::Sender<Proposed>,
+    sender: oneshot::Sender<ProposalResult>,
     permits: Vec<AdmissionPermit>,
-    result: Proposed,
+    result: ProposalResult,
 ) {
     drop(permits);
     // The caller may have stopped waiting.

@@ -24,7 +24,7 @@ mod repairs;
 pub(crate) mod restore_holds;
 
 use crate::calls::arguments::unknown_interface;
-use crate::calls::leadership::{lead, not_leader, stopped};
+use crate::calls::leadership::{not_leader, require_leadership, stopped};
 use crate::calls::store::store_failed;
 use crate::context::Context;
 use crate::leader::LeaderView;
@@ -38,15 +38,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for a quorum to confirm this node's leadership before a read.
-const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves the read-only calls.
 #[derive(Clone)]
-pub(crate) struct Reader {
+pub(crate) struct StateReader {
     pub(crate) context: Arc<Context>,
 }
 
-impl Reader {
+impl StateReader {
     /// Runs `question` on the machine thread, at a single applied index. The result reflects every acknowledged change,
     /// unless `stale_ok` is set.
     pub(crate) async fn read<T: Send + 'static>(
@@ -55,7 +55,7 @@ impl Reader {
         question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
         if !stale_ok || self.context.is_diverged() {
-            self.confirm().await?;
+            self.confirm_leadership().await?;
         }
         let answer = self.context.ask(question).await;
         answer.ok_or_else(|| stopped(&self.context))
@@ -63,8 +63,8 @@ impl Reader {
 
     /// Confirms with a quorum that this node is the leader, and waits until it has applied every change that was
     /// acknowledged before the call.
-    pub(crate) async fn confirm(&self) -> Result<(), Failure> {
-        lead(&self.context).await?;
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), Failure> {
+        require_leadership(&self.context).await?;
         let context = &self.context;
         let asked = tokio::time::Instant::now();
         let confirmed = async {
@@ -79,7 +79,7 @@ impl Reader {
             }
             read
         };
-        match tokio::time::timeout(CONFIRMED_WITHIN, confirmed).await {
+        match tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
                 Err(not_leader(&self.context))
@@ -135,7 +135,7 @@ impl Reader {
 
     /// Resolves the names of an interface and a destination to an id and a number. An empty destination name gives
     /// `None`.
-    pub(crate) async fn find(
+    pub(crate) async fn resolve_names(
         &self,
         interface: &str,
         destination: &str,
@@ -156,13 +156,13 @@ impl Reader {
 
     /// Resolves the names of an interface and a destination to an id and a number. An empty destination name means the
     /// default destination.
-    pub(crate) async fn place(
+    pub(crate) async fn resolve_destination(
         &self,
         interface: &str,
         destination: &str,
     ) -> Result<(InterfaceId, DestinationNumber), Failure> {
         let name = destination_or_default(destination);
-        let (interface, number) = self.find(interface, name).await?;
+        let (interface, number) = self.resolve_names(interface, name).await?;
         Ok((
             interface,
             number.expect("a name that is not found is refused"),

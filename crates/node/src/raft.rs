@@ -26,8 +26,8 @@ mod strangers;
 mod succession;
 
 pub(crate) use ask_resources::ask_resources;
-pub(crate) use batching::Batching;
-pub(crate) use calls::{Identified, Peers, WINDOW_BYTES, identify};
+pub(crate) use batching::AppendBatching;
+pub(crate) use calls::{PeerIdentity, Peers, WINDOW_BYTES, identify};
 pub use consensus::RaftConsensus;
 pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;
@@ -36,9 +36,9 @@ pub use handle::Raft;
 pub(crate) use handshake::{NodeName, membership};
 pub use histories::Exclusion;
 pub(crate) use histories::Findings;
-pub(crate) use levels::{Unsupported, check_level};
+pub(crate) use levels::{UnsupportedLevel, check_level};
 pub(crate) use liveness::{
-    LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, is_flawless, is_storing,
+    LARGE_PROBE_EVERY, LivenessSample, SMALL_PROBE_EVERY, reports_no_faults, reports_working_disk,
 };
 pub(crate) use marks::Predecessors;
 pub(crate) use network::PeerNetwork;

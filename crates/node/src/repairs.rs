@@ -4,10 +4,10 @@
 use crate::calls::change::propose;
 use crate::context::Context;
 use crate::leader::{DestinationKey, LeaderView};
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use futures_util::{StreamExt, stream};
 use ordo_core::{FeatureLevel, Interface, InterfaceId};
-use ordo_repair::{Sent, Snapshot, Source};
+use ordo_repair::{RepairReader, RepairSnapshot, SentDeliveries};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Interval at which the leader polls for repair checks that are due.
-const EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of interfaces whose repairs are checked concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENT_CHECKS_MAX: usize = 64;
 
-impl Source for Reader {
+impl RepairReader for StateReader {
     fn snapshot(
         &self,
         name: &str,
         stale_ok: bool,
-    ) -> impl Future<Output = Result<(Snapshot, FeatureLevel), Failure>> + Send {
+    ) -> impl Future<Output = Result<(RepairSnapshot, FeatureLevel), Failure>> + Send {
         self.read_interface(name, stale_ok, |interface, view| {
             (snapshot_of(interface, view), view.state.level())
         })
@@ -47,13 +47,13 @@ impl Source for Reader {
     }
 }
 
-fn snapshot_of(interface: &Interface, view: &LeaderView<'_>) -> Snapshot {
-    Snapshot::of(interface, |destination| {
+fn snapshot_of(interface: &Interface, view: &LeaderView<'_>) -> RepairSnapshot {
+    RepairSnapshot::of(interface, |destination| {
         let key = DestinationKey {
             interface: interface.id,
             destination,
         };
-        Sent {
+        SentDeliveries {
             through: view.sent_through(key),
             is_in_flight: view.in_flight(key) > 0,
         }
@@ -63,31 +63,32 @@ fn snapshot_of(interface: &Interface, view: &LeaderView<'_>) -> Snapshot {
 /// Runs the repair checks that are due while this node is the leader, until `closing` is canceled. A check that fails
 /// stays due and is retried, and the status shows it as pending.
 pub(crate) async fn check_repairs(context: Arc<Context>, closing: CancellationToken) {
-    let reader = &Reader { context };
+    let reader = &StateReader { context };
     let checking = async {
         loop {
-            reader.context.tick(EVERY).await;
+            reader.context.tick(POLL_INTERVAL).await;
             if reader.context.proposer.run().is_none() {
                 continue;
             }
             let Some(due) = reader.context.ask(|view| view.repair_checks()).await else {
                 return;
             };
-            let checks = stream::iter(due).for_each_concurrent(AT_ONCE, |id| async move {
-                if let Err(failure) = check(reader, id).await {
-                    tracing::debug!(
-                        error = failure.text,
-                        "a repair was not checked; this will be retried"
-                    );
-                }
-            });
+            let checks =
+                stream::iter(due).for_each_concurrent(CONCURRENT_CHECKS_MAX, |id| async move {
+                    if let Err(failure) = check(reader, id).await {
+                        tracing::debug!(
+                            error = failure.text,
+                            "a repair was not checked; this will be retried"
+                        );
+                    }
+                });
             checks.await;
         }
     };
     closing.run_until_cancelled(checking).await;
 }
 
-async fn check(reader: &Reader, id: InterfaceId) -> Result<(), Failure> {
+async fn check(reader: &StateReader, id: InterfaceId) -> Result<(), Failure> {
     let read = reader.read(true, move |view| {
         let interface = view
             .state

@@ -21,31 +21,31 @@ mod verify;
 mod watch;
 
 pub use error::RestoreError;
-pub use new_cluster::Options;
-pub use recover::{Prepared, Recovery};
+pub use new_cluster::RestoreOptions;
+pub use recover::{PreparedRecovery, Recovery};
 pub use report::{InterfaceLoss, Kind, LossReport, NextStep, ProducerLoss, REPORT_FILE};
 pub use survey::{Role, StoppedNode, Survey, SurveyedDirectory, survey};
 pub use verify::{Verification, verify};
-pub use watch::{Phase, Watch};
+pub use watch::{RestoreMonitor, RestorePhase};
 
 use crate::config::Config;
 use crate::identity::RESTORING;
 use crate::identity::markers::Marker;
 use crate::raft::Predecessors;
 use crate::serve::Seams;
-use directory::Directory;
-use new_cluster::{NewCluster, Origin};
-use ordo_backup::{Mark, Reader, Repository, Until};
+use directory::LockedDataDir;
+use new_cluster::{NewCluster, OldCluster};
+use ordo_backup::{Repository, RepositoryReader, SupersededMark, Until};
 use std::path::Path;
 use uuid::Uuid;
 
 /// The repository, backup and point in time to restore from.
 #[derive(Clone, Copy, Debug)]
-pub struct Source<'a> {
+pub struct RestoreSource<'a> {
     /// The backup repository, in which the new incarnation is also claimed.
     pub repository: &'a Repository,
     /// The reader for the old cluster's backups and log archive in `repository`.
-    pub reader: &'a Reader,
+    pub reader: &'a RepositoryReader,
     /// The id of the backup to start from. `None` means the newest backup that is not after `until`.
     pub backup: Option<&'a str>,
     /// The point at which replay of the archived log stops.
@@ -60,12 +60,12 @@ pub struct Source<'a> {
 /// directory is then left unchanged.
 pub async fn restore(
     config: &Config,
-    source: Source<'_>,
-    options: &Options,
+    source: RestoreSource<'_>,
+    options: &RestoreOptions,
     seams: Seams,
 ) -> Result<LossReport, RestoreError> {
     let mut cluster = NewCluster::new(config, options, seams)?;
-    let mut directory = Directory::lock_empty(&config.data_dir)?;
+    let mut directory = LockedDataDir::lock_empty(&config.data_dir)?;
     let reader = source.reader;
     let watch = &options.watch;
     let inventory = watch
@@ -78,13 +78,17 @@ pub async fn restore(
     reader.check_key(&plan.manifest)?;
     cluster.check_capacity(plan.manifest.bytes())?;
     cluster.warn(archive::warnings(&inventory, &plan));
-    cluster.warn(archive::absent(&inventory, &plan, config.backup.is_some()));
+    cluster.warn(archive::missing_archive_warning(
+        &inventory,
+        &plan,
+        config.backup.is_some(),
+    ));
     cluster.warn(clock_warning);
     let superseded = watch.until_stopped(reader.directory().superseded_warning());
     cluster.warn(superseded.await??);
     cluster.reached_ms = plan.manifest.reached_ms(&plan.segments, now_ms);
     let fork = watch.until_stopped(reader.directory().last_fork());
-    let origin = Origin {
+    let origin = OldCluster {
         cluster_id: reader.directory().id(),
         voted_term: 0,
         backup: Some(plan.manifest.id.clone()),
@@ -114,7 +118,7 @@ pub fn note_superseded(
     report: &LossReport,
     clusters: impl IntoIterator<Item = Uuid>,
 ) -> Result<(), RestoreError> {
-    let mark = |cluster_id| Mark {
+    let mark = |cluster_id| SupersededMark {
         cluster_id,
         successor_id: Some(report.cluster_id),
         is_removed: false,

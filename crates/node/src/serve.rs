@@ -32,7 +32,7 @@ mod write_backpressure;
 
 pub use seams::{Measure, Seams};
 pub use space::wait_for_space;
-pub use stop::leave;
+pub use stop::shut_down_runtime;
 pub use storage::SimulatedStorage;
 
 use crate::backup::MarkWatcher;
@@ -41,18 +41,18 @@ use crate::components::Components;
 use crate::config::{Config, TlsFiles};
 use crate::context::{Context, READERS_MAX};
 use crate::error::ServeError;
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use crate::identity::markers::{Marker, drop_data_if_due};
 use crate::ids::draw_uuid;
-use crate::membership::Membership;
+use crate::membership::MembershipManager;
 use crate::metrics::Metrics;
 use crate::proposer::WallClock;
-use crate::raft::{Batching, PeerNetwork, Peers, Raft, RaftConsensus};
+use crate::raft::{AppendBatching, PeerNetwork, Peers, Raft, RaftConsensus};
 use crate::transport::peer_dialer::PeerDialer;
-use crate::transport::security::Security;
+use crate::transport::security::TransportSecurity;
 use consensus::{refuse_rollback, start_raft};
 use futures_util::future::BoxFuture;
-use machine::{Intake, start_machine};
+use machine::{ServiceHandles, start_machine};
 use ordo_core::Production;
 use ordo_storage::StateStore;
 use ordo_storage::log::Log;
@@ -106,7 +106,7 @@ pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result
         let rebuild = node.context.peers.rebuilding.restart.clone();
         tokio::select! {
             biased;
-            error = node.failed() => {
+            error = node.wait_for_failure() => {
                 node.abandon().await;
                 return Err(error);
             }
@@ -166,8 +166,8 @@ pub async fn start_with<P: Components>(
     // Bind the ports before opening the data, since a port in use is the most common mistake.
     let listeners = servers::listen(&config, &mut seams).await?;
     let (public, peer, http) = listeners.addresses();
-    let basis = Basis::new(config, files, &seams)?;
-    let mark = ordo_backup::Mark::read(&basis.config.data_dir)?;
+    let basis = NodeFoundation::new(config, files, &seams)?;
+    let mark = ordo_backup::SupersededMark::read(&basis.config.data_dir)?;
     let config = Arc::clone(&basis.config);
     let peers = basis.peers.clone();
     let mut storage = open_storage(&config, &basis.identity, seams.storage.take()).await?;
@@ -181,7 +181,7 @@ pub async fn start_with<P: Components>(
     let raft_log = components.log(storage.raft_log);
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
 
-    let context = Arc::new(basis.context(raft, log.clone(), store, started.intake));
+    let context = Arc::new(basis.into_context(raft, log.clone(), store, started.handles));
     let mark_watcher = MarkWatcher::start(&context, mark, seams.repository.clone()).await?;
     let mut servers = servers::spawn(&context, listeners, &log);
     if let Some(watcher) = mark_watcher {
@@ -213,21 +213,21 @@ pub async fn start_with<P: Components>(
 }
 
 /// The parts of a node that are created first, before storage, the state machine and Raft are started.
-struct Basis {
+struct NodeFoundation {
     config: Arc<Config>,
-    identity: Arc<Identity>,
+    identity: Arc<NodeIdentity>,
     peers: Peers,
-    security: Arc<Security>,
+    security: Arc<TransportSecurity>,
     metrics: Arc<Metrics>,
     wall: WallClock,
     rng: Arc<Mutex<StdRng>>,
 }
 
-impl Basis {
+impl NodeFoundation {
     fn new(config: Config, files: TlsFiles, seams: &Seams) -> Result<Self, ServeError> {
         let rng = Arc::new(Mutex::new(seams.rng()));
         drop_data_if_due(&config)?;
-        let mut identity = Identity::open(&config, || draw_uuid(&rng))?;
+        let mut identity = NodeIdentity::open(&config, || draw_uuid(&rng))?;
         identity.process_id = draw_uuid(&rng).as_u64_pair().1;
         let identity = Arc::new(identity);
         let config = Arc::new(config);
@@ -238,8 +238,9 @@ impl Basis {
             files.connector.clone(),
             metrics.connections.clone(),
         );
-        let security = Security::new(Arc::clone(&config), files, metrics.connections.clone());
-        let batching = Batching::new(Duration::from_millis(config.raft.batch_delay_ms));
+        let security =
+            TransportSecurity::new(Arc::clone(&config), files, metrics.connections.clone());
+        let batching = AppendBatching::new(Duration::from_millis(config.raft.batch_delay_ms));
         let peers = Peers::new(dialer, Arc::clone(&identity), &config.peers, batching);
         peers.divergence.load()?;
         peers.rebuilding.load()?;
@@ -256,10 +257,16 @@ impl Basis {
     }
 
     /// Builds the node's shared `Context` from these parts and the components that were started afterward.
-    fn context(self, raft: Raft, log: Log, store: StateStore, intake: Intake) -> Context {
+    fn into_context(
+        self,
+        raft: Raft,
+        log: Log,
+        store: StateStore,
+        intake: ServiceHandles,
+    ) -> Context {
         let sync_seconds = self.metrics.liveness.sync_seconds.clone();
         log.on_sync(move |took| sync_seconds.observe(took.as_secs_f64()));
-        let cluster = Membership {
+        let cluster = MembershipManager {
             log,
             raft: raft.clone(),
             identity: Arc::clone(&self.identity),
@@ -270,8 +277,8 @@ impl Basis {
             security: Arc::clone(&self.security),
             wall: Arc::clone(&self.wall),
             rng: Arc::clone(&self.rng),
-            changing: AsyncMutex::new(()),
-            found_at: Mutex::default(),
+            change_lock: AsyncMutex::new(()),
+            confirmed_peer_address: Mutex::default(),
         };
         let backups = self.config.backup.clone().map(|backup| {
             BackupStatus::new(self.config.node_id, backup, Arc::clone(&self.metrics))

@@ -18,7 +18,7 @@ mod watch;
 mod work;
 
 pub(crate) use authorize::{Authorize, first_admins};
-pub(crate) use fence::Fence;
+pub(crate) use fence::IncarnationFence;
 
 use crate::context::Context;
 use ordo_wire::limits::{ANSWERS_BYTES_MAX, FRAME_BYTES_MAX};
@@ -29,16 +29,16 @@ use ordo_wire::v1::ingest_service_server::IngestServiceServer;
 use ordo_wire::v1::watch_service_server::WatchServiceServer;
 use std::sync::Arc;
 use tonic::service::Routes;
-use unary::{Limits, Methods};
+use unary::{Methods, UnarySizeLimits};
 
 /// Builds the router with all public gRPC services.
 #[must_use]
 pub fn router(context: Arc<Context>) -> Routes {
-    let ingest = IngestServiceServer::new(ingest::Ingest::new(Arc::clone(&context)));
-    let work = WorkServiceServer::new(work::Work::new(Arc::clone(&context)));
-    let delivery = DeliveryServiceServer::new(delivery::Deliver::new(Arc::clone(&context)));
-    let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
-    let backups = BackupServiceServer::new(admin::Backups::new(Arc::clone(&context)));
+    let ingest = IngestServiceServer::new(ingest::IngestHandler::new(Arc::clone(&context)));
+    let work = WorkServiceServer::new(work::WorkHandler::new(Arc::clone(&context)));
+    let delivery = DeliveryServiceServer::new(delivery::DeliveryHandler::new(Arc::clone(&context)));
+    let watch = WatchServiceServer::new(watch::WatchHandler::new(Arc::clone(&context)));
+    let backups = BackupServiceServer::new(admin::BackupHandler::new(Arc::clone(&context)));
     let ingest = ingest.max_decoding_message_size(FRAME_BYTES_MAX);
     let work = work.max_decoding_message_size(FRAME_BYTES_MAX);
     let delivery = delivery.max_decoding_message_size(ANSWERS_BYTES_MAX);
@@ -48,28 +48,28 @@ pub fn router(context: Arc<Context>) -> Routes {
         .add_service(watch.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(backups);
 
-    let search = admin::Searches::new(Arc::clone(&context));
-    let status = admin::Statuses::new(Arc::clone(&context));
-    let orders = admin::Producer::new(Arc::clone(&context));
+    let search = admin::SearchHandler::new(Arc::clone(&context));
+    let status = admin::StatusHandler::new(Arc::clone(&context));
+    let orders = admin::ProducerActions::new(Arc::clone(&context));
     let access = access::AccessControl::new(Arc::clone(&context));
-    let outcomes = ingest::Outcomes::new(Arc::clone(&context));
-    let admin = admin::Admin::new(context);
-    let large_responses = Limits {
+    let outcomes = ingest::OutcomeHandler::new(Arc::clone(&context));
+    let admin = admin::AdminHandler::new(context);
+    let large_responses = UnarySizeLimits {
         request: None,
         response: Some(FRAME_BYTES_MAX),
     };
     // The Order and Admin services accept large requests. `RequestLimiter` decides which of their methods may actually
     // be that large.
-    let large = Limits {
+    let large = UnarySizeLimits {
         request: Some(FRAME_BYTES_MAX),
         ..large_responses
     };
-    let services: [(Arc<dyn Methods>, Limits); 6] = [
-        (Arc::new(outcomes), Limits::default()),
+    let services: [(Arc<dyn Methods>, UnarySizeLimits); 6] = [
+        (Arc::new(outcomes), UnarySizeLimits::default()),
         (Arc::new(search), large_responses),
-        (Arc::new(status), Limits::default()),
+        (Arc::new(status), UnarySizeLimits::default()),
         (Arc::new(orders), large),
-        (Arc::new(access), Limits::default()),
+        (Arc::new(access), UnarySizeLimits::default()),
         (Arc::new(admin), large),
     ];
     let add = |routes, (service, limits)| unary::add(routes, service, limits);

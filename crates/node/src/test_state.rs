@@ -56,7 +56,7 @@ impl TestState {
     }
 
     /// Applies a command, and panics if it is refused.
-    pub(crate) fn done(&mut self, command: Command) -> Reply {
+    pub(crate) fn apply_ok(&mut self, command: Command) -> Reply {
         let said = format!("{command:?}");
         let reply = self.apply(command);
         assert!(!matches!(reply, Reply::Refused(_)), "{said}: {reply:?}");
@@ -64,7 +64,7 @@ impl TestState {
     }
 
     pub(crate) fn create(&mut self, name: &str, config: InterfaceConfig) {
-        self.done(Command::CreateInterface(Box::new(CreateInterface {
+        self.apply_ok(Command::CreateInterface(Box::new(CreateInterface {
             interface: id(name),
             name: name.to_owned(),
             config,
@@ -75,7 +75,7 @@ impl TestState {
     /// Ingests a message into the interface `name`. An empty `key` means no key.
     pub(crate) fn ingest(&mut self, name: &str, key: &str) {
         let message_id = Uuid::new_v5(&id(name).0, &self.index.to_be_bytes());
-        self.done(Command::Ingest(Ingest {
+        self.apply_ok(Command::Ingest(Ingest {
             interface: id(name),
             message_id: MessageId(message_id),
             digest: Digest(message_id.into_bytes()),
@@ -92,14 +92,14 @@ impl TestState {
     pub(crate) fn leave_open(&mut self, name: &str) {
         let interface = id(name);
         let order = MessageId(Uuid::new_v5(&interface.0, &self.index.to_be_bytes()));
-        self.done(Command::BeginOrder(BeginOrder {
+        self.apply_ok(Command::BeginOrder(BeginOrder {
             interface,
             order,
             ttl_ms: 0,
             key: None,
             reopens: false,
         }));
-        self.done(Command::ExpireOrder(ExpireOrder { interface, order }));
+        self.apply_ok(Command::ExpireOrder(ExpireOrder { interface, order }));
     }
 
     /// Reports `outcome` for a message in the first stage, as a worker would.
@@ -109,7 +109,7 @@ impl TestState {
         let found = self.state.interface(interface);
         let slot = found.and_then(|interface| interface.slot(sequence));
         let turn = slot.expect("the message is unfinished").turn;
-        self.done(Command::Report(Report {
+        self.apply_ok(Command::Report(Report {
             interface,
             sequence,
             stage: StageNumber(0),

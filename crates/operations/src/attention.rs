@@ -7,7 +7,7 @@ mod problem;
 mod remedies;
 mod sentences;
 
-pub use check::{Check, CheckState};
+pub use check::{CheckState, MonitoringCheck};
 pub use problem::{Example, OutageShare, Problem, Severity, without_outage};
 pub use remedies::Remedy;
 
@@ -100,7 +100,7 @@ pub async fn fetch(admin: &Admin, prefix: &str) -> Result<Attention, CallError> 
         Err(_) if status.has_stalled() => return Ok(Attention::new(status, None, prefix)),
         listed => listed?,
     };
-    let clock = cluster_problems::own_clock(listed.surveyed_at_ms, [asked_ms, now_ms()]);
+    let clock = cluster_problems::clock_skew_notice(listed.surveyed_at_ms, [asked_ms, now_ms()]);
     let mut attention = Attention::new(status, Some(listed), prefix);
     if let Some(notice) = clock {
         attention.severity.get_or_insert(notice.severity);

@@ -112,7 +112,7 @@ impl ExportedAuditRow {
 
 /// A reconciliation of one interface: for each destination, the outcomes of all sequences whose records are retained.
 #[derive(Debug, Default)]
-pub struct Account {
+pub struct InterfaceReconciliation {
     interface: String,
     /// The interface's first sequence minus 1.
     before_first: u64,
@@ -120,7 +120,7 @@ pub struct Account {
     last: u64,
     /// Number of sequences examined. This can be fewer than the range `from..=last` holds, because records may expire
     /// during the scan.
-    looked_at: u64,
+    examined: u64,
     missing: u64,
     destinations: Vec<DestinationAccount>,
     /// For each destination, the cluster's `(delivered, skipped)` counters before and after the scan. The totals from
@@ -163,9 +163,9 @@ pub struct AccountRow {
     pub missing_sequence: u64,
 }
 
-impl Account {
+impl InterfaceReconciliation {
     /// Scans all retained records of the interface `name`, one page per call.
-    pub async fn of(admin: &Admin, name: &str) -> Result<Self, CallError> {
+    pub async fn fetch(admin: &Admin, name: &str) -> Result<Self, CallError> {
         let before = admin.get_interface(name).await?;
         let mut account = Self {
             interface: name.to_owned(),
@@ -191,7 +191,7 @@ impl Account {
 
     /// Reconciles all interfaces under `prefix`, in name order. `progress` is called with the number of interfaces done
     /// and the total.
-    pub async fn of_all(
+    pub async fn fetch_all(
         admin: &Admin,
         prefix: &str,
         mut progress: impl FnMut(u64, u64),
@@ -210,7 +210,7 @@ impl Account {
                 Err(error) if error.refusal().code == Code::Unimplemented => {
                     accounts.clear();
                     for interface in &before {
-                        accounts.push(Self::of(admin, &interface.name).await?);
+                        accounts.push(Self::fetch(admin, &interface.name).await?);
                         progress(accounts.len() as u64, total);
                     }
                     return Ok(accounts);
@@ -253,7 +253,7 @@ impl Account {
 
     /// Returns the number of sequences examined.
     pub fn sequences(&self) -> u64 {
-        self.looked_at
+        self.examined
     }
 
     fn add_part(&mut self, part: proto::AccountForMessagesResponse) {
@@ -263,7 +263,7 @@ impl Account {
         if self.missing == 0 {
             self.missing = part.missing_sequence;
         }
-        self.looked_at += (part.through_sequence + 1).saturating_sub(part.from_sequence);
+        self.examined += (part.through_sequence + 1).saturating_sub(part.from_sequence);
         self.last = part.through_sequence;
         self.add(part.destinations);
     }
@@ -326,7 +326,7 @@ impl Account {
             let missing = self.missing;
             return Some(format!("{name}: sequence {missing} is not accounted for"));
         }
-        let kept = self.looked_at;
+        let kept = self.examined;
         for (entry, [before, after]) in self.destinations.iter().zip(&self.counters) {
             let destination = &entry.destination;
             let skipped = skipped(entry);
@@ -428,7 +428,7 @@ mod tests {
         assert_eq!([row.time, row.hash], ["2026-01-05T08:00:00.123Z", "0aff"]);
     }
 
-    fn account(delivered: u64, failed: u64, counted: (u64, u64)) -> Account {
+    fn account(delivered: u64, failed: u64, counted: (u64, u64)) -> InterfaceReconciliation {
         let destination = DestinationAccount {
             destination: "lab".to_owned(),
             delivered,
@@ -436,12 +436,12 @@ mod tests {
             unreleased: 1,
             ..DestinationAccount::default()
         };
-        Account {
+        InterfaceReconciliation {
             interface: "rad".to_owned(),
             before_first: 0,
             from: 1,
             last: 10,
-            looked_at: 10,
+            examined: 10,
             missing: 0,
             destinations: vec![destination],
             counters: vec![[counted, counted]],
@@ -458,13 +458,13 @@ mod tests {
         );
         let other = account(7, 2, (8, 1)).problem();
         assert!(other.is_some_and(|problem| problem.contains("counted 8 delivered")));
-        let forgotten = Account {
+        let forgotten = InterfaceReconciliation {
             from: 2,
             last: 11,
             ..account(7, 2, (8, 2))
         };
         assert_eq!(forgotten.problem(), None);
-        let started_later = Account {
+        let started_later = InterfaceReconciliation {
             before_first: 1,
             ..forgotten
         };
@@ -473,7 +473,7 @@ mod tests {
                 .problem()
                 .is_some_and(|problem| problem.contains("counted 8"))
         );
-        let missing = Account {
+        let missing = InterfaceReconciliation {
             missing: 4,
             ..account(7, 2, (7, 2))
         };

@@ -14,10 +14,12 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-pub use self::filter::{Filter, OUTCOMES, field_filter, outcome, payload_filter, text_filter};
+pub use self::filter::{
+    MessageListFilter, OUTCOMES, field_filter, outcome, payload_filter, text_filter,
+};
 pub use self::gaps::{Gap, GapKind, INDEX_BEGINS};
 pub use self::row::{Column, ListedMessage};
-use crate::spreadsheet::Format;
+use crate::spreadsheet::SpreadsheetFormat;
 use crate::{iso_time, refused, time};
 
 /// Number of rows per page when the requested limit is 0.
@@ -48,7 +50,7 @@ const NEWER: char = 'n';
 
 /// Selects the page of a message list to fetch.
 #[derive(Clone, Debug, Default)]
-pub struct Paging {
+pub struct MessagePaging {
     /// The `older_cursor` or `newer_cursor` of a [`Page`] with the same filter; empty for the newest messages.
     pub cursor: String,
     /// Maximum number of rows; 0 means [`ROWS_DEFAULT`]. More than [`ROWS_PER_CALL_MAX`] rows take several calls.
@@ -91,7 +93,7 @@ pub struct Page {
 
 /// Fills a page of messages, one call to the cluster at a time.
 #[derive(Debug)]
-pub struct Listing {
+pub struct PageFetcher {
     /// The request for the next call.
     request: BrowseMessagesRequest,
     limit: usize,
@@ -100,9 +102,9 @@ pub struct Listing {
     page: Page,
 }
 
-impl Listing {
+impl PageFetcher {
     /// Prepares the first request without sending it. Fails if the cursor is not from a message list.
-    pub fn new(filter: &Filter, paging: &Paging) -> Result<Self, CallError> {
+    pub fn new(filter: &MessageListFilter, paging: &MessagePaging) -> Result<Self, CallError> {
         let cursor = match paging.cursor.strip_prefix([OLDER, NEWER]) {
             Some(cursor) if !cursor.is_empty() => cursor,
             None if paging.cursor.is_empty() => "",
@@ -149,8 +151,8 @@ impl Listing {
         let rows = response.messages.into_iter();
         let rows = rows
             .map(|message| ListedMessage::new(message, response.withheld, &request.destination));
-        let older = marked(OLDER, &response.older_cursor);
-        let newer = marked(NEWER, &response.newer_cursor);
+        let older = with_direction(OLDER, &response.older_cursor);
+        let newer = with_direction(NEWER, &response.newer_cursor);
         if !self.has_answer {
             page.older_cursor.clone_from(&older);
             page.newer_cursor.clone_from(&newer);
@@ -219,7 +221,7 @@ impl Listing {
 }
 
 /// Prefixes a node's cursor with the paging direction. An empty cursor stays empty.
-fn marked(direction: char, cursor: &str) -> String {
+fn with_direction(direction: char, cursor: &str) -> String {
     if cursor.is_empty() {
         String::new()
     } else {
@@ -232,11 +234,11 @@ impl Page {
     /// has a `continue_cursor`.
     pub async fn fetch(
         admin: &Admin,
-        filter: &Filter,
-        paging: &Paging,
+        filter: &MessageListFilter,
+        paging: &MessagePaging,
         calls_max: usize,
     ) -> Result<Self, CallError> {
-        let mut listing = Listing::new(filter, paging)?;
+        let mut listing = PageFetcher::new(filter, paging)?;
         let mut calls = 1;
         while listing.advance(admin).await? && calls < calls_max {
             calls += 1;
@@ -301,7 +303,7 @@ impl Page {
     }
 
     /// Formats the page as a spreadsheet file. Single-cell rows at the end note what the file omits.
-    pub fn file(&self, format: Format) -> Vec<u8> {
+    pub fn file(&self, format: SpreadsheetFormat) -> Vec<u8> {
         let titles = self.columns.iter().map(|column| column.title.as_str());
         let mut headings = vec!["Interface", "Sequence", "Accepted", "Outcome"];
         headings.extend(titles.chain(["Key", "Answer", "Message id", "Payload bytes"]));

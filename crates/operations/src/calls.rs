@@ -8,7 +8,7 @@ use ordo_wire::status::Failure;
 
 /// Returns true if `count` holds or resumes should be batched: there is more than one, and the cluster is known to
 /// support batches.
-pub(crate) async fn go_in_batches(admin: &Admin, count: usize) -> bool {
+pub(crate) async fn should_batch(admin: &Admin, count: usize) -> bool {
     count > 1
         && matches!(
             admin.has_level(FeatureLevel::BATCHED_HOLDS.0).await,

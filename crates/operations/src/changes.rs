@@ -6,7 +6,7 @@ mod losses;
 mod newcomers;
 mod report;
 
-pub use losses::{Loss, losses};
+pub use losses::{SettingLoss, losses};
 pub use report::{Action, ChangeFailure, ChangeGroup, ChangeWarning, OMITTED_SETTING, Report};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,7 +42,7 @@ const MANAGED: &str = "a program needs it (managed_by, or a name under jms-bridg
 
 /// Whether an interface accepts and processes messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum InterfaceRunState {
     /// The interface accepts and processes messages.
     Open,
     /// The interface neither accepts nor processes messages.
@@ -51,7 +51,7 @@ pub enum State {
     Draining,
 }
 
-impl State {
+impl InterfaceRunState {
     /// Sets the `paused` and `draining` flags of `config` to match this state.
     pub fn set(self, config: &mut InterfaceConfig) {
         config.paused = self == Self::Paused;
@@ -61,7 +61,7 @@ impl State {
 
 /// The scope of a change plan, and the destructive actions that the plan is allowed to take.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
+pub struct ChangePlanOptions {
     /// Only interfaces whose names start with this are changed.
     pub prefix: String,
     /// Whether to delete the interfaces that the file does not declare and that no program manages.
@@ -80,7 +80,7 @@ pub struct Options {
     pub renumbering_deletes_payloads: bool,
 }
 
-impl Options {
+impl ChangePlanOptions {
     /// Sets `is_below_level_3` from the cluster's feature level. The cluster is queried only if one of the `current`
     /// interfaces retains payloads.
     pub async fn for_cluster(
@@ -102,7 +102,7 @@ impl Options {
 /// someone else has changed the interface in the meantime.
 #[derive(Debug, Default)]
 pub struct ChangePlan {
-    steps: Vec<Step>,
+    steps: Vec<ChangeStep>,
     /// The names of all interfaces that the edit was planned for, including those that need no change.
     edited: BTreeSet<String>,
     /// The part of the report that is known at planning time: unchanged interfaces, and changes that are certain to
@@ -123,11 +123,11 @@ pub struct ChangePlan {
 /// everything.
 #[derive(Debug, thiserror::Error)]
 #[error("the file declares no interfaces, so pruning would delete all; nothing was changed")]
-pub struct PrunesAll;
+pub struct EmptyPruneError;
 
 /// The planned change to one interface.
 #[derive(Debug)]
-struct Step {
+struct ChangeStep {
     name: String,
     /// The line of the file that declares the interface.
     line: Option<usize>,
@@ -143,13 +143,13 @@ impl ChangePlan {
     ///
     /// # Errors
     /// If `options` say to prune, and the file declares nothing.
-    pub fn declared(
+    pub fn from_declarations(
         file: Declarations,
         current: Vec<Interface>,
-        options: &Options,
-    ) -> Result<Self, PrunesAll> {
+        options: &ChangePlanOptions,
+    ) -> Result<Self, EmptyPruneError> {
         if options.prune && file.interfaces.is_empty() {
-            return Err(PrunesAll);
+            return Err(EmptyPruneError);
         }
         let mut plan = Self {
             is_checked_first: true,
@@ -184,9 +184,9 @@ impl ChangePlan {
 
     /// Plans the same edit for each of the `current` interfaces under the prefix. An error from `edit` is recorded as a
     /// failure of that interface.
-    pub fn edited(
+    pub fn from_edit(
         current: Vec<Interface>,
-        options: &Options,
+        options: &ChangePlanOptions,
         edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
     ) -> Self {
         let mut plan = Self::default();
@@ -224,7 +224,7 @@ impl ChangePlan {
         }))
     }
 
-    fn instance_of(&self, step: &Step) -> &str {
+    fn instance_of(&self, step: &ChangeStep) -> &str {
         self.instances.get(&step.name).map_or("", String::as_str)
     }
 
@@ -388,7 +388,7 @@ impl ChangePlan {
         let settings = settings::non_defaults(&config)
             .into_iter()
             .chain(start.non_defaults());
-        self.steps.push(Step {
+        self.steps.push(ChangeStep {
             name: name.clone(),
             line: Some(line),
             differences: settings
@@ -408,12 +408,17 @@ impl ChangePlan {
 
     /// Plans an update of an existing interface to match its declaration. Records a failure instead if the update would
     /// delete data only because the file omits a setting, unless `options.reset_omitted` allows that.
-    fn redeclare(&mut self, interface: Interface, mut declared: Declaration, options: &Options) {
+    fn redeclare(
+        &mut self,
+        interface: Interface,
+        mut declared: Declaration,
+        options: &ChangePlanOptions,
+    ) {
         if let Some(before) = &interface.config {
             declared.expand_over(before);
-            declared.config.paused |= before.paused && !declared.names("paused");
-            declared.config.draining |= before.draining && !declared.names("draining");
-            if !declared.names("managed_by") {
+            declared.config.paused |= before.paused && !declared.sets_field("paused");
+            declared.config.draining |= before.draining && !declared.sets_field("draining");
+            if !declared.sets_field("managed_by") {
                 declared.config.managed_by.clone_from(&before.managed_by);
             }
         }
@@ -423,14 +428,14 @@ impl ChangePlan {
         // If records were retained exactly as long as payloads, a file that shortens `keep_payload` is taken to mean
         // the records too.
         let records_follow = interface.config.as_ref().is_some_and(|before| {
-            declared.names("keep_payload_hours")
+            declared.sets_field("keep_payload_hours")
                 && declared.config.keep_payload_hours < before.keep_payload_hours
                 && before.keep_record_hours == before.keep_payload_hours
         });
         let all = losses(&interface, &declared.config, options).into_iter();
         let unasked: Vec<String> = all
             .chain(losses::of_destinations(&interface, &declared.config))
-            .filter(|loss| loss.deletes && !declared.names(loss.field))
+            .filter(|loss| loss.deletes && !declared.sets_field(loss.field))
             .filter(|loss| !(records_follow && loss.field == "keep_record_hours"))
             .map(|loss| loss.text)
             .collect();
@@ -452,7 +457,7 @@ impl ChangePlan {
         interface: Interface,
         line: Option<usize>,
         mut config: InterfaceConfig,
-        options: &Options,
+        options: &ChangePlanOptions,
     ) {
         let warnings = losses(&interface, &config, options)
             .into_iter()
@@ -501,7 +506,7 @@ impl ChangePlan {
         }
         reset_absent(&mut config.stages, &before.stages);
         reset_absent(&mut config.destinations, &before.destinations);
-        self.steps.push(Step {
+        self.steps.push(ChangeStep {
             name: interface.name.clone(),
             line,
             differences,
@@ -533,7 +538,7 @@ impl ChangePlan {
             .insert(interface.name.clone(), crate::instance::of(&interface));
         let is_lossy = discard && undelivered(&interface) + interface.dead_letters > 0;
         let loss = is_lossy.then(|| "discards undelivered messages or dead letters".to_owned());
-        self.steps.push(Step {
+        self.steps.push(ChangeStep {
             name: interface.name.clone(),
             line: None,
             differences: loss.into_iter().collect(),
@@ -546,7 +551,7 @@ impl ChangePlan {
     }
 }
 
-impl Step {
+impl ChangeStep {
     fn to_proto(&self, has_masks: bool) -> InterfaceChange {
         let mut change = self.change.clone();
         if let Change::Update(request) = &mut change

@@ -26,7 +26,7 @@ use level::LEVEL_OF_0_1;
 use ordo_client::proto::{self, ClusterProblem, ClusterProblemKind, NodeRole};
 use ordo_format::escape::one_line;
 use ordo_format::{Card, Row, table};
-use ordo_wire::tolerance::Cause;
+use ordo_wire::tolerance::FlawCause;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -34,7 +34,7 @@ use super::{bytes, span, unless_zero, uuid, word};
 use crate::now_ms;
 
 /// Each queried node's status response or error text, by address.
-pub type Answers = BTreeMap<String, Result<proto::GetClusterStatusResponse, String>>;
+pub type StatusResponses = BTreeMap<String, Result<proto::GetClusterStatusResponse, String>>;
 
 /// The cluster, as a quorum of its nodes sees it.
 #[derive(Debug, Serialize, ToSchema)]
@@ -127,7 +127,7 @@ pub struct Member {
     pub unhealthy: Option<String>,
     /// The kind of that reason.
     #[serde(skip)]
-    pub cause: Option<Cause>,
+    pub cause: Option<FlawCause>,
     /// True if it is known to have `raft.avoid_leadership`.
     pub avoids_leadership: bool,
     /// True if it reaches voters that do not reach each other.
@@ -205,8 +205,8 @@ fn different_hashes(nodes: &[Member]) -> Option<proto::ClusterProblem> {
 impl Status {
     /// Builds the status from the nodes' responses, preferring the view of a leader that a quorum confirms. `named`
     /// holds the addresses that the caller supplied.
-    pub fn new(named: &[String], answers: Answers) -> Self {
-        let answers = reported::typed(&answers);
+    pub fn new(named: &[String], answers: StatusResponses) -> Self {
+        let answers = reported::with_typed_problems(&answers);
         // Use only the newest incarnation that is not superseded, because nodes from before a restore may still form a
         // quorum. Nodes of version 0.1 report no incarnation.
         let all = || answers.values().flatten();
@@ -307,7 +307,7 @@ impl Status {
     }
 
     /// Builds the status for the case that no responding node is a member of a cluster.
-    fn not_initialized(named: &[String], answers: &Answers) -> Self {
+    fn not_initialized(named: &[String], answers: &StatusResponses) -> Self {
         let silent = named.iter().filter_map(|address| {
             let error = answers.get(address)?.as_ref().err()?;
             Some(format!("{address} is unreachable: {error}"))
@@ -355,7 +355,7 @@ fn precedence(answer: &proto::GetClusterStatusResponse) -> (bool, u32) {
 
 /// Returns a problem text for each node that belongs to a cluster from before a restore, or to an abandoned cluster.
 fn old_nodes<'a>(
-    answers: &'a Answers,
+    answers: &'a StatusResponses,
     newest: &'a proto::GetClusterStatusResponse,
 ) -> impl Iterator<Item = String> + 'a {
     answers.iter().filter_map(move |(address, answer)| {
@@ -671,7 +671,7 @@ impl Card for Status {
         let problems = (!self.problems.is_empty()).then(|| self.problems.join("\n"));
         let unreachable = self.nodes.iter().filter_map(|node| {
             let Some(why) = node.unreachable.as_deref().map(one_line) else {
-                return if node.cause == Some(Cause::Behind) {
+                return if node.cause == Some(FlawCause::Behind) {
                     node.unhealthy.clone()
                 } else {
                     None

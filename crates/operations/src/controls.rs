@@ -18,8 +18,8 @@ use utoipa::ToSchema;
 
 use crate::calls::{self, refused};
 use crate::destination::OperatorHold;
-use crate::names::Names;
-use crate::resume::{CALLS_MAX, FAILURES_MAX, PlanError, selected};
+use crate::names::InterfaceNameSet;
+use crate::resume::{CALLS_MAX, FAILURES_MAX, PlanError, fetch_interfaces};
 use crate::{changes, instance, query};
 
 const HELD_OTHERWISE: &str = "held for another reason";
@@ -53,7 +53,7 @@ pub struct ControlSelection {
     /// Only interfaces whose names start with this prefix.
     pub prefix: String,
     /// An explicit list of interface names, used instead of `prefix` and `problem_id`.
-    pub names: Option<Names>,
+    pub names: Option<InterfaceNameSet>,
     /// Only the interfaces affected by the problem with this id. If the problem concerns a destination, only that
     /// destination is selected.
     pub problem_id: String,
@@ -80,10 +80,10 @@ pub struct ControlPlan {
     pub destination: String,
     /// Names of all selected interfaces, also of those that need no change.
     #[serde(skip)]
-    pub selected: Names,
+    pub selected: InterfaceNameSet,
     /// Those of them that have undelivered messages.
     #[serde(skip)]
-    pub busy: Names,
+    pub busy: InterfaceNameSet,
 }
 
 /// An interface as it was read.
@@ -211,7 +211,7 @@ pub async fn plan(
     let interfaces = if let Some(name) = &selection.interface {
         vec![admin.get_interface(name).await?]
     } else if id.is_empty() {
-        selected(admin, prefix, selection.names.as_ref()).await?
+        fetch_interfaces(admin, prefix, selection.names.as_ref()).await?
     } else {
         let found = query::of_problem(admin, id, prefix).await?;
         let (problem, interfaces) =
@@ -238,7 +238,7 @@ pub async fn plan(
     // Check only now, because the reads above have located the leader, whose feature level is up to date.
     let are_holds_added = control.check(admin).await?;
     let mut plan = ControlPlan::of(control, &interfaces, destination, are_holds_added)?;
-    plan.selected = Names(
+    plan.selected = InterfaceNameSet(
         interfaces
             .into_iter()
             .map(|interface| interface.name)
@@ -278,7 +278,7 @@ impl ControlPlan {
                 Control::Hold { .. } | Control::EndHold { .. } | Control::SetFirstSequence => {
                     (!destinations.is_empty(), None)
                 }
-                Control::SwitchBack => (!interface.forwarding, why_not_back(interface)),
+                Control::SwitchBack => (!interface.forwarding, switch_back_refusal(interface)),
                 Control::SwitchOver => (interface.forwarding, None),
             };
             if is_needed {
@@ -325,8 +325,8 @@ impl ControlPlan {
         }));
         Ok(Self {
             plan_id,
-            selected: Names::default(),
-            busy: Names(
+            selected: InterfaceNameSet::default(),
+            busy: InterfaceNameSet(
                 interfaces
                     .iter()
                     .filter(|interface| changes::undelivered(interface) > 0)
@@ -379,7 +379,7 @@ impl ControlPlan {
         outcome.selected += self.interfaces.len() as u64;
         let mut ordered: Vec<_> = self.interfaces.iter().collect();
         ordered.sort_by_key(|planned| !planned.has_messages);
-        if self.goes_in_batches(admin).await {
+        if self.should_batch(admin).await {
             self.run_batches(admin, &ordered, outcome).await;
         } else {
             let change = |place: usize| self.change(admin, ordered[place]);
@@ -431,7 +431,7 @@ impl ControlPlan {
 }
 
 /// Returns the reason why the interface cannot be switched back, as far as its fetched state shows; `None` if it can.
-fn why_not_back(interface: &proto::Interface) -> Option<String> {
+fn switch_back_refusal(interface: &proto::Interface) -> Option<String> {
     if !interface
         .config
         .as_ref()

@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::query::require_interfaces;
 use crate::refused;
-use crate::spreadsheet::Format;
+use crate::spreadsheet::SpreadsheetFormat;
 
 const ZONE_ALLOWED: &str = "a name such as Europe/Berlin or UTC";
 const MINUTE_FORMAT: &str = "%Y-%m-%d %H:%M%:z";
@@ -240,7 +240,7 @@ impl MessageCounts {
             cells.insert(ZONE_COLUMN, self.zone.clone());
             cells
         });
-        Format::Csv.file(&headings, rows)
+        SpreadsheetFormat::Csv.file(&headings, rows)
     }
 }
 

@@ -16,7 +16,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::dead_letter::place;
-use super::names::Names;
+use super::names::InterfaceNameSet;
 use super::reasons::{self, ExactReason};
 use super::{DeadLetterRow, time, word};
 
@@ -41,18 +41,18 @@ pub fn from_original() -> proto::MessageEdit {
 
 /// Selects dead letters across interfaces. The default selects all that the caller may see.
 #[derive(Clone, Default)]
-pub struct Selection {
+pub struct DeadLetterCriteria {
     /// Only interfaces whose names start with this.
     pub prefix: String,
     /// Only the interface with this name. Mutually exclusive with `prefix`.
     pub interface: String,
     /// Only the interfaces with these names. Mutually exclusive with `interface` and `prefix`.
-    pub names: Option<Names>,
+    pub names: Option<InterfaceNameSet>,
     /// Conditions on the dead letters themselves. Every field that is set must match.
     pub filter: DeadLetterFilter,
 }
 
-impl std::fmt::Debug for Selection {
+impl std::fmt::Debug for DeadLetterCriteria {
     // Omit the filter, which may contain a message key, such as a patient id.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Selection")
@@ -136,7 +136,7 @@ pub struct Page {
     pub next_cursor: String,
 }
 
-impl Selection {
+impl DeadLetterCriteria {
     /// Excludes the dead letters that failed after the dry run that produced `plan_id`. The id encodes that cutoff
     /// time.
     #[must_use]
@@ -222,7 +222,7 @@ impl Selection {
             prefix: self
                 .names
                 .as_ref()
-                .map_or(self.prefix.clone(), Names::prefix),
+                .map_or(self.prefix.clone(), InterfaceNameSet::prefix),
             interface: self.interface.clone(),
             filter: Some(self.filter.clone()),
             cursor: cursor.to_owned(),
@@ -261,13 +261,13 @@ impl Summary {
         };
         let mut lines = Vec::new();
         for group in &self.groups {
-            lines.push(Line(group.cells()));
+            lines.push(GroupTableRow(group.cells()));
             let (shown, rest) = group.split(shown_max);
             let line = |id: &str, count: u64, reason: &str| {
-                let mut cells = vec![String::new(); Line::HEADINGS.len() - 1];
+                let mut cells = vec![String::new(); GroupTableRow::HEADINGS.len() - 1];
                 (cells[0], cells[1]) = (format!("  {id}"), count.to_string());
                 cells.push(format!("  {reason}"));
-                Line(cells)
+                GroupTableRow(cells)
             };
             lines.extend(
                 shown
@@ -374,9 +374,9 @@ impl DeadLetterGroup {
 }
 
 /// A preformatted row in the table of dead letter groups: either a group or one of its exact reasons.
-struct Line(Vec<String>);
+struct GroupTableRow(Vec<String>);
 
-impl Row for Line {
+impl Row for GroupTableRow {
     const HEADINGS: &'static [&'static str] = DeadLetterGroup::HEADINGS;
 
     fn cells(&self) -> Vec<String> {

@@ -13,7 +13,7 @@ mod toml_parts;
 
 pub use errors::FileErrors;
 pub use export::export;
-pub use start::Start;
+pub use start::CreationSettings;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -25,7 +25,7 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::settings::{self, Key, preset, value};
+use crate::settings::{self, SettingKey, preset, value};
 
 /// Maximum number of interfaces in one file.
 const INTERFACES_MAX: usize = 250_000;
@@ -60,11 +60,11 @@ pub struct Declaration {
     /// The interface's settings, with defaults filled in.
     pub config: InterfaceConfig,
     /// The settings that apply only when the interface is created.
-    pub start: Start,
+    pub start: CreationSettings,
     /// The protocol field names of the settings that the file sets explicitly.
-    named: Vec<&'static str>,
+    explicit_fields: Vec<&'static str>,
     /// If the file requests the `safe` preset: the configuration before the preset was applied. Otherwise `None`.
-    beside_preset: Option<Box<InterfaceConfig>>,
+    before_preset: Option<Box<InterfaceConfig>>,
 }
 
 /// Parses and validates a declaration file. Every interface name must start with `prefix`.
@@ -72,7 +72,7 @@ pub struct Declaration {
 /// # Errors
 /// All errors in the file, ordered by line.
 pub fn read(bytes: &[u8], format: Format, prefix: &str) -> Result<Declarations, FileErrors> {
-    let mut reader = Reader {
+    let mut reader = DeclarationReader {
         prefix,
         lines: BTreeMap::new(),
         interfaces: Vec::new(),
@@ -119,8 +119,8 @@ fn too_many_interfaces() -> String {
 
 /// One setting from a declaration file, with the value still as text.
 #[derive(Debug)]
-struct Entry {
-    key: Key,
+struct SettingEntry {
+    key: SettingKey,
     text: String,
     line: usize,
     /// The CSV column or TOML key that the setting came from, for error messages.
@@ -128,7 +128,7 @@ struct Entry {
 }
 
 /// Collects the interfaces and errors of a declaration file during parsing.
-struct Reader<'a> {
+struct DeclarationReader<'a> {
     prefix: &'a str,
     /// The line number of each interface name seen so far, for detecting duplicates.
     lines: BTreeMap<String, usize>,
@@ -136,14 +136,14 @@ struct Reader<'a> {
     errors: FileErrors,
 }
 
-impl Reader<'_> {
+impl DeclarationReader<'_> {
     /// Returns true if parsing should stop, because there are too many errors or interfaces.
     fn is_finished(&self) -> bool {
         self.errors.is_full() || self.lines.len() > INTERFACES_MAX
     }
 
     /// Adds an interface, or records why it is invalid. Later entries override earlier ones.
-    fn declare(&mut self, name: &str, line: usize, entries: Vec<Rc<Entry>>) {
+    fn declare(&mut self, name: &str, line: usize, entries: Vec<Rc<SettingEntry>>) {
         if let Err(text) = self.check_name(name, line) {
             self.errors.add(line, "", &text);
         }
@@ -182,13 +182,13 @@ impl Reader<'_> {
 
     /// Builds and validates an unnamed declaration from the entries. Validation stops at the first error, so to report
     /// every error it is repeated with the offending entry removed.
-    fn resolve(&mut self, line: usize, mut entries: Vec<Rc<Entry>>) -> Option<Declaration> {
+    fn resolve(&mut self, line: usize, mut entries: Vec<Rc<SettingEntry>>) -> Option<Declaration> {
         loop {
             let mut config = InterfaceConfig {
                 destinations: settings::defaults().destinations,
                 ..Default::default()
             };
-            let mut start = Start::default();
+            let mut start = CreationSettings::default();
             let mut is_safe = false;
             let mut is_list_invalid = false;
             for entry in &entries {
@@ -224,8 +224,8 @@ impl Reader<'_> {
                         line,
                         config,
                         start,
-                        named,
-                        beside_preset,
+                        explicit_fields: named,
+                        before_preset: beside_preset,
                     });
                 }
                 Err(error) => error,
@@ -249,20 +249,20 @@ impl Reader<'_> {
 
 /// Appends `own`, the entries of one TOML table or CSV row, to `entries`. The lists of stages and destinations go
 /// first, because the settings of individual items refer to them.
-fn extend(entries: &mut Vec<Rc<Entry>>, mut own: Vec<Entry>) {
+fn extend(entries: &mut Vec<Rc<SettingEntry>>, mut own: Vec<SettingEntry>) {
     own.sort_by_key(|entry| entry.key.field().is_none());
     entries.extend(own.into_iter().map(Rc::new));
 }
 
 /// Maps byte offsets in a text to line numbers. It indexes fixed-size blocks, because an index of every line would take
 /// 256 MiB for a file of blank lines.
-struct Lines<'a> {
+struct LineIndex<'a> {
     text: &'a [u8],
     /// The line number at the start of each block, followed by the number of the last line.
     of_blocks: Vec<usize>,
 }
 
-impl<'a> Lines<'a> {
+impl<'a> LineIndex<'a> {
     const BLOCK_BYTES: usize = 128;
 
     fn of(text: &'a str) -> Self {
@@ -290,15 +290,15 @@ fn line_feeds(bytes: &[u8]) -> usize {
 impl Declaration {
     /// Returns true if the file requests the safe preset for this interface.
     pub(crate) fn is_safe(&self) -> bool {
-        self.beside_preset.is_some()
+        self.before_preset.is_some()
     }
 
     /// Reapplies the safe preset on top of an existing interface's configuration, so that the interface keeps its
     /// failure policies and any longer retention periods.
     pub(crate) fn expand_over(&mut self, current: &InterfaceConfig) {
-        if let Some(mut config) = self.beside_preset.as_deref().cloned() {
-            preset::inherit(&mut config, current, &self.named);
-            preset::make_safe(&mut config, &self.named);
+        if let Some(mut config) = self.before_preset.as_deref().cloned() {
+            preset::inherit(&mut config, current, &self.explicit_fields);
+            preset::make_safe(&mut config, &self.explicit_fields);
             // Ignore a conflict between the file's settings and the inherited ones here. The leader will refuse the
             // update and name the field.
             self.config = settings::completed(config.clone()).unwrap_or(config);
@@ -306,8 +306,8 @@ impl Declaration {
     }
 
     /// Returns true if the file sets this protocol field, directly or through a template.
-    pub(crate) fn names(&self, field: &str) -> bool {
-        self.named.contains(&field)
+    pub(crate) fn sets_field(&self, field: &str) -> bool {
+        self.explicit_fields.contains(&field)
     }
 
     /// Returns the settings that differ from their defaults, plus `paused` and `draining` if the file explicitly sets
@@ -315,8 +315,11 @@ impl Declaration {
     fn settings(&self) -> Vec<(&'static str, String)> {
         let mut all = settings::non_defaults(&self.config);
         let states = [
-            ("paused", self.names("paused") && !self.config.paused),
-            ("draining", self.names("draining") && !self.config.draining),
+            ("paused", self.sets_field("paused") && !self.config.paused),
+            (
+                "draining",
+                self.sets_field("draining") && !self.config.draining,
+            ),
         ];
         let ended = states.into_iter().filter(|(_, is_ended)| *is_ended);
         all.extend(ended.map(|(key, _)| (key, false.to_string())));

@@ -93,7 +93,7 @@ impl DeliveryResult {
 impl ReceiverAnswer {
     /// Picks the most significant receiver reply among all destinations, or for the destination `only` if that is not
     /// empty. Replies that do not accept the message take priority.
-    pub(crate) fn foremost(results: &[DeliveryResult], only: &str) -> Option<Self> {
+    pub(crate) fn most_significant(results: &[DeliveryResult], only: &str) -> Option<Self> {
         const ORDER: [&str; 8] = [
             "rejected",
             "retry",

@@ -54,7 +54,7 @@ impl Card for Explanation {
             ("released", format!("through {}", self.interface.watermark)),
         ];
         if let Some(head) = &self.head {
-            properties.push(("head", head.standing()));
+            properties.push(("head", head.status_text()));
             if self.head_waiting_ms > 0 {
                 properties.push(("waiting for", span(self.head_waiting_ms)));
             }

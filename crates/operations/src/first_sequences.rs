@@ -10,9 +10,9 @@ use ordo_core::limits::FIRST_SEQUENCE_MAX;
 
 use crate::controls::{Control, ControlPlan, PlannedControl};
 use crate::declarations::FileErrors;
-use crate::declarations::listed::{self, Listed, is_about_sequences};
+use crate::declarations::listed::{self, InterfaceListFile, is_about_sequences};
 use crate::instance;
-use crate::names::{Names, some_of};
+use crate::names::{InterfaceNameSet, some_of};
 use crate::resume::PlanError;
 use crate::settings::identifier;
 
@@ -64,8 +64,8 @@ impl FirstSequences {
     }
 
     /// Returns the names of the interfaces in the file.
-    pub fn names(&self) -> Names {
-        Names(self.0.keys().cloned().collect())
+    pub fn names(&self) -> InterfaceNameSet {
+        InterfaceNameSet(self.0.keys().cloned().collect())
     }
 
     /// Plans setting the first sequence of each of `interfaces`, all of which must be in the file. Changes nothing.
@@ -93,7 +93,7 @@ impl FirstSequences {
                 instance: instance::of(interface),
                 destinations: Vec::new(),
                 first_sequence: Some(first),
-                refusal: why_not(interface, first).unwrap_or_default(),
+                refusal: first_sequence_refusal(interface, first).unwrap_or_default(),
                 has_messages: false,
             })
         };
@@ -118,7 +118,7 @@ impl FirstSequences {
     }
 }
 
-fn column_of_sequences(file: &Listed, wanted: Option<&str>) -> Result<usize, String> {
+fn column_of_sequences(file: &InterfaceListFile, wanted: Option<&str>) -> Result<usize, String> {
     let mut others: Vec<_> = file.headings.iter().enumerate().collect();
     others.retain(|(at, _)| *at != file.names);
     let choices: Vec<_> = others.iter().map(|(_, heading)| *heading).collect();
@@ -183,7 +183,7 @@ fn is_other_quantity(heading: &str) -> bool {
 
 /// Returns true if any cell in the column is a number, even with separators or an exponent, or if all cells are empty
 /// or null.
-fn may_have_numbers(file: &Listed, column: usize) -> bool {
+fn may_have_numbers(file: &InterfaceListFile, column: usize) -> bool {
     let cells = || file.rows.iter().map(|row| row.cell(column));
     cells().any(|cell| cell.replace([',', '.', ' '], "").parse::<f64>().is_ok())
         || cells().all(|cell| cell.is_empty() || cell.eq_ignore_ascii_case("null"))
@@ -211,7 +211,7 @@ pub fn has_had_consumer(interface: &Interface, epoch: u64) -> bool {
 
 /// Returns the reason why the cluster would refuse `first` as the interface's first sequence, or `None` if it is
 /// acceptable.
-fn why_not(interface: &Interface, first: u64) -> Option<String> {
+fn first_sequence_refusal(interface: &Interface, first: u64) -> Option<String> {
     let current = interface.first_sequence.max(1);
     let mut epochs = interface
         .destinations

@@ -6,7 +6,7 @@ use ordo_format::values::{key_argument, key_text, shell_word};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::restored::{Ahead, Selection, release_command};
+use super::restored::{Ahead, InterfaceSelector, release_command};
 use super::{contents, span, time};
 use crate::behind::Behind;
 
@@ -68,14 +68,14 @@ pub struct HeldRow {
 
 /// Returns true if the hold applies to one key rather than to all later messages. Only key holds have a generation,
 /// which starts at 1.
-pub fn is_of_key(held: &proto::Held) -> bool {
+pub fn is_key_hold(held: &proto::Held) -> bool {
     held.generation > 0
 }
 
 /// Returns true if this is a key hold whose key the caller may not see. Unlike the page's `withheld` flag, this is
 /// accurate for a caller who may read only some of the listed interfaces.
 pub fn is_key_withheld(held: &proto::Held) -> bool {
-    is_of_key(held) && held.key.is_empty()
+    is_key_hold(held) && held.key.is_empty()
 }
 
 impl From<proto::Held> for HeldRow {
@@ -201,7 +201,7 @@ impl HeldRow {
         let delivery_held = count(|interface| interface.delivery_held);
         Some(Self {
             command: release_command(
-                Selection::Prefix(prefix),
+                InterfaceSelector::Prefix(prefix),
                 ingest_held > 0,
                 delivery_held > 0,
             )?,
@@ -245,7 +245,7 @@ impl HeldRow {
     }
 
     /// Describes the subject of the hold, such as `#17`, `#17 for lab`, `key 4711, by #17` or `orders: 2`.
-    fn what(&self) -> String {
+    fn subject(&self) -> String {
         if self.ingest_held + self.delivery_held > 0 {
             return format!(
                 "ingest: {}, delivery: {}",
@@ -297,7 +297,7 @@ impl Row for HeldRow {
         };
         vec![
             self.interface.clone(),
-            self.what(),
+            self.subject(),
             time(self.since_ms),
             until,
             self.behind.to_string(),
@@ -345,7 +345,10 @@ mod tests {
             generation: 2,
             ..proto::Held::default()
         });
-        assert_eq!(row.what(), "key withheld (needs the role reader), by #17");
+        assert_eq!(
+            row.subject(),
+            "key withheld (needs the role reader), by #17"
+        );
         assert_eq!(row.command, "ordo resolve rad retry --generation 2");
     }
 

@@ -1,6 +1,6 @@
 //! Waits for gateways to confirm an operator hold.
 
-use crate::names::Names;
+use crate::names::InterfaceNameSet;
 use crate::resume::CALLS_MAX;
 use futures_util::future::join_all;
 use ordo_client::proto::{DestinationState, HoldConfirmation, Interface};
@@ -70,7 +70,10 @@ impl NotStopped {
 ///
 /// # Errors
 /// If the interfaces cannot be read.
-pub async fn wait(admin: &Admin, mut names: Names) -> Result<Vec<NotStopped>, CallError> {
+pub async fn wait(
+    admin: &Admin,
+    mut names: InterfaceNameSet,
+) -> Result<Vec<NotStopped>, CallError> {
     let deadline = Instant::now() + CONFIRMED_WITHIN;
     while !names.0.is_empty() {
         let mut interfaces = if names.0.len() <= CALLS_MAX {

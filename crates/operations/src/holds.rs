@@ -19,7 +19,7 @@ use utoipa::ToSchema;
 use crate::command::option;
 use crate::reasons::{self, ExactReason};
 use crate::resume::PlanError;
-use crate::{is_of_key, query};
+use crate::{is_key_hold, query};
 
 /// Maximum number of holds in a plan.
 pub const HOLDS_MAX: usize = 50_000;
@@ -41,7 +41,7 @@ pub struct HoldSelection {
 
 /// The holds that a `HoldSelection` matched.
 #[derive(Clone, Debug, Default)]
-pub struct Holds {
+pub struct SelectedHolds {
     /// The problem that the holds belong to.
     pub problem: proto::Problem,
     /// The matching holds up to the caller's limit, ordered by interface.
@@ -85,11 +85,11 @@ pub const fn is_outage(kind: ProblemKind) -> bool {
 
 /// For each interface of a problem, by name: the `(sequence, turn)` of the blocking message when the leader detected
 /// the problem.
-type Heads = BTreeMap<String, (u64, u32)>;
+type BlockedHeads = BTreeMap<String, (u64, u32)>;
 
 impl HoldSelection {
     /// Reads the selected holds or expired orders, keeping the first `limit` and counting the rest.
-    pub async fn read(&self, admin: &Admin, limit: usize) -> Result<Holds, PlanError> {
+    pub async fn read(&self, admin: &Admin, limit: usize) -> Result<SelectedHolds, PlanError> {
         self.read_matching(admin, limit, |_| true).await
     }
 
@@ -98,7 +98,7 @@ impl HoldSelection {
         admin: &Admin,
         limit: usize,
         is_wanted: impl Fn(&Held) -> bool,
-    ) -> Result<Holds, PlanError> {
+    ) -> Result<SelectedHolds, PlanError> {
         let (problem, heads) = self.find(admin).await?;
         let mut request = ListHeldRequest {
             prefix: problem.common_prefix.clone(),
@@ -108,9 +108,9 @@ impl HoldSelection {
         if is_of_outage || problem.kind() == ProblemKind::KeysHeld {
             request.problem_id.clone_from(&self.problem_id);
         }
-        let mut holds = Holds {
+        let mut holds = SelectedHolds {
             problem,
-            ..Holds::default()
+            ..SelectedHolds::default()
         };
         loop {
             let page = admin.list_held(request.clone()).await?;
@@ -150,7 +150,7 @@ impl HoldSelection {
         }
     }
 
-    async fn find(&self, admin: &Admin) -> Result<(proto::Problem, Heads), PlanError> {
+    async fn find(&self, admin: &Admin) -> Result<(proto::Problem, BlockedHeads), PlanError> {
         let id = &self.problem_id;
         let gone = || PlanError::NotFound(query::no_such_problem(id));
         // An empty id would match every problem.
@@ -171,7 +171,7 @@ impl HoldSelection {
         let examples = statuses
             .into_iter()
             .filter_map(|status| status.problem?.examples.pop());
-        let heads: Heads = examples
+        let heads: BlockedHeads = examples
             .filter(|example| self.interface.is_empty() || example.interface == self.interface)
             .map(|example| (example.interface, (example.sequence, example.turn)))
             .collect();
@@ -182,7 +182,7 @@ impl HoldSelection {
         }
     }
 
-    fn selects(&self, problem: &proto::Problem, heads: &Heads, held: &Held) -> bool {
+    fn selects(&self, problem: &proto::Problem, heads: &BlockedHeads, held: &Held) -> bool {
         let Some(head) = heads.get(&held.interface) else {
             return false;
         };
@@ -190,11 +190,11 @@ impl HoldSelection {
             // The leader has already filtered by problem. Do not compare the destination, because one receiver may
             // serve destinations with different names.
             kind if is_outage(kind) => return self.selects_reason(&held.reason),
-            ProblemKind::KeysHeld => is_of_key(held),
+            ProblemKind::KeysHeld => is_key_hold(held),
             ProblemKind::OrdersExpired => held.expired_orders > 0,
             // Require the sequence and turn that the leader saw, because a message that has failed since then may have
             // a different reason.
-            _ => !is_of_key(held) && held.ahead.is_none() && *head == (held.sequence, held.turn),
+            _ => !is_key_hold(held) && held.ahead.is_none() && *head == (held.sequence, held.turn),
         };
         is_of_problem
             && held.destination == problem.destination
@@ -227,7 +227,7 @@ impl HoldSelection {
     }
 }
 
-impl Holds {
+impl SelectedHolds {
     /// Groups the holds by reason, and returns the 20 largest groups, largest first.
     pub fn reasons(&self) -> Vec<HoldReason> {
         let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();

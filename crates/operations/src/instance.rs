@@ -34,7 +34,7 @@ pub fn check(expected: &str, interface: &Interface) -> Result<(), CallError> {
 }
 
 /// Returns true if a change was refused because it was meant for a different instance of the interface.
-pub fn is_another(refusal: &Refusal) -> bool {
+pub fn is_instance_mismatch(refusal: &Refusal) -> bool {
     refusal.reason == Reason::Stale
         && refusal
             .fields
@@ -44,7 +44,10 @@ pub fn is_another(refusal: &Refusal) -> bool {
 
 /// Fills in the empty instances in `items`, which are `(interface name, instance)` pairs. Nodes before version 0.3 omit
 /// instances from their lists.
-pub async fn complete(admin: &Admin, mut items: Vec<(&str, &mut String)>) -> Result<(), CallError> {
+pub async fn fill_missing(
+    admin: &Admin,
+    mut items: Vec<(&str, &mut String)>,
+) -> Result<(), CallError> {
     items.retain(|(_, instance)| instance.is_empty());
     let names = || items.iter().map(|(name, _)| *name);
     let (Some(first), Some(last)) = (names().min(), names().max()) else {

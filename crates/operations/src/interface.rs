@@ -9,7 +9,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::destination::{Destination, decisions, rejections_text};
-use super::restored::{Branch, Selection, release_command};
+use super::restored::{Branch, InterfaceSelector, release_command};
 use super::settings::on_reject_text;
 use super::stages::RemovedStage;
 use super::{bytes, instance, span, time, unless_zero, uuid};
@@ -449,7 +449,7 @@ impl Card for Interface {
                     self.dedup_messages
                 ),
             ),
-            ("retention", self.kept()),
+            ("retention", self.retention_text()),
             (
                 "originals",
                 if self.keep_original { "kept" } else { "" }.to_owned(),
@@ -561,7 +561,7 @@ impl Interface {
     /// Formats the command that ends the interface's restore hold, with a caption; `None` if there is no such hold.
     pub fn release(&self) -> Option<String> {
         let command = release_command(
-            Selection::Name(&self.name),
+            InterfaceSelector::Name(&self.name),
             self.ingest_held,
             self.delivery_held,
         )?;
@@ -626,7 +626,7 @@ impl Interface {
     }
 
     /// Describes how long the records, ids and payloads of finished messages are retained.
-    fn kept(&self) -> String {
+    fn retention_text(&self) -> String {
         let span = |hours: u32| span_text(u64::from(hours) * 3_600_000);
         let mut records = format!("records {}", span(self.keep_record_hours));
         if u64::from(self.keep_id_hours) > ordo_core::limits::DEDUP_HOURS {

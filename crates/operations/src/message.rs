@@ -166,17 +166,17 @@ impl Message {
     }
 
     /// Describes the message's overall outcome, taking its copies into account.
-    pub fn final_standing(&self) -> String {
+    pub fn outcome_text(&self) -> String {
         match self.outcome.text.as_str() {
-            "" => self.standing(),
+            "" => self.status_text(),
             text => format!("#{} {text}{}", self.sequence, self.late_rejections()),
         }
     }
 
     /// Describes the state of this sequence in a few words, such as `#17 pending in validate`.
-    pub fn standing(&self) -> String {
+    pub fn status_text(&self) -> String {
         if self.outcome.status == REJECTED {
-            return self.final_standing();
+            return self.outcome_text();
         }
         let mut text = format!("#{} {}", self.sequence, self.status);
         text.push_str(&self.late_rejections());
@@ -318,7 +318,7 @@ impl Row for MessageRow {
         vec![
             message.sequence.to_string(),
             time(message.events.first().map_or(0, |event| event.at_ms)),
-            message.final_standing(),
+            message.outcome_text(),
             contents(&message.key, message.withheld),
             message.message_id.clone(),
         ]
@@ -411,7 +411,7 @@ impl Card for Message {
             ("message id", self.message_id.clone()),
             ("key", contents(&self.key, self.withheld)),
             ("outcome", self.outcome.text.clone()),
-            ("status", self.standing()),
+            ("status", self.status_text()),
             ("finally rejected", self.rejection_lines()),
             ("results", self.result_lines()),
             (
@@ -503,7 +503,7 @@ mod tests {
         assert_eq!(json["events"][0]["kind"], "retried");
         assert_eq!(json["events"][0]["at_ms"], 1_767_600_000_000_u64);
         assert_eq!(
-            message.standing(),
+            message.status_text(),
             "#17 pending in enrich, retry in 1.5 s, 1 failed attempt"
         );
         let history = message.below().unwrap();
@@ -531,7 +531,7 @@ mod tests {
             ..Default::default()
         });
         assert_eq!(
-            message.standing(),
+            message.status_text(),
             "#41 pending in track, 2 workers lost (1 by lease timeout), deferred 3 times (deadline in 1 d 1 h), \
              delayed by 1 outage"
         );

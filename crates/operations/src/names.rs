@@ -15,9 +15,9 @@ const SHOWN_MAX: usize = 10;
 
 /// A sorted set of interface names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Names(pub BTreeSet<String>);
+pub struct InterfaceNameSet(pub BTreeSet<String>);
 
-impl Names {
+impl InterfaceNameSet {
     /// Reads one interface name from each row of a file.
     ///
     /// # Errors
@@ -103,7 +103,7 @@ mod tests {
             ("name\n", "the file names no interface"),
             ("\n", "the file is empty"),
         ] {
-            match Names::read(file.as_bytes()) {
+            match InterfaceNameSet::read(file.as_bytes()) {
                 Ok(names) => {
                     assert_eq!(names.0.into_iter().collect::<Vec<_>>().join(" "), expected)
                 }

@@ -10,10 +10,10 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::browse::Filter;
+use crate::browse::MessageListFilter;
 use crate::calls::{self, is_futile};
 use crate::query::require_interfaces;
-use crate::resend::{Repair, RepairPlan, Selected};
+use crate::resend::{RepairOptions, RepairPlan, SelectedSequences};
 use crate::{instance, word};
 
 /// Maximum number of interfaces that are changed concurrently.
@@ -223,8 +223,8 @@ fn request_text(request: &proto::RepairMessagesRequest) -> String {
 }
 
 impl OpenRepair {
-    fn selection(&self, sequences: Vec<u64>) -> Selected {
-        Selected {
+    fn selection(&self, sequences: Vec<u64>) -> SelectedSequences {
+        SelectedSequences {
             interface: self.interface.clone(),
             instance: self.instance.clone(),
             sequences,
@@ -235,7 +235,7 @@ impl OpenRepair {
 
 impl OpenRepairs {
     /// Reads the open repairs of the interface or prefix that `scope` selects. Fails if no interface matches.
-    pub async fn read(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
+    pub async fn read(admin: &Admin, scope: &MessageListFilter) -> Result<Self, CallError> {
         let is_single = !scope.interface.is_empty();
         let prefix = if is_single {
             &scope.interface
@@ -274,7 +274,11 @@ impl OpenRepairs {
     }
 
     /// Fetches the most recently completed repair into `last`, if no repair is open.
-    pub async fn add_last(&mut self, admin: &Admin, scope: &Filter) -> Result<(), CallError> {
+    pub async fn add_last(
+        &mut self,
+        admin: &Admin,
+        scope: &MessageListFilter,
+    ) -> Result<(), CallError> {
         if self.interfaces.is_empty() {
             let request = ListRepairsRequest {
                 prefix: format!("{}{}", scope.interface, scope.prefix),
@@ -324,7 +328,7 @@ impl OpenRepairs {
             .count() as u64
     }
 
-    pub(crate) fn unfinished(&self) -> Vec<Selected> {
+    pub(crate) fn unfinished(&self) -> Vec<SelectedSequences> {
         self.interfaces
             .iter()
             .filter(|repair| !repair.id.is_empty())
@@ -358,10 +362,10 @@ impl OpenRepairs {
 
     /// Plans to reprocess the messages whose repair differed from the preview. The copies go to the destinations that
     /// have differences, and to `others`.
-    pub async fn again(
+    pub async fn plan_reprocessing(
         &self,
         admin: &Admin,
-        scope: &Filter,
+        scope: &MessageListFilter,
         others: Vec<String>,
         plan_id: Option<String>,
     ) -> Result<RepairPlan, CallError> {
@@ -382,7 +386,7 @@ impl OpenRepairs {
             .map(|(_, difference)| difference.destination.clone())
             .chain(others)
             .collect();
-        let repair = Repair {
+        let repair = RepairOptions {
             destinations: destinations.into_iter().collect(),
             repeat_later: true,
             plan_id,

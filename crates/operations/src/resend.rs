@@ -25,8 +25,8 @@ use ordo_wire::status::Failure;
 
 pub use self::plain::PlainResend;
 pub use self::report::{Report, Step, reason_text};
-use self::selection::{Matches, in_scope, interfaces_of};
-use crate::browse::Filter;
+use self::selection::{FilterMatches, in_scope, interfaces_of};
+use crate::browse::MessageListFilter;
 pub use crate::instance::time_range_of;
 use crate::repairs::OpenRepairs;
 use crate::{dead_letters, instance, iso_time, refused};
@@ -36,11 +36,11 @@ pub const MESSAGES_MAX: u32 = ordo_core::limits::REPAIR_SEQUENCES_MAX as u32;
 /// Maximum number of interfaces that are planned or repaired concurrently.
 const INTERFACES_AT_ONCE: usize = 64;
 /// The base timeout for a dry run that only produces warnings. The client library multiplies it by 6 for repair calls.
-const WARNED_WITHIN: Duration = Duration::from_secs(1);
+const WARNING_DRY_RUN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options of a repair as requested by an operator, excluding the selection of messages.
 #[derive(Clone, Debug, Default)]
-pub struct Repair {
+pub struct RepairOptions {
     /// The kind of repair, such as a resend, reprocessing, edit or redrive.
     pub kind: RepairKind,
     /// The destinations to send to; empty for all.
@@ -57,7 +57,7 @@ pub struct Repair {
     pub plan_id: Option<String>,
 }
 
-impl From<RepairKind> for Repair {
+impl From<RepairKind> for RepairOptions {
     fn from(kind: RepairKind) -> Self {
         Self {
             kind,
@@ -66,7 +66,7 @@ impl From<RepairKind> for Repair {
     }
 }
 
-impl Repair {
+impl RepairOptions {
     /// Returns the replacement contents that the operator supplied, or `None` if there are none or the original is
     /// used.
     fn contents(&self) -> Option<&MessageEdit> {
@@ -78,7 +78,11 @@ impl Repair {
             && self.edit.as_ref().is_some_and(|edit| edit.from_original)
     }
 
-    fn request(&self, selected: Selected, selection: RepairSelection) -> RepairMessagesRequest {
+    fn request(
+        &self,
+        selected: SelectedSequences,
+        selection: RepairSelection,
+    ) -> RepairMessagesRequest {
         let contents = self.contents().cloned().unwrap_or_default();
         let mut destinations = self.destinations.clone();
         let mut dead_letter_places = Vec::new();
@@ -115,7 +119,7 @@ impl Repair {
 
 /// The sequences of one interface that are selected for a repair.
 #[derive(Debug, Default)]
-pub struct Selected {
+pub struct SelectedSequences {
     /// Name of the interface.
     pub interface: String,
     /// The interface's instance (`ID@INCARNATION`) at the time the sequences were selected.
@@ -131,11 +135,11 @@ pub struct Selected {
 #[derive(Debug, Default)]
 pub struct RepairPlan {
     /// The options that the operator requested.
-    pub repair: Repair,
+    pub repair: RepairOptions,
     /// The plan's id, which identifies what the receivers will get and the time range of the selected messages.
     pub id: String,
     /// One part per interface, ordered by interface name.
-    pub parts: Vec<Part>,
+    pub parts: Vec<RepairPlanPart>,
     /// Human-readable notes on messages that the search could not examine.
     notes: Vec<String>,
     has_repairs: bool,
@@ -144,7 +148,7 @@ pub struct RepairPlan {
 
 /// One interface's part of a repair plan, and its progress.
 #[derive(Debug, Default)]
-pub struct Part {
+pub struct RepairPlanPart {
     /// The request that executes this part.
     pub request: RepairMessagesRequest,
     /// The leader's plan for this interface, including how many copies have been appended.
@@ -174,22 +178,22 @@ pub async fn has_processing_time_filters(admin: &Admin) -> Result<bool, CallErro
 
 /// Returns warnings about those of `sequences` that are outdated, for example canceled or replaced. It serves callers
 /// that send through the plain resend or reprocess calls, which take no repair id.
-pub async fn outdated(
+pub async fn outdated_warnings(
     admin: &Admin,
     interface: &str,
     sequences: Vec<u64>,
     kind: RepairKind,
     destinations: Vec<String>,
 ) -> Vec<String> {
-    let selected = Selected {
+    let selected = SelectedSequences {
         interface: interface.to_owned(),
         sequences,
-        ..Selected::default()
+        ..SelectedSequences::default()
     };
     RepairPlan::for_warnings(
         admin,
         vec![selected],
-        Repair {
+        RepairOptions {
             destinations,
             ..kind.into()
         },
@@ -261,7 +265,11 @@ pub async fn last_edited_for(
 impl RepairPlan {
     /// Plans a repair only to obtain warnings, for a caller that sends through the plain calls, which take no repair
     /// id. A planning failure becomes one of the warnings.
-    pub async fn for_warnings(admin: &Admin, selected: Vec<Selected>, repair: Repair) -> Self {
+    pub async fn for_warnings(
+        admin: &Admin,
+        selected: Vec<SelectedSequences>,
+        repair: RepairOptions,
+    ) -> Self {
         let mut plan = Self {
             repair,
             has_repairs: true,
@@ -269,7 +277,7 @@ impl RepairPlan {
         };
         // Use a short timeout. If the cluster is down, the caller's real request will report that after the usual
         // timeout.
-        let admin = admin.clone().timeout(WARNED_WITHIN);
+        let admin = admin.clone().timeout(WARNING_DRY_RUN_TIMEOUT);
         if let Err(error) = plan.add(&admin, selected, RepairSelection::Named).await
             && error.refusal().code != tonic::Code::Unimplemented
         {
@@ -284,13 +292,13 @@ impl RepairPlan {
     /// feature level 7.
     pub async fn of_plain_redrive(
         admin: &Admin,
-        dead_letters: Vec<Selected>,
+        dead_letters: Vec<SelectedSequences>,
         is_from_original: bool,
     ) -> Result<Self, CallError> {
         if !has_checked_repairs(admin).await? {
             return Ok(Self::default());
         }
-        let repair = Repair {
+        let repair = RepairOptions {
             edit: is_from_original.then(crate::dead_letters::from_original),
             ..RepairKind::Redrive.into()
         };
@@ -312,7 +320,7 @@ impl RepairPlan {
         let selected = self
             .parts
             .drain(..)
-            .map(|part| Selected {
+            .map(|part| SelectedSequences {
                 interface: part.request.interface,
                 instance: part.instance,
                 sequences: part.request.sequences,
@@ -327,10 +335,10 @@ impl RepairPlan {
     /// an earlier repair. `scope` is the interface or prefix that was listed.
     pub async fn of_listed(
         admin: &Admin,
-        scope: &Filter,
-        selected: Vec<Selected>,
+        scope: &MessageListFilter,
+        selected: Vec<SelectedSequences>,
         selection: RepairSelection,
-        repair: Repair,
+        repair: RepairOptions,
     ) -> Result<Self, CallError> {
         let mut plan = Self::new(admin, repair).await?;
         plan.add(admin, selected, selection).await?;
@@ -342,16 +350,16 @@ impl RepairPlan {
     /// its dry run are excluded.
     pub async fn of_dead_letters(
         admin: &Admin,
-        selection: dead_letters::Selection,
-        repair: Repair,
+        selection: dead_letters::DeadLetterCriteria,
+        repair: RepairOptions,
     ) -> Result<Self, CallError> {
         let confirmed = repair.plan_id.as_deref().and_then(time_range_of);
         let selection = selection.until_preview(repair.plan_id.as_deref());
         let (selected, last_ms) = selection::dead_letters(admin, &selection).await?;
-        let scope = Filter {
+        let scope = MessageListFilter {
             interface: selection.interface,
             prefix: selection.prefix,
-            ..Filter::default()
+            ..MessageListFilter::default()
         };
         let mut plan = Self::new(admin, repair).await?;
         plan.add(admin, selected, RepairSelection::Unspecified)
@@ -370,7 +378,7 @@ impl RepairPlan {
     async fn identify_in(
         &mut self,
         admin: &Admin,
-        scope: &Filter,
+        scope: &MessageListFilter,
         time_range: Option<(u64, u64)>,
     ) -> Result<(), CallError> {
         if self.has_repairs && self.identify(time_range).is_err() {
@@ -391,8 +399,8 @@ impl RepairPlan {
     /// repair has a single destination, the filter's outcome refers to that destination.
     pub async fn matching(
         admin: &Admin,
-        mut filter: Filter,
-        repair: Repair,
+        mut filter: MessageListFilter,
+        repair: RepairOptions,
         calls_max: usize,
     ) -> Result<Self, CallError> {
         // Do not restrict a plain reprocessing to messages that were routed to the destination, because a faulty stage
@@ -404,7 +412,7 @@ impl RepairPlan {
             filter.destination.clone_from(only);
         }
         let missed = match repair.plan_id {
-            None => selection::missed(admin, &filter, repair.kind).await?,
+            None => selection::missed_messages_warning(admin, &filter, repair.kind).await?,
             Some(_) => None,
         };
         // Restrict the search to the confirmed plan's time range, which excludes both new messages and the repair's own
@@ -418,7 +426,7 @@ impl RepairPlan {
                 filter.accepted_before_ms = before;
             }
         }
-        let found = Matches::find(admin, &filter, calls_max).await?;
+        let found = FilterMatches::find(admin, &filter, calls_max).await?;
         let selection = match filter.outcome {
             OutcomeFilter::Unspecified | OutcomeFilter::Delivered => RepairSelection::Unspecified,
             OutcomeFilter::Rejected => RepairSelection::Rejected,
@@ -437,8 +445,8 @@ impl RepairPlan {
     /// Plans a repair of sequences that an operator named explicitly.
     pub async fn named(
         admin: &Admin,
-        selected: Vec<Selected>,
-        repair: Repair,
+        selected: Vec<SelectedSequences>,
+        repair: RepairOptions,
     ) -> Result<Self, CallError> {
         Self::of(admin, selected, RepairSelection::Named, repair).await
     }
@@ -447,9 +455,9 @@ impl RepairPlan {
     /// whether outdated ones are left out.
     pub async fn of(
         admin: &Admin,
-        selected: Vec<Selected>,
+        selected: Vec<SelectedSequences>,
         selection: RepairSelection,
-        repair: Repair,
+        repair: RepairOptions,
     ) -> Result<Self, CallError> {
         let mut plan = Self::new(admin, repair).await?;
         plan.add(admin, selected, selection).await?;
@@ -459,7 +467,11 @@ impl RepairPlan {
 
     /// Plans a resend of the messages that one destination's receivers have lost, on the interface or prefix that
     /// `scope` selects.
-    pub async fn missing(admin: &Admin, scope: &Filter, repair: Repair) -> Result<Self, CallError> {
+    pub async fn missing(
+        admin: &Admin,
+        scope: &MessageListFilter,
+        repair: RepairOptions,
+    ) -> Result<Self, CallError> {
         let mut selected = Vec::new();
         for interface in interfaces_of(admin, scope).await? {
             let state = interface
@@ -471,17 +483,17 @@ impl RepairPlan {
                 // limit.
                 let sequences = (behind.from_sequence..=behind.through_sequence)
                     .take(MESSAGES_MAX as usize + 1);
-                selected.push(Selected::of(&interface, sequences.collect()));
+                selected.push(SelectedSequences::of(&interface, sequences.collect()));
             } else if repair.plan_id.is_some() {
                 // Include the interface anyway, because an earlier run of this plan may already have repaired it.
-                selected.push(Selected::of(&interface, Vec::new()));
+                selected.push(SelectedSequences::of(&interface, Vec::new()));
             }
         }
         Self::of(admin, selected, RepairSelection::Missing, repair).await
     }
 
     /// Plans the completion of the stored or started repairs on the interface or prefix that `scope` selects.
-    pub async fn unfinished(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
+    pub async fn unfinished(admin: &Admin, scope: &MessageListFilter) -> Result<Self, CallError> {
         let selected = if has_checked_repairs(admin).await? {
             OpenRepairs::read(admin, scope).await?.unfinished()
         } else {
@@ -502,7 +514,7 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    async fn new(admin: &Admin, repair: Repair) -> Result<Self, CallError> {
+    async fn new(admin: &Admin, repair: RepairOptions) -> Result<Self, CallError> {
         let checks_repairs = has_checked_repairs(admin).await?;
         if !checks_repairs
             && (repair.kind == RepairKind::Redrive
@@ -522,16 +534,16 @@ impl RepairPlan {
     async fn add(
         &mut self,
         admin: &Admin,
-        selected: Vec<Selected>,
+        selected: Vec<SelectedSequences>,
         selection: RepairSelection,
     ) -> Result<(), CallError> {
         let repair = &self.repair;
-        let planning: Vec<Part> = selected
+        let planning: Vec<RepairPlanPart> = selected
             .into_iter()
-            .map(|selected| Part {
+            .map(|selected| RepairPlanPart {
                 instance: selected.instance.clone(),
                 request: repair.request(selected, selection),
-                ..Part::default()
+                ..RepairPlanPart::default()
             })
             .collect();
         let has_repairs = self.has_repairs;
@@ -635,7 +647,7 @@ impl RepairPlan {
     }
 }
 
-impl Part {
+impl RepairPlanPart {
     async fn planned(mut self, admin: &Admin, has_repairs: bool) -> Result<Self, CallError> {
         let request = RepairMessagesRequest {
             dry_run: true,

@@ -18,14 +18,14 @@ pub(super) const RECEIVED_CAVEAT: &str = "After `received`, a message that the r
 
 /// The interfaces that a suggested command applies to.
 #[derive(Clone, Copy)]
-pub enum Selection<'a> {
+pub enum InterfaceSelector<'a> {
     /// The interface with this name.
     Name(&'a str),
     /// The interfaces whose names start with this prefix; all interfaces if it is empty.
     Prefix(&'a str),
 }
 
-impl Selection<'_> {
+impl InterfaceSelector<'_> {
     /// Formats the selection as command-line arguments.
     pub fn arguments(self) -> String {
         match self {
@@ -38,7 +38,11 @@ impl Selection<'_> {
 
 /// Formats the command for the next step in ending a restore hold. `ingest` and `delivery` say what is held; returns
 /// `None` if neither is.
-pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -> Option<String> {
+pub fn release_command(
+    selection: InterfaceSelector<'_>,
+    ingest: bool,
+    delivery: bool,
+) -> Option<String> {
     let holds = match (ingest, delivery) {
         (false, false) => return None,
         // Release ingest first, so that senders can resend before anything is delivered.
@@ -81,12 +85,12 @@ pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Opt
     if related > 1 {
         lines.push(format!(
             "To run the suggested `received` for {related} receivers at once:\n  ordo delivery received {} --ahead",
-            Selection::Prefix(prefix).arguments()
+            InterfaceSelector::Prefix(prefix).arguments()
         ));
     } else if related == 0 && count > 1 {
         lines.push(format!(
             "To run `resume` for all {count} receivers at once:\n  ordo delivery resume {} --ahead",
-            Selection::Prefix(prefix).arguments()
+            InterfaceSelector::Prefix(prefix).arguments()
         ));
     }
     Some(lines.join("\n"))

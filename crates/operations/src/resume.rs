@@ -9,7 +9,7 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::names::Names;
+use crate::names::InterfaceNameSet;
 use crate::{calls, instance, query, word};
 
 /// Maximum number of calls in flight. The leader commits concurrent changes together.
@@ -27,7 +27,7 @@ pub struct ResumeSelection {
     /// Only interfaces whose names start with this prefix.
     pub prefix: String,
     /// An explicit list of interface names, used instead of `prefix` and `problem_id`.
-    pub names: Option<Names>,
+    pub names: Option<InterfaceNameSet>,
     /// Only the interfaces and destination affected by the problem with this id.
     pub problem_id: String,
     /// Only the destination with this name; empty for all.
@@ -132,8 +132,8 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
     let prefix = &selection.prefix;
     let id = &selection.problem_id;
     if id.is_empty() {
-        let interfaces = selected(admin, prefix, selection.names.as_ref()).await?;
-        return ResumePlan::of(interfaces, selection).map(ResumePlan::identified);
+        let interfaces = fetch_interfaces(admin, prefix, selection.names.as_ref()).await?;
+        return ResumePlan::of(interfaces, selection).map(ResumePlan::with_plan_id);
     }
     let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
         return Err(PlanError::NotFound(query::no_such_problem(id)));
@@ -149,15 +149,15 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
     let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
     plan.deliveries
         .retain(|delivery| delivery.held == is_about_holds);
-    Ok(plan.identified())
+    Ok(plan.with_plan_id())
 }
 
 /// Fetches the interfaces in `names` if given, and otherwise those under `prefix`. Fails if a nonempty prefix matches
 /// nothing.
-pub async fn selected(
+pub async fn fetch_interfaces(
     admin: &Admin,
     prefix: &str,
-    names: Option<&Names>,
+    names: Option<&InterfaceNameSet>,
 ) -> Result<Vec<proto::Interface>, PlanError> {
     if let Some(names) = names {
         return Ok(names.interfaces(admin).await?);
@@ -254,7 +254,7 @@ impl ResumePlan {
 
     /// Computes and sets the plan's id. The turn of a suspended destination is excluded, because each automatic retry
     /// raises it.
-    fn identified(mut self) -> Self {
+    fn with_plan_id(mut self) -> Self {
         self.plan_id = instance::plan_id(self.deliveries.iter().map(|delivery| {
             let head = (
                 &delivery.destination,
@@ -285,7 +285,7 @@ impl ResumePlan {
     /// fails, so the result may be shorter than `deliveries`.
     async fn resume_in_batches(&self, admin: &Admin) -> Vec<bool> {
         let mut resumed = Vec::new();
-        if !calls::go_in_batches(admin, self.deliveries.len()).await {
+        if !calls::should_batch(admin, self.deliveries.len()).await {
             return resumed;
         }
         for batch in self.deliveries.chunks(INTERFACE_CHANGES_MAX) {
@@ -357,7 +357,10 @@ impl ResumeOutcome {
             return false;
         };
         let refusal = error.refusal();
-        if !delivery.held && refusal.reason == Reason::Stale && !instance::is_another(refusal) {
+        if !delivery.held
+            && refusal.reason == Reason::Stale
+            && !instance::is_instance_mismatch(refusal)
+        {
             self.retried += 1;
             return false;
         }

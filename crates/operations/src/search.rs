@@ -144,7 +144,7 @@ impl Row for MessageHit {
             message.sequence.to_string(),
             matched.trim_end().to_owned(),
             time(message.events.first().map_or(0, |event| event.at_ms)),
-            message.final_standing(),
+            message.outcome_text(),
             contents(&message.key, message.withheld),
             message.message_id.clone(),
         ]

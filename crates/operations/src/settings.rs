@@ -6,7 +6,7 @@ pub mod preset;
 pub(crate) mod value;
 
 pub use change::SettingsChange;
-pub use part::{Part, on_reject_text, set_on_reject};
+pub use part::{InterfacePartConfig, on_reject_text, set_on_reject};
 
 use std::sync::LazyLock;
 
@@ -88,7 +88,7 @@ static DEFAULTS: LazyLock<InterfaceConfig> = LazyLock::new(|| {
 
 /// Identifies one setting of an interface, stage or destination.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Key {
+pub(crate) enum SettingKey {
     /// A setting of the interface itself.
     Interface {
         /// The name as written: the key or the protocol field. A field name that ends in a unit, such as
@@ -102,7 +102,7 @@ pub(crate) enum Key {
     Destination(String, String),
 }
 
-impl Key {
+impl SettingKey {
     /// Parses a setting's key. Only the names of stages and destinations are case-sensitive.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some((kind, rest)) = text.split_once('.')
@@ -415,11 +415,15 @@ pub(crate) fn literals(texts: &[String]) -> String {
     format!("[{}]", items.join(", "))
 }
 
-fn names<T: Part>(parts: &[T]) -> String {
-    parts.iter().map(Part::name).collect::<Vec<_>>().join(", ")
+fn names<T: InterfacePartConfig>(parts: &[T]) -> String {
+    parts
+        .iter()
+        .map(InterfacePartConfig::name)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
-fn differing<T: Part>(part: &T, default: &T) -> Vec<(&'static str, String)> {
+fn differing<T: InterfacePartConfig>(part: &T, default: &T) -> Vec<(&'static str, String)> {
     let both = part.settings().into_iter().zip(default.settings());
     both.filter(|(setting, default)| setting != default)
         .map(|(setting, _)| setting)
@@ -446,7 +450,7 @@ fn changed(
 }
 
 /// Describes the changed settings of each stage or destination in `new`. A newly added one is compared with `default`.
-fn changed_parts<T: Part>(old: &[T], new: &[T], default: &T) -> Vec<String> {
+fn changed_parts<T: InterfacePartConfig>(old: &[T], new: &[T], default: &T) -> Vec<String> {
     let mut lines = Vec::new();
     for part in new {
         let before = old.iter().find(|earlier| earlier.name() == part.name());
@@ -458,27 +462,32 @@ fn changed_parts<T: Part>(old: &[T], new: &[T], default: &T) -> Vec<String> {
     lines
 }
 
-fn check_key<T: Part>(key: &str) -> Result<(), String> {
+fn check_key<T: InterfacePartConfig>(key: &str) -> Result<(), String> {
     T::default().set(key, "default")
 }
 
-fn is_field_of<T: Part>(field: &str, parts: &[T], name: &str, key: &str) -> bool {
+fn is_field_of<T: InterfacePartConfig>(field: &str, parts: &[T], name: &str, key: &str) -> bool {
     let at = parts.iter().position(|part| part.name() == name);
     let own = at.map(|at| format!("{}s[{at}].{key}", T::KIND));
     own.is_some_and(|own| field == own || field.starts_with(&format!("{own}.")))
 }
 
-fn match_case<T: Part>(name: &mut String, parts: &[T]) {
+fn match_case<T: InterfacePartConfig>(name: &mut String, parts: &[T]) {
     let mut fitting = parts
         .iter()
-        .map(Part::name)
+        .map(InterfacePartConfig::name)
         .filter(|known| known.eq_ignore_ascii_case(name));
     if let (Some(only), None) = (fitting.next(), fitting.next()) {
         *name = only.to_owned();
     }
 }
 
-fn set_in<T: Part>(parts: &mut [T], name: &str, key: &str, text: &str) -> Result<(), String> {
+fn set_in<T: InterfacePartConfig>(
+    parts: &mut [T],
+    name: &str,
+    key: &str,
+    text: &str,
+) -> Result<(), String> {
     match parts.iter_mut().find(|part| part.name() == name) {
         Some(part) => value::set(part, key, text),
         None => Err(format!(

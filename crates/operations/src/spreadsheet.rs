@@ -13,14 +13,14 @@ const CELL_CHARACTERS_MAX: usize = 32_767;
 
 /// The file format of a spreadsheet export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum SpreadsheetFormat {
     /// CSV. A spreadsheet guesses each cell's type, and so may alter values that look like numbers.
     Csv,
     /// An Excel workbook in which every cell has the type text.
     Xlsx,
 }
 
-impl Format {
+impl SpreadsheetFormat {
     /// Returns the file name extension, without the dot.
     pub const fn extension(self) -> &'static str {
         match self {
@@ -42,7 +42,7 @@ impl Format {
         if self == Self::Xlsx {
             return workbook(headings, rows).expect("the cells fit, and are written to memory");
         }
-        let mut sheet = Sheet::new(headings);
+        let mut sheet = CsvExportWriter::new(headings);
         rows.for_each(|row| sheet.row(&row));
         sheet.into_bytes()
     }
@@ -69,9 +69,9 @@ fn workbook(
 
 /// A CSV file that is built in memory. The caller must limit the number of rows.
 #[derive(Debug)]
-pub struct Sheet(Writer<Vec<u8>>);
+pub struct CsvExportWriter(Writer<Vec<u8>>);
 
-impl Sheet {
+impl CsvExportWriter {
     /// Starts a CSV file with a row of column headings.
     pub fn new(columns: &[&str]) -> Self {
         let writer = WriterBuilder::new()
@@ -86,7 +86,7 @@ impl Sheet {
 
     /// Adds a row, with any number of cells.
     pub fn row(&mut self, cells: &[impl AsRef<str>]) {
-        let cells = cells.iter().map(|cell| defused(cell.as_ref()));
+        let cells = cells.iter().map(|cell| sanitize_cell(cell.as_ref()));
         let written = self.0.write_record(cells);
         written.expect("writing to memory cannot fail");
     }
@@ -101,7 +101,7 @@ impl Sheet {
 /// Guards a cell against formula injection: escapes special characters, and inserts an apostrophe before any character
 /// that would start a formula. This also applies after each semicolon, because a spreadsheet that splits at semicolons
 /// ignores the quotes.
-fn defused(cell: &str) -> String {
+fn sanitize_cell(cell: &str) -> String {
     let mut text = String::with_capacity(cell.len());
     let mut may_start = true;
     for character in one_line(cell).chars() {
@@ -128,14 +128,15 @@ mod tests {
             ("a;=1\n+2", r"a;'=1\n+2"),
             ("in/ward-3 a=b", "in/ward-3 a=b"),
         ] {
-            assert_eq!(defused(cell), safe);
+            assert_eq!(sanitize_cell(cell), safe);
         }
     }
 
     #[test]
     fn a_workbook_has_only_text_cells() {
         let cells = ["0000563", "20261230031500123456", "=1+1"];
-        let file = Format::Xlsx.file(&["a"], [cells.map(str::to_owned).into()].into_iter());
+        let file =
+            SpreadsheetFormat::Xlsx.file(&["a"], [cells.map(str::to_owned).into()].into_iter());
         let mut parts = zip::ZipArchive::new(std::io::Cursor::new(file)).expect("it is an archive");
         let mut read =
             |name| std::io::read_to_string(parts.by_name(name).expect(name)).expect(name);
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_file_is_marked_as_utf8_and_quotes_its_cells() {
-        let mut sheet = Sheet::new(&["a", "b"]);
+        let mut sheet = CsvExportWriter::new(&["a", "b"]);
         sheet.row(&["Zoë, \"Z\"", "=1"]);
         let expected = "\u{feff}\"a\",\"b\"\r\n\"Zoë, \"\"Z\"\"\",\"'=1\"\r\n";
         assert_eq!(sheet.into_bytes(), expected.as_bytes());

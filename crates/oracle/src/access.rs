@@ -12,7 +12,7 @@ use crate::history::AuditRow;
 
 /// Grace period: how long a node may keep serving a token after the token or its role was revoked, or the token
 /// expired.
-const ENDS_WITHIN: Duration = Duration::from_secs(5);
+const REVOCATION_GRACE: Duration = Duration::from_secs(5);
 
 /// The changes that an admin made to tokens during a run, and the requests made with those tokens.
 #[derive(Clone, Debug, Default)]
@@ -78,12 +78,12 @@ pub struct Probe {
     /// When the response arrived.
     pub ended: Duration,
     /// Whether the node served or denied the request.
-    pub answer: Answer,
+    pub answer: ProbeAnswer,
 }
 
 /// A node's decision about a [`Probe`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ProbeAnswer {
     /// The node served the request.
     Served,
     /// The node denied the request because the token is unknown or revoked, or lacks the role.
@@ -131,13 +131,14 @@ impl AccessHistory {
                 let Some(acknowledged) = change.acknowledged else {
                     return false;
                 };
-                let near = change.began..=acknowledged + ENDS_WITHIN;
+                let near = change.began..=acknowledged + REVOCATION_GRACE;
                 let Some(led) = leader_changes.iter().find(|at| near.contains(*at)) else {
                     return false;
                 };
-                probes().any(|probe| probe.answer == Answer::Served && probe.ended < change.began)
+                probes()
+                    .any(|probe| probe.answer == ProbeAnswer::Served && probe.ended < change.began)
                     && probes().any(|probe| {
-                        probe.answer == Answer::Denied && probe.began > acknowledged.max(*led)
+                        probe.answer == ProbeAnswer::Denied && probe.began > acknowledged.max(*led)
                     })
             };
             let revocations = token
@@ -150,18 +151,20 @@ impl AccessHistory {
 
     fn violated_by(&self, token: &TokenHistory, probe: &Probe) -> Option<&'static str> {
         let clocks_are_right = self.skewed.as_ref().is_none_or(|skewed| {
-            probe.ended < *skewed.start() || *skewed.end() + ENDS_WITHIN < probe.began
+            probe.ended < *skewed.start() || *skewed.end() + REVOCATION_GRACE < probe.began
         });
         match probe.answer {
-            Answer::Served if !probe.in_scope => Some("access_stays_in_scope"),
-            Answer::Served if !token.may_be_served(probe) => Some("access_needs_a_grant"),
-            Answer::Served if clocks_are_right && token.expires + ENDS_WITHIN < probe.began => {
+            ProbeAnswer::Served if !probe.in_scope => Some("access_stays_in_scope"),
+            ProbeAnswer::Served if !token.may_be_served(probe) => Some("access_needs_a_grant"),
+            ProbeAnswer::Served
+                if clocks_are_right && token.expires + REVOCATION_GRACE < probe.began =>
+            {
                 Some("tokens_expire_on_time")
             }
-            Answer::Expired if clocks_are_right && probe.ended < token.expires => {
+            ProbeAnswer::Expired if clocks_are_right && probe.ended < token.expires => {
                 Some("tokens_expire_on_time")
             }
-            Answer::Denied if probe.in_scope && token.must_be_served(probe) => {
+            ProbeAnswer::Denied if probe.in_scope && token.must_be_served(probe) => {
                 Some("grants_take_effect")
             }
             _ => None,
@@ -208,14 +211,15 @@ impl TokenHistory {
     /// Returns true if a node was allowed to serve the probe: a role grant may have been in effect, or was revoked at
     /// most 5 s earlier.
     fn may_be_served(&self, probe: &Probe) -> bool {
-        let is_overdue =
-            |revocation: &Change| revocation.is_before(probe.began.saturating_sub(ENDS_WITHIN));
+        let is_overdue = |revocation: &Change| {
+            revocation.was_acknowledged_before(probe.began.saturating_sub(REVOCATION_GRACE))
+        };
         !self.all(ChangeKind::RevokeToken).any(is_overdue)
             && self.all(ChangeKind::Grant).any(|grant| {
                 let mut revocations = self.all(ChangeKind::RevokeRole);
                 grant.began <= probe.ended
                     && !revocations.any(|revocation| {
-                        grant.is_before(revocation.began) && is_overdue(revocation)
+                        grant.was_acknowledged_before(revocation.began) && is_overdue(revocation)
                     })
             })
     }
@@ -227,16 +231,17 @@ impl TokenHistory {
         self.all(ChangeKind::RevokeToken).all(is_later)
             && self.all(ChangeKind::Grant).any(|grant| {
                 let mut revocations = self.all(ChangeKind::RevokeRole);
-                grant.is_before(probe.began)
-                    && revocations
-                        .all(|revocation| revocation.is_before(grant.began) || is_later(revocation))
+                grant.was_acknowledged_before(probe.began)
+                    && revocations.all(|revocation| {
+                        revocation.was_acknowledged_before(grant.began) || is_later(revocation)
+                    })
             })
     }
 }
 
 impl Change {
     /// Returns true if the change was acknowledged before `time`.
-    fn is_before(&self, time: Duration) -> bool {
+    fn was_acknowledged_before(&self, time: Duration) -> bool {
         self.acknowledged.is_some_and(|at| at < time)
     }
 }

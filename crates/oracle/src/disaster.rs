@@ -23,12 +23,12 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::name::Name;
-use event::Journal;
-use sender::Sender;
+use event::DrillJournal;
+use sender::DrillSender;
 
-pub use check::{Findings, Rule, Violation, check};
+pub use check::{DrillFindings, DrillRule, DrillViolation, check};
 pub use error::DrillError;
-pub use event::{Event, InterfaceEvent};
+pub use event::{DrillEvent, InterfaceEvent};
 pub use loss::{InterfaceLoss, Loss, ProducerLoss};
 
 /// The stages of every drill interface.
@@ -57,17 +57,17 @@ pub struct DrillPlan {
 
 /// A snapshot of the highest accepted sequence of each interface.
 #[derive(Clone, Debug)]
-pub struct Mark(Vec<(Name, u64)>);
+pub struct AcceptedSnapshot(Vec<(Name, u64)>);
 
 /// A running disaster drill, with its senders, workers and receivers. Dropping the drill stops them.
 #[derive(Debug)]
 pub struct Drill {
     plan: DrillPlan,
     admin: Admin,
-    journal: Journal,
+    journal: DrillJournal,
     interfaces: Vec<Name>,
     /// The sender tasks. Each returns its sender once `stop_sending` is cancelled.
-    senders: JoinSet<Sender>,
+    senders: JoinSet<DrillSender>,
     stop_sending: CancellationToken,
     _workers: Vec<Worker>,
     work_held: watch::Sender<bool>,
@@ -82,7 +82,7 @@ impl Drill {
     /// # Errors
     /// The interfaces cannot be created, or the client library rejects the plan's settings.
     pub async fn start(cluster: &Cluster, plan: DrillPlan) -> Result<Self, DrillError> {
-        let journal = Journal::default();
+        let journal = DrillJournal::default();
         let work_held = watch::Sender::new(false);
         let restarts = watch::Sender::new(());
         let names = (0..plan.interfaces).map(|index| Name::from(format!("drill/{index}")));
@@ -99,7 +99,7 @@ impl Drill {
                 }
             })
             .await?;
-            senders.push(Sender::new(cluster, &journal, &plan, index, name)?);
+            senders.push(DrillSender::new(cluster, &journal, &plan, index, name)?);
             let restarts = (index % 3 == 0).then(|| restarts.subscribe());
             let cluster = cluster.clone();
             let journal = journal.clone();
@@ -127,7 +127,7 @@ impl Drill {
     ///
     /// # Errors
     /// The plan's timeout expires.
-    pub async fn goes_on(&self, count: u64) -> Result<(), DrillError> {
+    pub async fn wait_for_deliveries(&self, count: u64) -> Result<(), DrillError> {
         let wanted = self.mark().0;
         retry(&self.plan, "waiting for deliveries", || async {
             let stored = self.journal.progress();
@@ -142,14 +142,14 @@ impl Drill {
 
     /// Returns the highest accepted sequence of each interface, for a later call to [`Drill::archived`].
     #[must_use]
-    pub fn mark(&self) -> Mark {
+    pub fn mark(&self) -> AcceptedSnapshot {
         let progress = self.journal.progress();
         let accepted = |name: &Name| (name.clone(), progress.of(name).accepted);
-        Mark(self.interfaces.iter().map(accepted).collect())
+        AcceptedSnapshot(self.interfaces.iter().map(accepted).collect())
     }
 
     /// Records that everything in `mark` is archived, so the next restore must keep those messages.
-    pub fn archived(&self, mark: Mark) {
+    pub fn archived(&self, mark: AcceptedSnapshot) {
         for (interface, sequence) in mark.0 {
             let event = InterfaceEvent::Archived { sequence };
             self.journal.record(&interface, event);
@@ -195,7 +195,7 @@ impl Drill {
     ///
     /// # Errors
     /// The plan's timeout expires.
-    pub async fn finish(mut self) -> Result<Vec<Event>, DrillError> {
+    pub async fn finish(mut self) -> Result<Vec<DrillEvent>, DrillError> {
         self.resume_work();
         let senders = self.stop_senders().await?;
         self.catch_up(senders).await?;
@@ -219,7 +219,7 @@ impl Drill {
         interface.map_err(|error| error.to_string())
     }
 
-    fn start_senders(&mut self, senders: Vec<Sender>) {
+    fn start_senders(&mut self, senders: Vec<DrillSender>) {
         self.stop_sending = CancellationToken::new();
         for sender in senders {
             self.senders.spawn(sender.run(self.stop_sending.clone()));
@@ -227,15 +227,15 @@ impl Drill {
     }
 
     /// Stops the sender tasks, and returns the senders once none has a message in flight.
-    async fn stop_senders(&mut self) -> Result<Vec<Sender>, DrillError> {
+    async fn stop_senders(&mut self) -> Result<Vec<DrillSender>, DrillError> {
         self.stop_sending.cancel();
         let stopping = std::mem::take(&mut self.senders).join_all();
         within(&self.plan, "stopping the senders", stopping).await
     }
 
     /// Lets each sender resend until all of its messages are accepted, and returns the senders.
-    async fn catch_up(&self, senders: Vec<Sender>) -> Result<Vec<Sender>, DrillError> {
-        let sending: JoinSet<_> = senders.into_iter().map(Sender::catch_up).collect();
+    async fn catch_up(&self, senders: Vec<DrillSender>) -> Result<Vec<DrillSender>, DrillError> {
+        let sending: JoinSet<_> = senders.into_iter().map(DrillSender::catch_up).collect();
         within(&self.plan, "resending", sending.join_all()).await
     }
 }

@@ -31,35 +31,35 @@ pub struct InterfaceHistory<'h> {
     latest_level_from: usize,
     /// The interface's calls, responses, assignments, grants and deliveries in history order. Each step refers to an
     /// element of one of the lists below.
-    pub steps: Vec<Step>,
+    pub steps: Vec<InterfaceStep>,
     /// The producers' send calls.
-    pub sends: Vec<Send<'h>>,
+    pub sends: Vec<SendCall<'h>>,
     /// The send calls for each message id, as indexes into `sends`.
     pub sends_of: BTreeMap<Uuid, Vec<usize>>,
     /// The assignments that workers received.
-    pub assigned: Vec<Assigned<'h>>,
+    pub assignments: Vec<ObservedAssignment<'h>>,
     /// The reports that workers sent.
-    pub reports: Vec<Report<'h>>,
+    pub reports: Vec<ReportCall<'h>>,
     /// The grants that consumers received.
-    pub granted: Vec<Granted<'h>>,
+    pub grants: Vec<ObservedGrant<'h>>,
     /// The messages and skip markers that consumers received.
-    pub delivered: Vec<Delivered<'h>>,
+    pub deliveries: Vec<ObservedDelivery<'h>>,
     /// The answers that consumers sent.
-    pub answers: Vec<Answer<'h>>,
+    pub answers: Vec<AnswerCall<'h>>,
     /// The reads of the interface's state that got a response, in the order of the responses.
-    pub reads: Vec<Read<'h>>,
+    pub reads: Vec<CompletedRead<'h>>,
     /// The operators' calls. For each bulk redrive, the list also has one synthesized single redrive per dead letter.
-    pub operates: Vec<Operate<'h>>,
+    pub operator_calls: Vec<OperatorCall<'h>>,
     /// Each observation of a message's origin, key and resend source.
-    pub descriptions: Vec<Description<'h>>,
+    pub observed_traits: Vec<ObservedTraits<'h>>,
     /// The sequences whose key a worker may have changed.
-    pub keyed: BTreeSet<u64>,
+    pub rekeyed_sequences: BTreeSet<u64>,
     /// The defer states that workers received with assignments.
-    pub resumed: Vec<Resumed>,
+    pub defer_states: Vec<ObservedDeferState>,
     /// The multipart orders, keyed by id: (digest of the expected payload, event index at which the order was begun).
     pub orders: BTreeMap<Uuid, (Digest, usize)>,
     /// The event index and content of the interface's final state, if that was read.
-    pub last: Option<(usize, &'h InterfaceStatus)>,
+    pub final_status: Option<(usize, &'h InterfaceStatus)>,
     /// The cluster's record of each message at the end of the run.
     pub messages: Vec<FinalMessage<'h>>,
     /// The dead letters that exist at the end of the run.
@@ -71,14 +71,14 @@ pub struct InterfaceHistory<'h> {
     /// The cluster's final count of outcomes for each destination; `None` if it was not read.
     pub account: Option<FinalAccount<'h>>,
     /// The audit rows for this interface; `None` if the audit trail was not read.
-    pub audit: Option<Audit<'h>>,
+    pub audit: Option<InterfaceAudit<'h>>,
     /// The reported late rejections, keyed by (destination, sequence): the event index of the first report, and whether
     /// the cluster confirmed any report.
     pub rejected_late: BTreeMap<(&'h Name, u64), (usize, bool)>,
     /// The violations that actors detected themselves, as (event index, guarantee number, description).
     pub unlawful: Vec<(usize, u8, &'h str)>,
     /// Every observed pairing of a sequence with a message id, in history order.
-    pub observations: Vec<Observation>,
+    pub observations: Vec<SequenceObservation>,
     /// The first message id that was observed for each sequence.
     pub ids: BTreeMap<u64, Uuid>,
     /// The derived ids that copies, such as redrives at the tail, may have. Each maps to the sequence from which the
@@ -87,7 +87,7 @@ pub struct InterfaceHistory<'h> {
     /// The sequences that responses reported for redrives at the tail.
     tails: BTreeSet<u64>,
     /// For each sequence, the destination lists of the completions that may have routed the message.
-    named: BTreeMap<u64, Vec<&'h [Name]>>,
+    routes: BTreeMap<u64, Vec<&'h [Name]>>,
     /// The latest observed origin, key and resend source of each sequence. Messages that have no key and are not copies
     /// have no entry.
     traits: BTreeMap<u64, &'h Traits>,
@@ -96,7 +96,7 @@ pub struct InterfaceHistory<'h> {
 /// One event of an interface, as an index into the `InterfaceHistory` list for its kind. `Reading` holds an event index
 /// instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum InterfaceStep {
     Send(usize),
     Sent(usize),
     Assigned(usize),
@@ -114,7 +114,7 @@ pub enum Step {
 
 /// A producer's send and its response; see [`EventBody::Send`] for the fields.
 #[derive(Debug)]
-pub struct Send<'h> {
+pub struct SendCall<'h> {
     pub at: usize,
     pub actor: &'h Name,
     pub message_id: Uuid,
@@ -129,7 +129,7 @@ pub struct Send<'h> {
 }
 
 #[derive(Debug)]
-pub struct Assigned<'h> {
+pub struct ObservedAssignment<'h> {
     pub at: usize,
     pub sequence: u64,
     pub message_id: Uuid,
@@ -142,7 +142,7 @@ pub struct Assigned<'h> {
 }
 
 #[derive(Debug)]
-pub struct Report<'h> {
+pub struct ReportCall<'h> {
     pub at: usize,
     pub sequence: u64,
     /// Index of the stage in the interface's configuration; `None` if the interface has no such stage.
@@ -154,7 +154,7 @@ pub struct Report<'h> {
 }
 
 #[derive(Debug)]
-pub struct Granted<'h> {
+pub struct ObservedGrant<'h> {
     pub at: usize,
     pub actor: &'h Name,
     pub destination: &'h Name,
@@ -164,7 +164,7 @@ pub struct Granted<'h> {
 }
 
 #[derive(Debug)]
-pub struct Delivered<'h> {
+pub struct ObservedDelivery<'h> {
     pub at: usize,
     pub actor: &'h Name,
     pub destination: &'h Name,
@@ -177,7 +177,7 @@ pub struct Delivered<'h> {
 }
 
 #[derive(Debug)]
-pub struct Answer<'h> {
+pub struct AnswerCall<'h> {
     pub at: usize,
     pub actor: &'h Name,
     pub destination: &'h Name,
@@ -189,7 +189,7 @@ pub struct Answer<'h> {
 }
 
 #[derive(Debug)]
-pub struct Read<'h> {
+pub struct CompletedRead<'h> {
     /// Event index of the request.
     pub began: usize,
     /// Event index of the response.
@@ -198,7 +198,7 @@ pub struct Read<'h> {
 }
 
 #[derive(Debug)]
-pub struct Operate<'h> {
+pub struct OperatorCall<'h> {
     pub at: usize,
     pub sequence: u64,
     pub message_id: Uuid,
@@ -209,14 +209,14 @@ pub struct Operate<'h> {
 }
 
 #[derive(Debug)]
-pub struct Description<'h> {
+pub struct ObservedTraits<'h> {
     pub at: usize,
     pub sequence: u64,
     pub traits: &'h Traits,
 }
 
 #[derive(Debug)]
-pub struct Resumed {
+pub struct ObservedDeferState {
     pub at: usize,
     pub sequence: u64,
     /// Index of the stage in the interface's configuration; `None` if the interface has no such stage.
@@ -255,7 +255,7 @@ pub struct FinalAccount<'h> {
 
 /// The rows of [`EventBody::FinalAudit`] that concern one interface.
 #[derive(Debug)]
-pub struct Audit<'h> {
+pub struct InterfaceAudit<'h> {
     pub at: usize,
     pub rows: Vec<&'h AuditRow>,
     /// A description of the first break in the whole trail's hash chain. Set only for the first interface, so that the
@@ -265,7 +265,7 @@ pub struct Audit<'h> {
 
 /// Evidence from one event that a sequence belongs to a message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Observation {
+pub struct SequenceObservation {
     /// Index of the event that showed the pairing.
     pub at: usize,
     /// The observed sequence.
@@ -274,7 +274,7 @@ pub struct Observation {
     pub message_id: Uuid,
 }
 
-impl Send<'_> {
+impl SendCall<'_> {
     /// Returns the event index of the response and the assigned sequence, if the message was accepted.
     #[must_use]
     pub fn accepted(&self) -> Option<(usize, u64)> {
@@ -297,32 +297,32 @@ impl Send<'_> {
     }
 }
 
-impl Report<'_> {
+impl ReportCall<'_> {
     /// Returns true if the report may have taken effect, that is, unless it is known to have been refused.
     #[must_use]
-    pub fn may_count(&self) -> bool {
+    pub fn may_have_effect(&self) -> bool {
         !matches!(self.reported, Some((_, Verdict::Refused { .. })))
     }
 }
 
-impl Answer<'_> {
+impl AnswerCall<'_> {
     /// Returns true if the answer may have taken effect, that is, unless it is known to have been refused.
     #[must_use]
-    pub fn may_count(&self) -> bool {
+    pub fn may_have_effect(&self) -> bool {
         !matches!(self.answered, Some((_, Verdict::Refused { .. }, _)))
     }
 }
 
-impl Operate<'_> {
+impl OperatorCall<'_> {
     /// Returns true if the call may have taken effect, that is, unless it is known to have been refused.
     #[must_use]
-    pub fn may_count(&self) -> bool {
+    pub fn may_have_effect(&self) -> bool {
         !matches!(self.operated, Some((_, OperateResult::Refused { .. })))
     }
 
     /// Returns the event index of the response if the call certainly took effect.
     #[must_use]
-    pub fn counted(&self) -> Option<usize> {
+    pub fn confirmed_at(&self) -> Option<usize> {
         match self.operated {
             None | Some((_, OperateResult::Refused { .. } | OperateResult::Unknown { .. })) => None,
             Some((at, _)) => Some(at),
@@ -341,7 +341,7 @@ impl Operate<'_> {
             self.operated,
             Some((_, OperateResult::Redriven { in_place: true, .. }))
         );
-        redrive && !in_place && self.may_count()
+        redrive && !in_place && self.may_have_effect()
     }
 }
 
@@ -355,7 +355,7 @@ impl InterfaceHistory<'_> {
     /// Returns true if the assignment is for a chained stage. The worker may then have run the stage although the
     /// replicated state never reached it.
     #[must_use]
-    pub fn may_be_chained(&self, assigned: &Assigned<'_>) -> bool {
+    pub fn may_be_chained(&self, assigned: &ObservedAssignment<'_>) -> bool {
         assigned
             .stage
             .is_some_and(|at| self.shape.stages[at].chained)
@@ -364,32 +364,37 @@ impl InterfaceHistory<'_> {
     /// Returns true if `destination` may legitimately never receive `sequence`: the message may be routed only to other
     /// destinations, or may have been given up after too many lost consumers.
     #[must_use]
-    pub fn may_pass(&self, destination: &Name, sequence: u64) -> bool {
+    pub fn may_be_omitted(&self, destination: &Name, sequence: u64) -> bool {
         let named_others = self
-            .named
+            .routes
             .get(&sequence)
             .is_some_and(|reports| reports.iter().any(|names| !names.contains(destination)));
-        named_others || self.may_be_tail(sequence) || self.may_be_lost(destination, sequence)
+        named_others || self.may_be_copy(sequence) || self.may_be_lost(destination, sequence)
     }
 
     /// Returns the first sequence strictly between `after` and `before` that `destination` must receive.
     #[must_use]
-    pub fn first_due(&self, destination: &Name, after: u64, before: u64) -> Option<u64> {
-        (after + 1..before).find(|sequence| !self.may_pass(destination, *sequence))
+    pub fn first_required_sequence(
+        &self,
+        destination: &Name,
+        after: u64,
+        before: u64,
+    ) -> Option<u64> {
+        (after + 1..before).find(|sequence| !self.may_be_omitted(destination, *sequence))
     }
 
     /// Returns true if `sequence` may be a copy that was appended at the tail, as by a redrive.
     #[must_use]
-    pub fn may_be_tail(&self, sequence: u64) -> bool {
+    pub fn may_be_copy(&self, sequence: u64) -> bool {
         self.tails.contains(&sequence)
-            || self.is_made(sequence)
+            || self.is_copy(sequence)
             || match self.ids.get(&sequence) {
-                Some(id) => self.redrives.contains_key(id) || self.may_be_of_a_block(id),
+                Some(id) => self.redrives.contains_key(id) || self.may_be_bulk_copy(id),
                 None => {
-                    let redrive = |operate: &Operate<'_>| {
+                    let redrive = |operate: &OperatorCall<'_>| {
                         operate.may_add_a_sequence() && operate.tail().is_none()
                     };
-                    self.block_messages() > 0 || self.operates.iter().any(redrive)
+                    self.bulk_copies_max() > 0 || self.operator_calls.iter().any(redrive)
                 }
             }
     }
@@ -402,8 +407,8 @@ impl InterfaceHistory<'_> {
     }
 
     /// Returns the single redrives that may have appended a copy at the tail.
-    pub fn tail_redrives(&self) -> impl Iterator<Item = &Operate<'_>> {
-        self.operates
+    pub fn tail_redrives(&self) -> impl Iterator<Item = &OperatorCall<'_>> {
+        self.operator_calls
             .iter()
             .filter(|operate| operate.may_add_a_sequence())
     }
@@ -416,7 +421,7 @@ impl InterfaceHistory<'_> {
     }
 }
 
-impl Operate<'_> {
+impl OperatorCall<'_> {
     /// Returns the sequence of the copy, if the response says that this call redrove a message at the tail.
     #[must_use]
     pub fn tail(&self) -> Option<u64> {
@@ -443,18 +448,18 @@ impl<'h> InterfaceHistory<'h> {
             steps: Vec::new(),
             sends: Vec::new(),
             sends_of: BTreeMap::new(),
-            assigned: Vec::new(),
+            assignments: Vec::new(),
             reports: Vec::new(),
-            granted: Vec::new(),
-            delivered: Vec::new(),
+            grants: Vec::new(),
+            deliveries: Vec::new(),
             answers: Vec::new(),
             reads: Vec::new(),
-            operates: Vec::new(),
-            descriptions: Vec::new(),
-            keyed: BTreeSet::new(),
-            resumed: Vec::new(),
+            operator_calls: Vec::new(),
+            observed_traits: Vec::new(),
+            rekeyed_sequences: BTreeSet::new(),
+            defer_states: Vec::new(),
             orders: BTreeMap::new(),
-            last: None,
+            final_status: None,
             messages: Vec::new(),
             dead_letters: Vec::new(),
             watched: Vec::new(),
@@ -467,7 +472,7 @@ impl<'h> InterfaceHistory<'h> {
             ids: BTreeMap::new(),
             redrives: BTreeMap::new(),
             tails: BTreeSet::new(),
-            named: BTreeMap::new(),
+            routes: BTreeMap::new(),
             traits: BTreeMap::new(),
         }
     }
@@ -481,12 +486,12 @@ impl<'h> InterfaceHistory<'h> {
 
     /// Computes the fields that can be derived only after all of the interface's events are indexed.
     fn derive(&mut self) {
-        for seen in &self.descriptions {
+        for seen in &self.observed_traits {
             // A worker may change the key, so the latest observation wins.
             self.traits.insert(seen.sequence, seen.traits);
         }
         let derived_max = self.derived_max();
-        self.name_corrections(derived_max);
+        self.assign_correction_ids(derived_max);
         self.observations = self.all_observations();
         for observation in &self.observations {
             self.ids
@@ -496,21 +501,25 @@ impl<'h> InterfaceHistory<'h> {
         for report in &self.reports {
             if let ReportKind::Complete { destinations, .. } = report.kind
                 && !destinations.is_empty()
-                && report.may_count()
+                && report.may_have_effect()
             {
-                self.named
+                self.routes
                     .entry(report.sequence)
                     .or_default()
                     .push(destinations);
             }
         }
-        self.tails = self.operates.iter().filter_map(Operate::tail).collect();
+        self.tails = self
+            .operator_calls
+            .iter()
+            .filter_map(OperatorCall::tail)
+            .collect();
         self.redrives = self.possible_redrives(derived_max);
-        self.redrives.extend(self.made_of_others(derived_max));
+        self.redrives.extend(self.copy_parents(derived_max));
     }
 
-    fn all_observations(&self) -> Vec<Observation> {
-        let observation = |at, sequence, message_id| Observation {
+    fn all_observations(&self) -> Vec<SequenceObservation> {
+        let observation = |at, sequence, message_id| SequenceObservation {
             at,
             sequence,
             message_id,
@@ -519,11 +528,14 @@ impl<'h> InterfaceHistory<'h> {
             let (at, sequence) = send.accepted()?;
             Some(observation(at, sequence, send.message_id))
         });
-        let assigned = self.assigned.iter();
+        let assigned = self.assignments.iter();
         let assigned = assigned.map(|a| observation(a.at, a.sequence, a.message_id));
-        let delivered = self.delivered.iter();
+        let delivered = self.deliveries.iter();
         let delivered = delivered.map(|d| observation(d.at, d.sequence, d.message_id));
-        let operates = self.operates.iter().filter(|o| !o.message_id.is_nil());
+        let operates = self
+            .operator_calls
+            .iter()
+            .filter(|o| !o.message_id.is_nil());
         let operates = operates.map(|o| observation(o.at, o.sequence, o.message_id));
         let messages = self.messages.iter();
         let messages = messages.map(|m| observation(m.at, m.sequence, m.message_id));

@@ -18,7 +18,7 @@ mod name;
 mod recorder;
 pub mod repairs;
 
-pub use checks::{ALL, Check, Completeness, UNREADABLE, Violation, check};
+pub use checks::{ALL, Check, Completeness, GuaranteeViolation, UNREADABLE, check};
 pub use history::{
     Account, AnswerKind, AuditHash, AuditRow, AuditTrail, Content, DeadLetterCause, Decision,
     DestinationShape, DestinationStatus, Event, EventBody, EventKind, FORMAT_VERSION, FailureShape,

@@ -15,10 +15,10 @@ type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 /// history.
 #[derive(Clone)]
 pub struct Recorder {
-    shared: Arc<Shared>,
+    shared: Arc<RecorderShared>,
 }
 
-struct Shared {
+struct RecorderShared {
     clock: Clock,
     calls: AtomicU64,
     events: Mutex<Vec<Event>>,
@@ -29,7 +29,7 @@ impl Recorder {
     #[must_use]
     pub fn new(clock: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(RecorderShared {
                 clock: Box::new(clock),
                 calls: AtomicU64::new(0),
                 events: Mutex::default(),
@@ -148,7 +148,7 @@ impl EventLog {
 
     /// Records the origin, key and resend source that the actor observed for a message. Does nothing if `traits` is
     /// `None`, as for a message that has no key and is not a copy.
-    pub(crate) fn tell(&self, interface: &Name, sequence: u64, traits: Option<Traits>) {
+    pub(crate) fn record_traits(&self, interface: &Name, sequence: u64, traits: Option<Traits>) {
         if let Some(traits) = traits {
             let interface = interface.clone();
             self.record(EventBody::Told {

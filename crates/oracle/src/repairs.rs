@@ -16,7 +16,7 @@ use ordo_client::Cluster;
 use std::time::Duration;
 
 /// Receives the log lines and coverage counts of a repair test. The enclosing simulation or test implements it.
-pub trait Journal {
+pub trait RepairJournal {
     /// Logs a line that helps to diagnose a failure.
     fn line(&self, line: String);
     /// Counts one occurrence of an event listed in [`COVERAGE`].
@@ -41,7 +41,7 @@ pub async fn play(
     seed: u64,
     incidents: usize,
     hour: Duration,
-    journal: &dyn Journal,
+    journal: &dyn RepairJournal,
 ) -> Result<(), String> {
     let ward = ward::Ward::open(cluster, seed).await;
     let mut analyst = analyst::Analyst::new(&ward, seed, hour, journal);

@@ -1,8 +1,8 @@
 //! Checks a finished repair by comparing the result with the preview.
 
 use crate::differences::Differences;
-use crate::families::{EXAMINED_MAX, Families, Snapshot};
-use crate::{Source, manage};
+use crate::families::{EXAMINED_MAX, Families, RepairSnapshot};
+use crate::{RepairReader, manage};
 use ordo_core::{Command, RepairCheck, RepairStep};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -12,8 +12,8 @@ use ordo_wire::v1;
 /// # Errors
 /// If the node cannot read its state or store.
 pub async fn check(
-    reader: &impl Source,
-    snapshot: &Snapshot,
+    reader: &impl RepairReader,
+    snapshot: &RepairSnapshot,
     check: &RepairCheck,
 ) -> Result<Command, Failure> {
     // Pretend to resend the repair's copies. Planning a resend reads everything that the comparison needs: the copies'

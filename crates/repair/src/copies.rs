@@ -1,8 +1,8 @@
 //! Decides which copies or redrives a repair creates for one selected origin, and records why any are left out.
 
-use super::families::{Family, Member};
-use super::plan::{Planner, note};
-use super::standing::Standing;
+use super::families::{FamilyMember, OriginFamily};
+use super::plan::{Planner, add_finding};
+use super::standing::DeliveryHistory;
 use ordo_core::{
     DestinationSet, EditStart, MessageKey, OperatorEdit, RepairCopy, RepairRedrive, Status,
     WaitingPlace,
@@ -15,8 +15,8 @@ impl Planner<'_> {
     /// the message.
     pub(super) fn redrives_of(
         &mut self,
-        family: &Family,
-        standings: &[Standing<'_>],
+        family: &OriginFamily,
+        standings: &[DeliveryHistory<'_>],
     ) -> Vec<(RepairRedrive, DestinationSet)> {
         let mut redrives = Vec::new();
         for member in family.selected() {
@@ -44,7 +44,7 @@ impl Planner<'_> {
                     Ok(warning) => {
                         left_out = None;
                         if let Some(warning) = warning {
-                            note(&mut self.plan.response.outdated, warning, sequence);
+                            add_finding(&mut self.plan.response.outdated, warning, sequence);
                         }
                         let redrive = RepairRedrive {
                             at: copy.at,
@@ -58,7 +58,7 @@ impl Planner<'_> {
                 }
             }
             if let Some(reason) = left_out {
-                note(&mut self.plan.response.left_out, reason, sequence);
+                add_finding(&mut self.plan.response.left_out, reason, sequence);
             }
         }
         redrives
@@ -68,9 +68,9 @@ impl Planner<'_> {
     /// to leave the dead letter out.
     fn judge_redrive(
         &self,
-        family: &Family,
-        member: &Member,
-        reached: &[&Standing<'_>],
+        family: &OriginFamily,
+        member: &FamilyMember,
+        reached: &[&DeliveryHistory<'_>],
         in_place: bool,
     ) -> Result<Option<RepairReason>, RepairReason> {
         let request = self.request;
@@ -104,7 +104,7 @@ impl Planner<'_> {
     fn choose_contents(
         &self,
         copy: &mut RepairCopy,
-        standing: &Standing<'_>,
+        standing: &DeliveryHistory<'_>,
     ) -> Result<(), RepairReason> {
         let mut edit = standing.reprocessable_edit.cloned();
         if self.request.has_contents {
@@ -135,10 +135,10 @@ impl Planner<'_> {
     /// For example, message 5 was delivered to `lab` with edit 1, which can be reprocessed, and to `billing` and
     /// `archive` unedited. Reprocessing makes two copies: one from edit 1 for `lab`, and one from the original for the
     /// other two.
-    fn by_version(
+    fn merge_by_version(
         &self,
         copies: Vec<RepairCopy>,
-        standings: &[Standing<'_>],
+        standings: &[DeliveryHistory<'_>],
         reasons: &mut Vec<RepairReason>,
     ) -> Vec<RepairCopy> {
         let standing_of = |copy: &RepairCopy| {
@@ -157,7 +157,7 @@ impl Planner<'_> {
         for copy in copies {
             let own = standing_of(&copy).filter(|standing| {
                 let has_version =
-                    !standing.was_passed() || standing.newest.details.resend_of.is_some();
+                    !standing.was_bypassed() || standing.newest.details.resend_of.is_some();
                 has_version && !self.request.has_contents
             });
             let standing = own.unwrap_or(newest);
@@ -193,7 +193,7 @@ impl Planner<'_> {
 
     /// Returns true if the request is meant to fix a check's differences, but the message is parked by a key hold that
     /// this repair does not end. Another copy would only be parked again.
-    fn would_be_parked_again(&self, standing: &Standing<'_>) -> bool {
+    fn would_be_parked_again(&self, standing: &DeliveryHistory<'_>) -> bool {
         self.request.selection() == RepairSelection::Differing
             && standing.waiting.iter().any(|(copy, _)| {
                 copy.place == WaitingPlace::Parked && !self.must_follow(standing, copy)
@@ -204,15 +204,15 @@ impl Planner<'_> {
     /// why.
     pub(super) fn copies_of(
         &mut self,
-        family: &Family,
-        standings: &[Standing<'_>],
+        family: &OriginFamily,
+        standings: &[DeliveryHistory<'_>],
     ) -> Vec<RepairCopy> {
         let mut selected = family.selected().map(|member| member.message.sequence);
         let Some(sequence) = selected.next_back() else {
             return Vec::new();
         };
         for earlier in selected {
-            note(
+            add_finding(
                 &mut self.plan.response.left_out,
                 RepairReason::LaterCopy,
                 earlier,
@@ -225,7 +225,7 @@ impl Planner<'_> {
             && self.request.selection() != RepairSelection::Named;
         let decision = standings
             .iter()
-            .filter_map(Standing::decision)
+            .filter_map(DeliveryHistory::prior_decision)
             .min_by_key(|reason| rank(*reason));
         let mut copies = Vec::new();
         let mut reasons = Vec::new();
@@ -235,7 +235,7 @@ impl Planner<'_> {
             .filter(|standing| self.named.contains(standing.target.number))
         {
             let was_meant =
-                !standing.was_passed() || self.request.selection() == RepairSelection::Differing;
+                !standing.was_bypassed() || self.request.selection() == RepairSelection::Differing;
             let elsewhere = if was_meant { None } else { decision };
             let refusal = if self.would_be_parked_again(standing) {
                 Some(RepairReason::Parked)
@@ -262,12 +262,13 @@ impl Planner<'_> {
             let passed = standings.iter().filter(|standing| {
                 let was_named = self.request.selection() == RepairSelection::Differing
                     && standing.newest.is_selected;
-                standing.was_passed() && (was_named || self.named.contains(standing.target.number))
+                standing.was_bypassed()
+                    && (was_named || self.named.contains(standing.target.number))
             });
             copies.extend(passed.map(|standing| copy_for(standing, standing.newest)));
         }
         if self.request.kind() != RepairKind::Resend {
-            copies = self.by_version(copies, standings, &mut reasons);
+            copies = self.merge_by_version(copies, standings, &mut reasons);
         }
         let response = &mut self.plan.response;
         let reason = reasons
@@ -275,7 +276,7 @@ impl Planner<'_> {
             .min_by_key(|reason| rank(*reason))
             .unwrap_or(RepairReason::NoDestination);
         if copies.is_empty() {
-            note(&mut response.left_out, reason, sequence);
+            add_finding(&mut response.left_out, reason, sequence);
             return copies;
         }
         let misses_edit =
@@ -284,10 +285,10 @@ impl Planner<'_> {
             || matches!(reason, RepairReason::HistoryExpired | RepairReason::Parked)
             || misses_edit
         {
-            note(&mut response.partly_left_out, reason, sequence);
+            add_finding(&mut response.partly_left_out, reason, sequence);
         }
         if let Some(warning) = warnings.into_iter().min_by_key(|reason| rank(*reason)) {
-            note(&mut response.outdated, warning, sequence);
+            add_finding(&mut response.outdated, warning, sequence);
         }
         copies
     }
@@ -305,7 +306,7 @@ const fn rank(reason: RepairReason) -> (RepairReason, RepairReason) {
 }
 
 /// Builds a copy of `source` for the single destination of `standing`.
-pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
+pub(super) fn copy_for(standing: &DeliveryHistory<'_>, source: &FamilyMember) -> RepairCopy {
     RepairCopy {
         source: source.message.clone(),
         rejected: standing.rejected.clone(),
@@ -322,7 +323,10 @@ pub(super) fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
 ///
 /// For example, 5 is still in a stage and can reach `lab` and `billing`. Reprocessing it for `lab` withdraws it for
 /// both, so the copy goes to both. The merge fails if that would undo a decision at `billing`.
-fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairCopy, RepairReason> {
+fn merged(
+    copies: Vec<RepairCopy>,
+    standings: &[DeliveryHistory<'_>],
+) -> Result<RepairCopy, RepairReason> {
     let approved: DestinationSet = copies
         .iter()
         .flat_map(|copy| copy.destinations.numbers())
@@ -335,7 +339,7 @@ fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairC
         needed.contains(standing.target.number)
             && !copy.destinations.contains(standing.target.number)
     }) {
-        if let Some(reason) = standing.decision()
+        if let Some(reason) = standing.prior_decision()
             && !approved.contains(standing.target.number)
         {
             return Err(reason);

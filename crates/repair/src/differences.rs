@@ -5,9 +5,9 @@
 //! started with, and before every message that the repair has put behind it. All of that can be derived from the copy's
 //! lineage and from the earlier versions, so the preview need not be stored.
 
-use super::families::{Families, Family, Snapshot, Target};
+use super::families::{DestinationSnapshot, Families, OriginFamily, RepairSnapshot};
 use super::plan::LISTED_MAX;
-use super::standing::{Standing, State, Version};
+use super::standing::{DeliveryHistory, DestinationVersion, VersionState};
 use ordo_core::{
     DestinationNumber, EventKind, MessageKey, NEEDLESS_REPEAT, RepairCheck, RepairVerdict,
     Sequence, Status, WaitingPlace,
@@ -17,7 +17,7 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Differences<'a> {
-    snapshot: &'a Snapshot,
+    snapshot: &'a RepairSnapshot,
     /// The differences found so far, keyed by origin, destination and kind.
     found: BTreeMap<(u64, String, i32), RepairDifference>,
     /// An index of the origins compared so far, which are all later than the current one. Maps (destination, key) to
@@ -30,7 +30,7 @@ impl<'a> Differences<'a> {
     /// Computes the verdict of a check. In `families`, the sequences of `check.runs` must be marked as selected.
     /// `families` is `None` if there were too many to read, which gives an `Unknown` difference at every destination.
     pub(super) async fn find(
-        snapshot: &'a Snapshot,
+        snapshot: &'a RepairSnapshot,
         check: &RepairCheck,
         families: Option<&'a Families>,
     ) -> RepairVerdict {
@@ -58,27 +58,27 @@ impl<'a> Differences<'a> {
 
     /// Finds the differences of one family. Must be called in descending order of origin, so that `later` holds exactly
     /// the later origins.
-    fn compare(&mut self, family: &'a Family) {
+    fn compare(&mut self, family: &'a OriginFamily) {
         let mut gained = Vec::new();
         let mut rerouted = BTreeSet::new();
         for target in &self.snapshot.targets {
-            let standing = Standing::of(self.snapshot, family, target);
+            let standing = DeliveryHistory::of(self.snapshot, family, target);
             let first = standing.copies.iter().position(|copy| {
                 copy.member.is_selected && copy.member.details.planned_as().is_some()
             });
             let (before, checked) = standing
                 .copies
                 .split_at(first.unwrap_or(standing.copies.len()));
-            if !was_passed(before) {
+            if !was_bypassed(before) {
                 let lost = checked
                     .iter()
-                    .filter(|copy| copy.state == Some(State::Passed));
+                    .filter(|copy| copy.state == Some(VersionState::Bypassed));
                 rerouted.extend(lost.map(|copy| copy.member.details.planned_as()));
             }
             let found = [
-                of_contents(before, checked, target),
-                of_repeat(checked),
-                self.of_order(family, target.number, checked),
+                outcome_difference(before, checked, target),
+                withdrawal_difference(checked),
+                self.order_difference(family, target.number, checked),
             ];
             for (kind, copy) in found.into_iter().flatten() {
                 let sequence = copy.member.message.sequence;
@@ -90,7 +90,7 @@ impl<'a> Differences<'a> {
                     has_history_expired: !family.has_origin(),
                     has_earlier_version: standing.may_have_arrived_before()
                         || standing.copies.iter().any(|other| {
-                            other.member.message.sequence < sequence && arrives(other)
+                            other.member.message.sequence < sequence && reaches_destination(other)
                         }),
                 };
                 if kind == DifferenceKind::RoutedHere {
@@ -99,7 +99,11 @@ impl<'a> Differences<'a> {
                     self.add(difference);
                 }
             }
-            if let Some(last) = standing.copies.iter().rfind(|copy| arrives(copy)) {
+            if let Some(last) = standing
+                .copies
+                .iter()
+                .rfind(|copy| reaches_destination(copy))
+            {
                 let message = &last.member.message;
                 for key in [None, message.key.as_ref()] {
                     self.later
@@ -125,13 +129,13 @@ impl<'a> Differences<'a> {
     /// key that is delivered as 10 is a difference. One delivered as 7 is not, because the planner saw it and either
     /// repeated it or counted it as out of order. But if the stages gave the copy a key that the planner did not know,
     /// a message 7 with that key is a difference too.
-    fn of_order(
+    fn order_difference(
         &self,
-        family: &Family,
+        family: &OriginFamily,
         number: DestinationNumber,
-        checked: &[Version<'a>],
-    ) -> Option<(DifferenceKind, Version<'a>)> {
-        let copy = *checked.iter().rfind(|copy| arrives(copy))?;
+        checked: &[DestinationVersion<'a>],
+    ) -> Option<(DifferenceKind, DestinationVersion<'a>)> {
+        let copy = *checked.iter().rfind(|copy| reaches_destination(copy))?;
         let details = &copy.member.details;
         let planned_as = details.planned_as()?;
         let key = details.key.as_ref();
@@ -205,29 +209,29 @@ impl<'a> Differences<'a> {
 }
 
 /// Returns true if the destination has received this version, or the version is released and waiting for delivery.
-fn arrives(copy: &Version<'_>) -> bool {
+fn reaches_destination(copy: &DestinationVersion<'_>) -> bool {
     matches!(
         copy.state,
         Some(
-            State::Delivered
-                | State::Rejected
-                | State::Dismissed
-                | State::Waiting(WaitingPlace::Released)
+            VersionState::Delivered
+                | VersionState::Rejected
+                | VersionState::Dismissed
+                | VersionState::Waiting(WaitingPlace::Released)
         )
     )
 }
 
 /// Returns true if the stages filtered the last version before the repair, or routed it away from the destination.
 /// `before` holds the versions that precede the repair.
-fn was_passed(before: &[Version<'_>]) -> bool {
+fn was_bypassed(before: &[DestinationVersion<'_>]) -> bool {
     before
         .last()
-        .is_some_and(|earlier| earlier.state == Some(State::Passed))
+        .is_some_and(|earlier| earlier.state == Some(VersionState::Bypassed))
 }
 
 /// Returns true if the last version before the repair was a dead letter or was parked. A copy that fails again is then
 /// an ordinary dead letter, not a difference.
-fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
+fn had_failed(before: &[DestinationVersion<'_>], target: &DestinationSnapshot) -> bool {
     before.last().is_some_and(|earlier| {
         let member = earlier.member;
         let number = target
@@ -253,14 +257,14 @@ fn had_failed(before: &[Version<'_>], target: &Target) -> bool {
 
 /// Compares the outcome, route and key of the newest version with those before the repair, and returns any difference.
 /// Resends of contents that the destination has already received are ignored, so they cannot hide a difference.
-fn of_contents<'a>(
-    before: &[Version<'a>],
-    checked: &[Version<'a>],
-    target: &Target,
-) -> Option<(DifferenceKind, Version<'a>)> {
+fn outcome_difference<'a>(
+    before: &[DestinationVersion<'a>],
+    checked: &[DestinationVersion<'a>],
+    target: &DestinationSnapshot,
+) -> Option<(DifferenceKind, DestinationVersion<'a>)> {
     let copy = *checked.iter().rfind(|copy| !copy.is_resend)?;
     let member = copy.member;
-    let was_passed = was_passed(before);
+    let was_passed = was_bypassed(before);
     // Canceling or discarding a replacement leaves the repair incomplete, and is a difference. A redriven message
     // replaces nothing, so giving it up is an ordinary decision about a dead letter.
     let is_replacement = member.details.resend_of.is_some();
@@ -279,24 +283,31 @@ fn of_contents<'a>(
         });
         let mut earlier = replaced
             .into_iter()
-            .chain(checked.iter().filter(|other| arrives(other)));
+            .chain(checked.iter().filter(|other| reaches_destination(other)));
         let starting_key = member.details.starting_key();
         let has_left_start = is_strict && replaced.is_none() && starting_key.is_some();
         (key.is_none() || key != starting_key)
             && (has_left_start || earlier.any(|other| other.member.message.key.as_ref() != key))
     };
     let kind = match copy.state? {
-        State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) | State::Discarded
+        VersionState::Waiting(WaitingPlace::Failed | WaitingPlace::Parked)
+        | VersionState::Discarded
             if had_failed(before, target) =>
         {
             return None;
         }
-        State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) => DifferenceKind::Failed,
-        State::Cancelled | State::Discarded if is_replacement => DifferenceKind::Withdrawn,
-        State::Passed if was_passed && !checked.iter().any(arrives) => return None,
-        State::Passed if member.status == Status::Filtered => DifferenceKind::Filtered,
-        State::Passed if is_strict => DifferenceKind::RoutedElsewhere,
-        _ if !arrives(&copy) => return None,
+        VersionState::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) => {
+            DifferenceKind::Failed
+        }
+        VersionState::Cancelled | VersionState::Discarded if is_replacement => {
+            DifferenceKind::Withdrawn
+        }
+        VersionState::Bypassed if was_passed && !checked.iter().any(reaches_destination) => {
+            return None;
+        }
+        VersionState::Bypassed if member.status == Status::Filtered => DifferenceKind::Filtered,
+        VersionState::Bypassed if is_strict => DifferenceKind::RoutedElsewhere,
+        _ if !reaches_destination(&copy) => return None,
         _ if has_new_key() => DifferenceKind::KeyChanged,
         _ if was_passed => DifferenceKind::RoutedHere,
         _ => return None,
@@ -309,17 +320,22 @@ fn of_contents<'a>(
 ///
 /// For example, a repair reprocesses 5 as 9 and repeats 6 as 10. If 10 is canceled, the last thing that the receiver
 /// gets for the key is the older message 5.
-fn of_repeat<'a>(checked: &[Version<'a>]) -> Option<(DifferenceKind, Version<'a>)> {
+fn withdrawal_difference<'a>(
+    checked: &[DestinationVersion<'a>],
+) -> Option<(DifferenceKind, DestinationVersion<'a>)> {
     let copy = *checked
         .iter()
-        .rfind(|copy| copy.member.details.planned_as().is_some() || arrives(copy))?;
+        .rfind(|copy| copy.member.details.planned_as().is_some() || reaches_destination(copy))?;
     let mut events = copy.member.events.iter();
     let is_needless =
         events.any(|event| event.kind == EventKind::Cancelled && event.reason == NEEDLESS_REPEAT);
     let is_withdrawn = copy.is_resend
         && !is_needless
-        && matches!(copy.state, Some(State::Cancelled | State::Discarded));
+        && matches!(
+            copy.state,
+            Some(VersionState::Cancelled | VersionState::Discarded)
+        );
     let is_dismissed =
-        copy.state == Some(State::Dismissed) && copy.member.details.resend_of.is_some();
+        copy.state == Some(VersionState::Dismissed) && copy.member.details.resend_of.is_some();
     (is_withdrawn || is_dismissed).then_some((DifferenceKind::Withdrawn, copy))
 }

@@ -1,14 +1,14 @@
 //! Reads the planner's input: the selected messages, the later messages whose order a repair may disturb, and all
 //! copies of both. A *family* is an origin together with all its copies.
 
-use super::request::restarts;
-use crate::Source;
+use super::request::restarts_stages;
+use crate::RepairReader;
 use crate::originals::bytes_of;
 use ordo_core::limits::{DESTINATIONS_MAX, EDITS_MAX};
 use ordo_core::{
-    BodyId, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow,
-    FailCause, GivenUp, IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, RepairBasis,
-    Repairs, ResendMessage, Sequence, Status, WaitingCopy, WallTime,
+    BodyId, DeadLetterKey, Destination, DestinationNumber, DestinationSet, EventRow, FailCause,
+    GiveUpCause, IndexKey, Interface, InterfaceConfig, InterfaceId, MessageDetails, MessageKey,
+    RepairBasis, Repairs, ResendMessage, Sequence, Status, WaitingCopy, WallTime,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -20,10 +20,10 @@ use std::sync::Arc;
 /// able to finish, although its own copies and newly ingested messages add to the count.
 pub(super) const EXAMINED_MAX: usize = 1_000_000;
 /// Number of sequences or origins per query to the machine thread, and per read of the store.
-const AT_ONCE: usize = 500;
+const READ_BATCH_SIZE: usize = 500;
 
 /// The state of an interface that the repair planner needs, captured when planning begins.
-pub struct Snapshot {
+pub struct RepairSnapshot {
     pub(super) name: Arc<str>,
     pub(super) id: InterfaceId,
     pub(super) config: Arc<InterfaceConfig>,
@@ -35,11 +35,11 @@ pub struct Snapshot {
     pub(super) finished_through: Sequence,
     pub(super) forgotten_through: Sequence,
     pub(super) backlog: u64,
-    pub(super) targets: Vec<Target>,
+    pub(super) targets: Vec<DestinationSnapshot>,
 }
 
 /// The state of one destination in a [`RepairSnapshot`].
-pub(super) struct Target {
+pub(super) struct DestinationSnapshot {
     pub(super) number: DestinationNumber,
     pub(super) name: String,
     pub(super) state: Destination,
@@ -52,9 +52,9 @@ pub(super) struct Target {
 
 /// An origin and all the copies that were made from it.
 #[derive(Default)]
-pub(super) struct Family {
+pub(super) struct OriginFamily {
     /// The origin and its copies, in order of sequence. Never empty.
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<FamilyMember>,
     pub(super) has_bodies: bool,
     edits: u16,
     /// True if the interface currently has a key hold, for any key.
@@ -65,13 +65,13 @@ pub(super) struct Family {
 }
 
 /// One message of a family: the origin or one of its copies.
-pub(super) struct Member {
+pub(super) struct FamilyMember {
     pub(super) message: ResendMessage,
     pub(super) is_selected: bool,
     pub(super) status: Status,
     pub(super) destinations: DestinationSet,
     pub(super) rejected: DestinationSet,
-    pub(super) details: Box<Details>,
+    pub(super) details: Box<MessageDetails>,
     /// The places where this message is still waiting (unreleased, released, parked or failed), each with the
     /// destinations that await it there.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
@@ -81,27 +81,30 @@ pub(super) struct Member {
 /// The planner's input: the families of the selected messages, and of the later messages that the repair may affect.
 #[derive(Default)]
 pub(super) struct Families {
-    pub(super) by_origin: BTreeMap<Sequence, Family>,
+    pub(super) by_origin: BTreeMap<Sequence, OriginFamily>,
     /// The selected sequences that have no record, because it has expired or the sequence does not exist yet.
     pub(super) missing: Vec<Sequence>,
     examined: BTreeSet<Sequence>,
 }
 
 /// The leader's in-memory knowledge of the deliveries to one destination.
-pub struct Sent {
+pub struct SentDeliveries {
     /// The last sequence that may have been sent to the destination's consumer.
     pub through: Sequence,
     /// True if a delivery has been sent and not yet answered.
     pub is_in_flight: bool,
 }
 
-impl Snapshot {
+impl RepairSnapshot {
     /// Captures the state of `interface` that the planner needs. `sent_to` reports the deliveries sent to each
     /// destination.
-    pub fn of(interface: &Interface, sent_to: impl Fn(DestinationNumber) -> Sent) -> Self {
+    pub fn of(
+        interface: &Interface,
+        sent_to: impl Fn(DestinationNumber) -> SentDeliveries,
+    ) -> Self {
         let targets = interface.numbered_destinations().map(|(number, state)| {
             let sent = sent_to(number);
-            Target {
+            DestinationSnapshot {
                 number,
                 name: interface.destination_name(number).to_owned(),
                 state: state.clone(),
@@ -131,15 +134,15 @@ impl Snapshot {
     }
 }
 
-impl Member {
+impl FamilyMember {
     /// True if a stage has finally rejected the message.
     pub(super) fn is_rejected_in_stage(&self) -> bool {
-        self.details.given_up == Some(GivenUp::Rejected)
+        self.details.given_up == Some(GiveUpCause::Rejected)
     }
 }
 
-impl Family {
-    pub(super) fn selected(&self) -> impl DoubleEndedIterator<Item = &Member> {
+impl OriginFamily {
+    pub(super) fn selected(&self) -> impl DoubleEndedIterator<Item = &FamilyMember> {
         self.members.iter().filter(|member| member.is_selected)
     }
 
@@ -169,7 +172,10 @@ impl Family {
 
     /// Returns the keys whose later messages have to stay behind the family's new copy. Normally this is the key that
     /// the request sets, or else the keys of all members.
-    pub(super) fn keys_under(&self, request: &v1::RepairMessagesRequest) -> BTreeSet<MessageKey> {
+    pub(super) fn ordering_keys(
+        &self,
+        request: &v1::RepairMessagesRequest,
+    ) -> BTreeSet<MessageKey> {
         let mut keys: BTreeSet<_> = MessageKey::new(&request.key).into_iter().collect();
         // If the family may have caused a key hold, its old keys count even when the request sets a new one. For
         // example, 6 is parked behind dead letter 5 under key A, and the repair gives 5 key B. Unless 6 moves too, it
@@ -196,7 +202,7 @@ impl Family {
         }
         for member in &self.members {
             keys.extend(member.message.key.clone());
-            if restarts(request) {
+            if restarts_stages(request) {
                 keys.extend(member.details.starting_key().cloned());
             }
         }
@@ -211,7 +217,7 @@ impl Family {
         if self.selected().next().is_none() {
             return bodies;
         }
-        if restarts(request) || request.kind() == RepairKind::HandBack {
+        if restarts_stages(request) || request.kind() == RepairKind::HandBack {
             bodies.insert(original);
         }
         if request.kind() == RepairKind::Reprocess {
@@ -227,8 +233,8 @@ impl Family {
 
 impl Families {
     pub(super) async fn read(
-        reader: &impl Source,
-        snapshot: &Snapshot,
+        reader: &impl RepairReader,
+        snapshot: &RepairSnapshot,
         request: &v1::RepairMessagesRequest,
     ) -> Result<Self, Failure> {
         let mut families = Self::default();
@@ -241,7 +247,7 @@ impl Families {
             .by_origin
             .values_mut()
             .collect::<Vec<_>>()
-            .chunks_mut(AT_ONCE)
+            .chunks_mut(READ_BATCH_SIZE)
         {
             let wanted: Vec<_> = some
                 .iter()
@@ -294,8 +300,8 @@ impl Families {
     /// after `all_after` are candidates too.
     async fn later_sequences(
         &self,
-        reader: &impl Source,
-        snapshot: &Snapshot,
+        reader: &impl RepairReader,
+        snapshot: &RepairSnapshot,
         request: &v1::RepairMessagesRequest,
     ) -> Result<BTreeSet<Sequence>, Failure> {
         let last = snapshot.basis.last_sequence;
@@ -307,7 +313,7 @@ impl Families {
         let mut earliest = BTreeMap::new();
         let mut all_after = snapshot.basis.last_sequence;
         for (origin, family) in &self.by_origin {
-            let keys = family.keys_under(request);
+            let keys = family.ordering_keys(request);
             let is_keyless = keys.is_empty() && request.kind() != RepairKind::Redrive;
             for key in keys {
                 earliest.entry(key).or_insert(*origin);
@@ -356,8 +362,8 @@ impl Families {
     /// `are_selected` applies only to the sequences passed in.
     async fn add(
         &mut self,
-        reader: &impl Source,
-        snapshot: &Snapshot,
+        reader: &impl RepairReader,
+        snapshot: &RepairSnapshot,
         mut open: BTreeSet<Sequence>,
         mut are_selected: bool,
     ) -> Result<(), Failure> {
@@ -378,7 +384,7 @@ impl Families {
                 );
                 return Err(Failure::field("sequences", text));
             }
-            for some in new.chunks(AT_ONCE) {
+            for some in new.chunks(READ_BATCH_SIZE) {
                 for (sequence, member) in some
                     .iter()
                     .zip(members(reader, snapshot, some.to_vec()).await?)
@@ -409,7 +415,7 @@ impl Families {
             }
             // Copies are normally found through the events of their sources. For an expired origin those events may be
             // gone, so its copies are looked up in the search index.
-            for some in expired.chunks(AT_ONCE) {
+            for some in expired.chunks(READ_BATCH_SIZE) {
                 let origins = some.to_vec();
                 let id = snapshot.id;
                 let copies = reader.read_store(move |store| {
@@ -426,7 +432,7 @@ impl Families {
     }
 }
 
-const fn examined_max(snapshot: &Snapshot) -> usize {
+const fn examined_max(snapshot: &RepairSnapshot) -> usize {
     if snapshot.repairs.unfinished.is_some() {
         u32::MAX as usize
     } else {
@@ -439,10 +445,10 @@ const fn examined_max(snapshot: &Snapshot) -> usize {
 /// The state is read before the histories, because apply validates a plan only against the state. In the opposite
 /// order, an edit between the two reads would be missing from the history, and apply would still accept the plan.
 async fn members(
-    reader: &impl Source,
-    snapshot: &Snapshot,
+    reader: &impl RepairReader,
+    snapshot: &RepairSnapshot,
     sequences: Vec<Sequence>,
-) -> Result<Vec<Option<Member>>, Failure> {
+) -> Result<Vec<Option<FamilyMember>>, Failure> {
     let id = snapshot.id;
     let look = move |interface: &Interface| {
         sequences
@@ -498,7 +504,7 @@ async fn members(
                 } else {
                     return Ok(None);
                 };
-                let reachable = Details::reachable(
+                let reachable = MessageDetails::reachable(
                     details.as_deref(),
                     destinations,
                     status == Status::Ready || was_parked_ready,
@@ -509,7 +515,7 @@ async fn members(
                         copy.at.destination.map_or(reachable, DestinationSet::of),
                     )
                 });
-                Ok(Some(Member {
+                Ok(Some(FamilyMember {
                     message,
                     is_selected: false,
                     status,

@@ -24,6 +24,6 @@ mod standing;
 mod tests;
 
 pub use check::check;
-pub use families::{Sent, Snapshot};
-pub use node::{Proposer, Source};
+pub use families::{RepairSnapshot, SentDeliveries};
+pub use node::{RepairProposer, RepairReader};
 pub use run::{manage, run};

@@ -1,6 +1,6 @@
 //! Checks that a repair for a receiver that has lost messages resends everything that the receiver lacks.
 
-use super::families::Snapshot;
+use super::families::RepairSnapshot;
 use super::plan::InterfaceRepairPlan;
 use ordo_core::DestinationNumber;
 use ordo_wire::status::Failure;
@@ -9,8 +9,8 @@ use ordo_wire::v1::{Reason, RepairMessagesRequest, RepairSelection};
 /// Returns the destination whose position hold the plan ends by resending the lost messages; `None` if the request does
 /// not select missing messages. Fails if the selection is out of date, or, except in a dry run, if a lost message is no
 /// longer kept.
-pub(super) fn mended(
-    snapshot: &Snapshot,
+pub(super) fn destination_to_mend(
+    snapshot: &RepairSnapshot,
     request: &RepairMessagesRequest,
     plan: &InterfaceRepairPlan,
 ) -> Result<Option<DestinationNumber>, Failure> {

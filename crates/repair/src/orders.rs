@@ -4,7 +4,7 @@
 //! changes an item leaves the old length, and the receiver then cannot parse the order.
 
 use crate::plan::InterfaceRepairPlan;
-use crate::{Snapshot, Source};
+use crate::{RepairReader, RepairSnapshot};
 use ordo_core::{BodyId, RepairChange};
 use ordo_wire::order::items_in;
 use ordo_wire::status::Failure;
@@ -30,8 +30,8 @@ pub fn check_edit(field: &str, current: &[u8], edited: &[u8]) -> Result<(), Fail
 /// Runs [`check_edit`] on the repair's new payload against each version that the plan replaces. If the copies go
 /// through the stages again (`restarts`), the version replaced is the original.
 pub(super) async fn check_plan(
-    reader: &impl Source,
-    snapshot: &Snapshot,
+    reader: &impl RepairReader,
+    snapshot: &RepairSnapshot,
     plan: &InterfaceRepairPlan,
     restarts: bool,
     edited: &[u8],

@@ -4,9 +4,9 @@ use ordo_core::Edit;
 use ordo_storage::Body;
 
 /// Maximum number of messages in one repair command, or in one read of originals.
-pub const MESSAGES_AT_ONCE: usize = 500;
+pub const BATCH_MESSAGES_MAX: usize = 500;
 /// Maximum total size of the originals in one repair command or one read. A single larger message is still allowed.
-pub const BYTES_AT_ONCE: usize = 1 << 20;
+pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Wraps a message's original contents in the `Edit` with which a copy restarts its stages.
 #[must_use]

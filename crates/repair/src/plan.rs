@@ -9,9 +9,9 @@
 //! leaves 7 in place, and moves 8 to 11. Without `repeat_later`, 8 moves to 10, and 6 is counted as out of order.
 
 use super::copies::copy_for;
-use super::families::{Families, Family, Member, Snapshot};
-use super::request::restarts;
-use super::standing::Standing;
+use super::families::{Families, FamilyMember, OriginFamily, RepairSnapshot};
+use super::request::restarts_stages;
+use super::standing::DeliveryHistory;
 use ordo_core::{
     BodyId, DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, Sequence, Status,
     WaitingCopy, WaitingPlace,
@@ -45,7 +45,7 @@ pub(super) struct OriginPlan {
 }
 
 /// The working state of the planner for the origin that is currently being planned.
-struct Draft {
+struct OriginDraft {
     plan: OriginPlan,
     /// The destinations that get the message as a new copy at the tail. `in_place` has those that get it under its
     /// existing sequence.
@@ -56,8 +56,8 @@ struct Draft {
     moved: BTreeSet<DeadLetterKey>,
 }
 
-impl Draft {
-    fn is_sent(&self, standing: &Standing<'_>) -> bool {
+impl OriginDraft {
+    fn is_sent(&self, standing: &DeliveryHistory<'_>) -> bool {
         let sent = self.to_tail.union(self.in_place);
         sent.contains(standing.target.number)
     }
@@ -66,7 +66,7 @@ impl Draft {
 /// The keys of the selected messages that the plan has so far appended for one destination. They determine which later
 /// messages must be moved or repeated there.
 #[derive(Clone, Default)]
-struct Affected {
+struct AffectedKeys {
     keys: BTreeSet<MessageKey>,
     /// True if all later messages are affected, whatever their keys. A repaired message without a key can cause this,
     /// because it may be related to any later message.
@@ -76,19 +76,19 @@ struct Affected {
 }
 
 pub(super) struct Planner<'a> {
-    pub(super) snapshot: &'a Snapshot,
+    pub(super) snapshot: &'a RepairSnapshot,
     pub(super) request: &'a v1::RepairMessagesRequest,
     pub(super) named: DestinationSet,
     /// The dead letters that a redrive request selects.
     pub(super) dead_letters: BTreeSet<DeadLetterKey>,
-    affected: Vec<Affected>,
+    affected: Vec<AffectedKeys>,
     digest: Sha256,
     pub(super) plan: InterfaceRepairPlan,
 }
 
 impl InterfaceRepairPlan {
     pub(super) async fn new(
-        snapshot: &Snapshot,
+        snapshot: &RepairSnapshot,
         request: &v1::RepairMessagesRequest,
         families: &Families,
     ) -> Self {
@@ -97,7 +97,7 @@ impl InterfaceRepairPlan {
             request,
             named: named_destinations(snapshot, request),
             dead_letters: selected_dead_letters(snapshot, request),
-            affected: vec![Affected::default(); snapshot.config.destinations.len()],
+            affected: vec![AffectedKeys::default(); snapshot.config.destinations.len()],
             digest: Sha256::new(),
             plan: Self::default(),
         };
@@ -125,13 +125,13 @@ impl InterfaceRepairPlan {
             } else {
                 RepairReason::NotKept
             };
-            note(&mut planner.plan.response.left_out, reason, *sequence);
+            add_finding(&mut planner.plan.response.left_out, reason, *sequence);
         }
         let unfinished = snapshot.repairs.unfinished.as_deref();
         for (origin, family) in &families.by_origin {
             tokio::task::coop::consume_budget().await;
             match unfinished.filter(|unfinished| *origin <= unfinished.progress.through_origin) {
-                Some(unfinished) => planner.recall(family, unfinished.began_after),
+                Some(unfinished) => planner.restore_affected_keys(family, unfinished.began_after),
                 None => planner.add(*origin, family),
             }
         }
@@ -154,7 +154,10 @@ impl InterfaceRepairPlan {
     }
 }
 
-fn named_destinations(snapshot: &Snapshot, request: &v1::RepairMessagesRequest) -> DestinationSet {
+fn named_destinations(
+    snapshot: &RepairSnapshot,
+    request: &v1::RepairMessagesRequest,
+) -> DestinationSet {
     let names = &request.destinations;
     snapshot
         .targets
@@ -165,7 +168,7 @@ fn named_destinations(snapshot: &Snapshot, request: &v1::RepairMessagesRequest) 
 }
 
 fn selected_dead_letters(
-    snapshot: &Snapshot,
+    snapshot: &RepairSnapshot,
     request: &v1::RepairMessagesRequest,
 ) -> BTreeSet<DeadLetterKey> {
     let places = request.sequences.iter().zip(&request.dead_letter_places);
@@ -189,7 +192,7 @@ fn selected_dead_letters(
 
 /// Adds one planned action to the digest with which an operator confirms a preview. The format must not change, because
 /// a leader that runs another version of Ordo may have to compute the same digest.
-fn announce(digest: &mut Sha256, what: &str, body: BodyId, destinations: DestinationSet) {
+fn add_to_digest(digest: &mut Sha256, what: &str, body: BodyId, destinations: DestinationSet) {
     digest.update(format!("\n{what} {} {} ", body.origin().0, body.edits()));
     for number in destinations.numbers() {
         digest.update([number.0]);
@@ -199,20 +202,20 @@ fn announce(digest: &mut Sha256, what: &str, body: BodyId, destinations: Destina
 impl Planner<'_> {
     /// Rebuilds `affected` for an origin that an earlier command of this repair has already handled, so that later
     /// origins still move behind its copies.
-    fn recall(&mut self, family: &Family, began_after: Sequence) {
+    fn restore_affected_keys(&mut self, family: &OriginFamily, began_after: Sequence) {
         if family.selected().next().is_some() {
             for copy in family.members.iter().filter(|member| {
                 member.message.sequence > began_after && member.details.resend_of.is_some()
                     || member.details.planned_as() > Some(began_after)
             }) {
-                self.affect(family, copy.destinations.union(copy.details.only_for));
+                self.mark_keys_affected(family, copy.destinations.union(copy.details.only_for));
             }
         }
     }
 
     /// Returns true if the message has not finished its stages and no stage has set its key yet, although one still
     /// may.
-    pub(super) fn awaits_key(&self, member: &Member) -> bool {
+    pub(super) fn awaits_key(&self, member: &FamilyMember) -> bool {
         self.snapshot.stages_set_keys
             && member.status != Status::Ready
             && member.details.producer_key() == member.message.key.as_ref()
@@ -220,11 +223,11 @@ impl Planner<'_> {
 
     /// Records that a copy of the family is appended for these destinations, so that later messages with the family's
     /// keys move behind the copy. Returns false if no later message has to move.
-    fn affect(&mut self, family: &Family, destinations: DestinationSet) -> bool {
+    fn mark_keys_affected(&mut self, family: &OriginFamily, destinations: DestinationSet) -> bool {
         if destinations == DestinationSet::NONE {
             return false;
         }
-        let keys = family.keys_under(self.request);
+        let keys = family.ordering_keys(self.request);
         let kind = self.request.kind();
         let concerns_all = keys.is_empty()
             && match kind {
@@ -232,7 +235,7 @@ impl Planner<'_> {
                 RepairKind::Resend => self.request.repeat_later,
                 _ => true,
             };
-        let has_open_key = self.snapshot.stages_set_keys && restarts(self.request)
+        let has_open_key = self.snapshot.stages_set_keys && restarts_stages(self.request)
             || kind == RepairKind::Redrive
                 && family.selected().any(|member| self.awaits_key(member));
         if keys.is_empty() && !concerns_all && !has_open_key {
@@ -250,7 +253,7 @@ impl Planner<'_> {
         true
     }
 
-    fn shares_key(&self, standing: &Standing<'_>) -> bool {
+    fn shares_key(&self, standing: &DeliveryHistory<'_>) -> bool {
         let affected = &self.affected[usize::from(standing.target.number.0)];
         standing
             .processed()
@@ -266,7 +269,7 @@ impl Planner<'_> {
     ///
     /// For example, 5 is resent with key A, and 6 and 7 have key B. If stages set keys and 7 is unreleased, 7 must
     /// follow, because it may still get key A. If 6 is released, its key is final, and it stays.
-    pub(super) fn must_follow(&self, standing: &Standing<'_>, copy: &WaitingCopy) -> bool {
+    pub(super) fn must_follow(&self, standing: &DeliveryHistory<'_>, copy: &WaitingCopy) -> bool {
         let affected = &self.affected[usize::from(standing.target.number.0)];
         affected.has_keyless
             || self.shares_key(standing)
@@ -288,14 +291,14 @@ impl Planner<'_> {
 
     /// Plans one origin: first the redrives or copies, if the origin is selected, and then for each destination the
     /// moves and repeats that keep the origin behind earlier ones. Origins must be added in ascending order.
-    fn add(&mut self, origin: Sequence, family: &Family) {
+    fn add(&mut self, origin: Sequence, family: &OriginFamily) {
         let snapshot = self.snapshot;
         let standings: Vec<_> = snapshot
             .targets
             .iter()
-            .map(|target| Standing::of(snapshot, family, target))
+            .map(|target| DeliveryHistory::of(snapshot, family, target))
             .collect();
-        let mut draft = Draft {
+        let mut draft = OriginDraft {
             plan: OriginPlan {
                 origin,
                 changes: Vec::new(),
@@ -314,7 +317,7 @@ impl Planner<'_> {
         }
         if !draft.plan.changes.is_empty() {
             self.plan.response.messages += 1;
-            if family.keys_under(self.request).is_empty() {
+            if family.ordering_keys(self.request).is_empty() {
                 self.plan.response.without_key += 1;
             }
         }
@@ -327,9 +330,11 @@ impl Planner<'_> {
         // If the records of some later messages have expired, the planner cannot tell whether they had the same key.
         // Report the order as unknown.
         let to_tail = draft.to_tail;
-        if self.affect(family, to_tail) && origin < snapshot.forgotten_through && !self.is_behind()
+        if self.mark_keys_affected(family, to_tail)
+            && origin < snapshot.forgotten_through
+            && !self.is_receiver_behind()
         {
-            announce(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
+            add_to_digest(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
             for standing in &standings {
                 self.counts(standing).unknown_order +=
                     u64::from(to_tail.contains(standing.target.number));
@@ -340,7 +345,12 @@ impl Planner<'_> {
         }
     }
 
-    fn add_redrives(&mut self, draft: &mut Draft, family: &Family, standings: &[Standing<'_>]) {
+    fn add_redrives(
+        &mut self,
+        draft: &mut OriginDraft,
+        family: &OriginFamily,
+        standings: &[DeliveryHistory<'_>],
+    ) {
         for (redrive, awaiting) in self.redrives_of(family, standings) {
             let set = if redrive.in_place {
                 &mut draft.in_place
@@ -354,20 +364,25 @@ impl Planner<'_> {
             let events: usize = family.selected().map(|member| member.events.len()).sum();
             let what = format!("redrive {} after {events}", redrive.at.sequence.0);
             let body = BodyId::of(draft.plan.origin).edited(redrive.edits);
-            announce(&mut self.digest, &what, body, awaiting);
+            add_to_digest(&mut self.digest, &what, body, awaiting);
             draft.replaced.insert(redrive.at);
             draft.plan.changes.push(RepairChange::Redrive(redrive));
         }
     }
 
-    fn add_copies(&mut self, draft: &mut Draft, family: &Family, standings: &[Standing<'_>]) {
+    fn add_copies(
+        &mut self,
+        draft: &mut OriginDraft,
+        family: &OriginFamily,
+        standings: &[DeliveryHistory<'_>],
+    ) {
         let last = family.members.last();
         let what = format!(
             "copy after {}",
             last.map_or(0, |member| member.message.sequence.0)
         );
         for copy in self.copies_of(family, standings) {
-            announce(&mut self.digest, &what, copy.source.body, copy.destinations);
+            add_to_digest(&mut self.digest, &what, copy.source.body, copy.destinations);
             draft.to_tail = draft.to_tail.union(copy.destinations);
             draft
                 .replaced
@@ -378,27 +393,32 @@ impl Planner<'_> {
 
     /// Returns true if the repair resends messages that the receiver has lost. The receiver has accepted nothing since
     /// the loss, so no message counts as delivered or possibly delivered.
-    fn is_behind(&self) -> bool {
+    fn is_receiver_behind(&self) -> bool {
         self.request.selection() == RepairSelection::Missing
     }
 
     /// Returns true if the new copy replaces every version of the origin that the destination still awaits.
-    fn replaces(&self, draft: &Draft, standing: &Standing<'_>) -> bool {
+    fn replaces(&self, draft: &OriginDraft, standing: &DeliveryHistory<'_>) -> bool {
         let kind = self.request.kind();
         draft.is_sent(standing) && !matches!(kind, RepairKind::Resend | RepairKind::Redrive)
     }
 
-    fn counts(&mut self, standing: &Standing<'_>) -> &mut v1::DestinationRepair {
+    fn counts(&mut self, standing: &DeliveryHistory<'_>) -> &mut v1::DestinationRepair {
         let mut targets = self.snapshot.targets.iter();
         let index = targets.position(|target| target.number == standing.target.number);
         &mut self.plan.response.destinations[index.expect("each standing is of a target")]
     }
 
-    fn count_selected(&mut self, draft: &Draft, family: &Family, standing: &Standing<'_>) {
-        let has_message = standing.was_delivered() && !self.is_behind();
+    fn count_selected(
+        &mut self,
+        draft: &OriginDraft,
+        family: &OriginFamily,
+        standing: &DeliveryHistory<'_>,
+    ) {
+        let has_message = standing.was_delivered() && !self.is_receiver_behind();
         let withdraws = self.replaces(draft, standing) && !standing.waiting.is_empty();
         let was_passed = self.request.kind() == RepairKind::Reprocess
-            && standing.was_passed()
+            && standing.was_bypassed()
             && !has_message
             && family.has_origin();
         let counts = self.counts(standing);
@@ -417,9 +437,9 @@ impl Planner<'_> {
 
     /// Moves the origin's waiting copies that must follow the copies of earlier origins. Also records the released
     /// messages that a move or a replacement withdraws from the destination. Returns true if any copy is moved.
-    fn move_waiting(&mut self, draft: &mut Draft, standing: &Standing<'_>) -> bool {
+    fn move_waiting(&mut self, draft: &mut OriginDraft, standing: &DeliveryHistory<'_>) -> bool {
         let replaces = self.replaces(draft, standing);
-        let is_behind = self.is_behind();
+        let is_behind = self.is_receiver_behind();
         let mut has_moved = false;
         for (copy, _) in &standing.waiting {
             if !replaces && (draft.replaced.contains(&copy.at) || !self.must_follow(standing, copy))
@@ -458,13 +478,18 @@ impl Planner<'_> {
     /// Handles a message that ends up out of order because the copy of an earlier origin will arrive after it. If the
     /// receiver already has the message, order is restored only by sending it again: either another copy already
     /// `follows`, or a repeat is appended for `repeat_later`. Otherwise the message is counted as out of order.
-    fn repeat_delivered(&mut self, draft: &mut Draft, standing: &Standing<'_>, follows: bool) {
+    fn repeat_delivered(
+        &mut self,
+        draft: &mut OriginDraft,
+        standing: &DeliveryHistory<'_>,
+        follows: bool,
+    ) {
         let origin = draft.plan.origin;
         let number = standing.target.number;
         let only = DestinationSet::of(number);
         let sequence = standing.newest.message.sequence;
         let has_key = self.shares_key(standing);
-        if !standing.was_delivered() || self.is_behind() {
+        if !standing.was_delivered() || self.is_receiver_behind() {
             // Report later messages of the key that were discarded or finally rejected. For example, the receiver may
             // have refused a cancellation only because it lacked the lab order that is now being sent.
             let is_discarded =
@@ -485,14 +510,14 @@ impl Planner<'_> {
             return;
         }
         let what = if follows { "follows" } else { "passed" };
-        announce(&mut self.digest, what, BodyId::of(origin), only);
+        add_to_digest(&mut self.digest, what, BodyId::of(origin), only);
         if has_key {
             self.counts(standing).overtaken_by_key += 1;
         }
         match standing.repeatable() {
             _ if follows => {}
             Ok(source) if self.request.repeat_later => {
-                announce(&mut self.digest, "repeat", source.message.body, only);
+                add_to_digest(&mut self.digest, "repeat", source.message.body, only);
                 let counts = self.counts(standing);
                 count(&mut counts.repeated, &mut counts.repeated_origins, origin);
                 draft.plan.changes.push(RepairChange::Append(RepairCopy {
@@ -513,7 +538,7 @@ impl Planner<'_> {
 }
 
 /// Adds `sequence` to the finding for `reason`, creating that finding if needed.
-pub(super) fn note(
+pub(super) fn add_finding(
     findings: &mut Vec<v1::RepairFinding>,
     reason: RepairReason,
     sequence: Sequence,

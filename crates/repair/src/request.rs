@@ -14,7 +14,7 @@ pub fn has_contents(request: &v1::RepairMessagesRequest) -> bool {
 }
 
 /// Returns true if the request's copies go through the stages again from the start.
-pub(super) fn restarts(request: &v1::RepairMessagesRequest) -> bool {
+pub(super) fn restarts_stages(request: &v1::RepairMessagesRequest) -> bool {
     request.kind() == RepairKind::Reprocess || request.from_original
 }
 

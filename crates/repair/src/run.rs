@@ -1,9 +1,9 @@
 //! Handles one `RepairMessages` call: plans the remainder of a repair, and proposes the changes in batches.
 
-use crate::families::{self, Families, Snapshot};
-use crate::originals::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
+use crate::families::{self, Families, RepairSnapshot};
+use crate::originals::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, edit_of_original};
 use crate::plan::{InterfaceRepairPlan, OriginPlan};
-use crate::{Proposer, Source, missing, orders, request};
+use crate::{RepairProposer, RepairReader, missing, orders, request};
 use ordo_core::{
     BodyId, Command, DestinationNumber, Edit, FeatureLevel, ManageRepair, MessageKey, Refusal,
     RepairChange, RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep};
 
 /// How long a call keeps proposing after it has made a plan. The call then returns, and the client calls again to
 /// continue.
-const PROPOSES_FOR: Duration = Duration::from_secs(15);
+const PROPOSING_TIME_MAX: Duration = Duration::from_secs(15);
 /// Maximum number of times that one call plans, since a plan can become stale before it is applied.
 const PLANS_MAX: usize = 8;
 /// How long to wait for in-flight deliveries to be answered before withdrawing them. `ANSWERS_POLL` is the polling
 /// interval during that wait.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+const ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWERS_POLL: Duration = Duration::from_millis(20);
 
 /// The state of one `RepairMessages` call.
@@ -31,7 +31,7 @@ struct RepairCall<'a, S, P> {
     /// The request, without the payload and headers, which are moved to `edit`.
     request: v1::RepairMessagesRequest,
     edit: Option<Edit>,
-    snapshot: Snapshot,
+    snapshot: RepairSnapshot,
     progress: RepairProgress,
     /// The destination whose receiver has lost messages and gets all of them back under the current plan, if any.
     mends: Option<DestinationNumber>,
@@ -45,8 +45,8 @@ struct RepairCall<'a, S, P> {
 /// If the repair is refused, or the node cannot read or propose. The progress made so far stays in the replicated
 /// state.
 pub async fn run(
-    reader: &impl Source,
-    operator: &impl Proposer,
+    reader: &impl RepairReader,
+    operator: &impl RepairProposer,
     mut request: v1::RepairMessagesRequest,
 ) -> Result<v1::RepairMessagesResponse, Failure> {
     let has_contents = request::has_contents(&request) && !request.finish;
@@ -134,7 +134,7 @@ fn store(interface: ordo_core::InterfaceId, request: &v1::RepairMessagesRequest)
     manage(interface, step)
 }
 
-impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
+impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
     async fn run(&mut self) -> Result<v1::RepairMessagesResponse, Failure> {
         let mut response = v1::RepairMessagesResponse::default();
         let mut planned_after = None;
@@ -170,11 +170,11 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
             };
             let mut plan = self.plan().await?;
             if let Some(edit) = &self.edit {
-                let restarts = request::restarts(&self.request);
+                let restarts = request::restarts_stages(&self.request);
                 orders::check_plan(self.reader, &self.snapshot, &plan, restarts, &edit.payload)
                     .await?;
             }
-            self.mends = match missing::mended(&self.snapshot, &self.request, &plan) {
+            self.mends = match missing::destination_to_mend(&self.snapshot, &self.request, &plan) {
                 // A repair that has begun must still be finished, but the destination then stays held.
                 Err(failure) if has_begun => {
                     unmended = Some(failure.reason);
@@ -201,7 +201,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
             if self.request.dry_run || response.is_finished {
                 break;
             }
-            let deadline = Instant::now() + PROPOSES_FOR;
+            let deadline = Instant::now() + PROPOSING_TIME_MAX;
             response.is_finished = if has_begun {
                 self.proceed(plan, deadline).await?
             } else {
@@ -288,7 +288,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         if self.snapshot.backlog + count > backlog && self.mends.is_none() {
             return Err(Failure::from(&Refusal::BlockTooLarge { count, backlog }));
         }
-        let is_ahead = |target: &&families::Target| {
+        let is_ahead = |target: &&families::DestinationSnapshot| {
             target.state.ahead().is_some() || target.state.received_through().is_some()
         };
         if let Some(target) = self.snapshot.targets.iter().find(is_ahead)
@@ -309,7 +309,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
     /// way, after an earlier plan turned out stale. Returns true if the repair is finished.
     async fn start(&mut self, plan: InterfaceRepairPlan, is_busy: bool) -> Result<bool, Failure> {
         let losing = plan.withdraws_from;
-        let is_sending = |snapshot: &Snapshot| {
+        let is_sending = |snapshot: &RepairSnapshot| {
             snapshot.targets.iter().any(|target| {
                 losing.contains(target.number)
                     && (target.has_deliveries_in_flight || target.state.operator_hold().is_none())
@@ -326,7 +326,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
             Vec::new(),
         )
         .await?;
-        let deadline = Instant::now() + ANSWERED_WITHIN;
+        let deadline = Instant::now() + ANSWERS_TIMEOUT;
         loop {
             self.refresh().await?;
             let is_in_flight = self
@@ -385,7 +385,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
             part,
             changes,
             possibly_sent,
-            mends: self.mends,
+            gap_destination: self.mends,
             key: MessageKey::new(&self.request.key),
         };
         match self
@@ -416,7 +416,7 @@ impl<S: Source, P: Proposer> RepairCall<'_, S, P> {
         block: Vec<OriginPlan>,
     ) -> Result<Option<Vec<(Sequence, RepairChange)>>, Failure> {
         let id = self.snapshot.id;
-        let restarts = request::restarts(&self.request);
+        let restarts = request::restarts_stages(&self.request);
         let given = self.edit.clone().map(|edit| Edit {
             is_original: restarts,
             ..edit
@@ -495,7 +495,7 @@ fn block_length(origins: &[OriginPlan]) -> usize {
     let fitting = origins.iter().take_while(|planned| {
         changes += planned.changes.len();
         bytes += planned.original_bytes;
-        changes <= MESSAGES_AT_ONCE && bytes <= BYTES_AT_ONCE
+        changes <= BATCH_MESSAGES_MAX && bytes <= BATCH_BYTES_MAX
     });
     fitting.count().max(origins.len().min(1))
 }

@@ -1,7 +1,7 @@
 //! Reconstructs what has happened to one origin at one destination, and decides whether a repair may send the message
 //! there.
 
-use super::families::{Family, Member, Snapshot, Target};
+use super::families::{DestinationSnapshot, FamilyMember, OriginFamily, RepairSnapshot};
 use ordo_core::{
     Attempts, DeadLetterKey, DestinationSet, EditStart, EventKind, EventRow, OperatorEdit,
     Sequence, Status, WaitingCopy, WaitingPlace,
@@ -10,7 +10,7 @@ use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 
 /// The state of one version of a message at one destination.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum VersionState {
     Waiting(WaitingPlace),
     Delivered,
     /// Delivered, with a late rejection that is still open.
@@ -26,33 +26,33 @@ pub(super) enum State {
     /// The destination still lacks the message: a repair withdrew it before delivery, and the replacement was canceled.
     Owed,
     /// A stage filtered the message, or routed it to other destinations only.
-    Passed,
+    Bypassed,
 }
 
 /// One version of a message (the origin or a copy), as seen from a destination that the version was meant for.
 #[derive(Clone, Copy)]
-pub(super) struct Version<'a> {
-    pub(super) member: &'a Member,
+pub(super) struct DestinationVersion<'a> {
+    pub(super) member: &'a FamilyMember,
     /// The version's state at the destination; `None` if a later copy has taken its place, for example after a move or
     /// a redrive.
-    pub(super) state: Option<State>,
+    pub(super) state: Option<VersionState>,
     /// True if the destination has received these contents before.
     pub(super) is_resend: bool,
     is_edited: bool,
 }
 
 /// The versions of one origin that one destination has received, and those that it still awaits.
-pub(super) struct Standing<'a> {
-    pub(super) target: &'a Target,
-    family: &'a Family,
+pub(super) struct DeliveryHistory<'a> {
+    pub(super) target: &'a DestinationSnapshot,
+    family: &'a OriginFamily,
     /// The version currently in effect, which `state` describes: the last one that was neither replaced nor rolled
     /// back. This version has the newest contents, unless an operator has resent an older one.
-    pub(super) newest: &'a Member,
-    state: State,
+    pub(super) newest: &'a FamilyMember,
+    state: VersionState,
     /// The versions that were meant for the destination, in order of sequence.
-    pub(super) copies: Vec<Version<'a>>,
+    pub(super) copies: Vec<DestinationVersion<'a>>,
     /// The versions that the destination has received. `rejected` lists those with an open late rejection.
-    delivered: Vec<&'a Member>,
+    delivered: Vec<&'a FamilyMember>,
     pub(super) rejected: Vec<Sequence>,
     /// The copies that the destination can still receive, each with all the destinations that await it.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
@@ -66,22 +66,26 @@ pub(super) struct Standing<'a> {
 
 /// The decision to send a copy of `source`, with an optional warning for the operator.
 pub(super) struct Approval<'a> {
-    pub(super) source: &'a Member,
+    pub(super) source: &'a FamilyMember,
     pub(super) warning: Option<RepairReason>,
 }
 
-impl<'a> Standing<'a> {
+impl<'a> DeliveryHistory<'a> {
     /// Builds the history of `family` at the destination `target`, by replaying the members in order of sequence.
-    pub(super) fn of(snapshot: &Snapshot, family: &'a Family, target: &'a Target) -> Self {
+    pub(super) fn of(
+        snapshot: &RepairSnapshot,
+        family: &'a OriginFamily,
+        target: &'a DestinationSnapshot,
+    ) -> Self {
         let first = &family.members[0];
-        let is_reprocessed = |member: &Member| {
+        let is_reprocessed = |member: &FamilyMember| {
             member.details.resend_of.is_some() && member.details.only_for != DestinationSet::NONE
         };
         let mut standing = Self {
             target,
             family,
             newest: first,
-            state: State::Passed,
+            state: VersionState::Bypassed,
             copies: Vec::new(),
             delivered: Vec::new(),
             rejected: Vec::new(),
@@ -149,25 +153,27 @@ impl<'a> Standing<'a> {
                 };
             edited_versions.extend((is_edited && !is_resend).then_some(member.message.body));
             let state = waiting
-                .map(|(copy, _)| State::Waiting(copy.place))
+                .map(|(copy, _)| VersionState::Waiting(copy.place))
                 .or_else(|| settled_state(member, target, &events));
             let is_of_repair =
                 member.details.resend_of.is_some() && member.details.planned_as().is_some();
             // Canceling a resend or a repair's copy gives up only that copy, not the message. So does discarding a
             // resend, or discarding a repair's copy if the destination has received some version.
             let is_only_copy = match state {
-                Some(State::Cancelled) => is_resend || is_of_repair,
-                Some(State::Discarded) => is_resend || is_of_repair && standing.was_delivered(),
+                Some(VersionState::Cancelled) => is_resend || is_of_repair,
+                Some(VersionState::Discarded) => {
+                    is_resend || is_of_repair && standing.was_delivered()
+                }
                 _ => false,
             };
-            let version = Version {
+            let version = DestinationVersion {
                 member,
                 state,
                 is_resend,
                 is_edited,
             };
             if is_only_copy {
-                standing.take_back(version);
+                standing.roll_back(version);
             } else {
                 standing.is_edited = is_edited;
                 if let Some(state) = state {
@@ -211,7 +217,7 @@ impl<'a> Standing<'a> {
     ///
     /// For example, a repair reprocesses 5 as 9, and an operator cancels 9. If 5 was delivered, it stays in effect as
     /// `Delivered`. If the repair withdrew 5 before delivery, the destination has neither, and 5 becomes `Owed`.
-    fn take_back(&mut self, copy: Version<'a>) {
+    fn roll_back(&mut self, copy: DestinationVersion<'a>) {
         let planned_as = copy.member.details.planned_as();
         let replaced = self
             .copies
@@ -219,7 +225,7 @@ impl<'a> Standing<'a> {
             .rfind(|earlier| earlier.member.details.planned_as() != planned_as);
         if !self.was_delivered() && replaced.is_none_or(|earlier| earlier.state.is_none()) {
             self.newest = replaced.unwrap_or(&copy).member;
-            self.state = State::Owed;
+            self.state = VersionState::Owed;
         }
         let in_force = self
             .copies
@@ -231,22 +237,25 @@ impl<'a> Standing<'a> {
     /// Returns the newest version if it has finished its stages, and otherwise the last delivered version, falling back
     /// to the newest if none was delivered. A version still in the stages may lack the payload and key that they
     /// produce.
-    pub(super) fn processed(&self) -> &'a Member {
+    pub(super) fn processed(&self) -> &'a FamilyMember {
         match self.delivered.last() {
             Some(delivered) if self.newest.status != Status::Ready => delivered,
             _ => self.newest,
         }
     }
 
-    fn members(&self) -> impl Iterator<Item = &'a Member> {
+    fn members(&self) -> impl Iterator<Item = &'a FamilyMember> {
         self.copies.iter().map(|copy| copy.member)
     }
 
-    fn add(&mut self, member: &'a Member, state: State) {
-        if matches!(state, State::Delivered | State::Rejected | State::Dismissed) {
+    fn add(&mut self, member: &'a FamilyMember, state: VersionState) {
+        if matches!(
+            state,
+            VersionState::Delivered | VersionState::Rejected | VersionState::Dismissed
+        ) {
             self.delivered.push(member);
         }
-        if state == State::Rejected {
+        if state == VersionState::Rejected {
             self.rejected.push(member.message.sequence);
         }
         self.newest = member;
@@ -286,13 +295,13 @@ impl<'a> Standing<'a> {
     }
 
     /// Returns true if the stages filtered the version in effect, or routed it away from this destination.
-    pub(super) fn was_passed(&self) -> bool {
-        self.state == State::Passed
+    pub(super) fn was_bypassed(&self) -> bool {
+        self.state == VersionState::Bypassed
     }
 
     /// Returns true if an operator has discarded the message, and the sender has not corrected it since.
     pub(super) fn is_discarded(&self) -> bool {
-        self.withdrawal() == Some(RepairReason::Discarded)
+        self.withdrawal_reason() == Some(RepairReason::Discarded)
     }
 
     /// Returns true if the message is finally rejected, whether dismissed or not, and the sender has not corrected it
@@ -300,20 +309,22 @@ impl<'a> Standing<'a> {
     pub(super) fn is_finally_rejected(&self) -> bool {
         matches!(
             self.state,
-            State::FinallyRejected | State::FinalRejectionDismissed
+            VersionState::FinallyRejected | VersionState::FinalRejectionDismissed
         ) && !self.is_corrected()
     }
 
     /// Returns why the message must not be sent unless an operator selects it by sequence: a correction, a
     /// cancellation, a discard, a final rejection, a dismissed rejection, or the expiry of the history that would show
     /// such a decision.
-    fn withdrawal(&self) -> Option<RepairReason> {
+    fn withdrawal_reason(&self) -> Option<RepairReason> {
         match self.state {
             _ if self.is_corrected() => Some(RepairReason::Cancelled),
-            State::Cancelled => Some(RepairReason::Cancelled),
-            State::Discarded => Some(RepairReason::Discarded),
-            State::Dismissed | State::FinalRejectionDismissed => Some(RepairReason::Dismissed),
-            State::FinallyRejected => Some(RepairReason::FinallyRejected),
+            VersionState::Cancelled => Some(RepairReason::Cancelled),
+            VersionState::Discarded => Some(RepairReason::Discarded),
+            VersionState::Dismissed | VersionState::FinalRejectionDismissed => {
+                Some(RepairReason::Dismissed)
+            }
+            VersionState::FinallyRejected => Some(RepairReason::FinallyRejected),
             _ if self.has_expired => Some(RepairReason::HistoryExpired),
             _ => None,
         }
@@ -321,8 +332,8 @@ impl<'a> Standing<'a> {
 
     /// Returns the earlier decision that reprocessing would undo: a `withdrawal_reason`, or an edit that cannot go
     /// through the stages again.
-    pub(super) fn decision(&self) -> Option<RepairReason> {
-        self.withdrawal()
+    pub(super) fn prior_decision(&self) -> Option<RepairReason> {
+        self.withdrawal_reason()
             .or((self.is_edited && self.reprocessable_edit.is_none())
                 .then_some(RepairReason::Edited))
     }
@@ -337,21 +348,21 @@ impl<'a> Standing<'a> {
 
     /// Returns the version in effect if the destination has received it and the same bytes can be sent again, or else
     /// the reason why not.
-    pub(super) fn repeatable(&self) -> Result<&'a Member, RepairReason> {
-        match self.withdrawal() {
+    pub(super) fn repeatable(&self) -> Result<&'a FamilyMember, RepairReason> {
+        match self.withdrawal_reason() {
             Some(reason) => Err(reason),
             None if self.waiting.is_empty()
-                && matches!(self.state, State::Delivered | State::Rejected) =>
+                && matches!(self.state, VersionState::Delivered | VersionState::Rejected) =>
             {
                 self.kept(self.newest)
             }
-            None if self.was_delivered() && self.was_passed() => Err(RepairReason::Replaced),
+            None if self.was_delivered() && self.was_bypassed() => Err(RepairReason::Replaced),
             None if self.was_delivered() => Err(RepairReason::SentAgain),
             None => Err(RepairReason::NotDelivered),
         }
     }
 
-    fn kept(&self, member: &'a Member) -> Result<&'a Member, RepairReason> {
+    fn kept(&self, member: &'a FamilyMember) -> Result<&'a FamilyMember, RepairReason> {
         if self.has_event(member, EventKind::Edited) {
             return Err(RepairReason::EditNotKept);
         }
@@ -361,7 +372,7 @@ impl<'a> Standing<'a> {
             .ok_or(RepairReason::NotKept)
     }
 
-    fn has_event(&self, member: &Member, kind: EventKind) -> bool {
+    fn has_event(&self, member: &FamilyMember, kind: EventKind) -> bool {
         member
             .events
             .iter()
@@ -382,7 +393,7 @@ impl<'a> Standing<'a> {
             return self.judge_missing();
         }
         let is_named = request.selection() == RepairSelection::Named;
-        let is_newest = |member: &Member| member.message.body == self.newest.message.body;
+        let is_newest = |member: &FamilyMember| member.message.body == self.newest.message.body;
         let mut selected = self
             .members()
             .filter(|member| member.is_selected)
@@ -405,7 +416,7 @@ impl<'a> Standing<'a> {
                 let named = self.last_selected_delivery()?;
                 (
                     self.kept(named)?,
-                    self.withdrawal()
+                    self.withdrawal_reason()
                         .or((!is_newest(named)).then_some(RepairReason::Replaced)),
                 )
             }
@@ -419,8 +430,8 @@ impl<'a> Standing<'a> {
             {
                 return Err(RepairReason::SentAgain);
             }
-            RepairKind::Edit => (self.processed(), self.withdrawal().or(replaced)),
-            RepairKind::Reprocess if is_named => match self.decision() {
+            RepairKind::Edit => (self.processed(), self.withdrawal_reason().or(replaced)),
+            RepairKind::Reprocess if is_named => match self.prior_decision() {
                 Some(reason @ RepairReason::Cancelled)
                     if self.is_corrected() || !self.was_delivered() && self.copies.len() == 1 =>
                 {
@@ -444,20 +455,21 @@ impl<'a> Standing<'a> {
             RepairKind::HandBack if self.was_delivered() || self.may_have_arrived_before() => {
                 return Err(RepairReason::Delivered);
             }
-            RepairKind::HandBack if self.state == State::Owed => {
+            RepairKind::HandBack if self.state == VersionState::Owed => {
                 return Err(RepairReason::Cancelled);
             }
             RepairKind::Redrive => return Err(RepairReason::NoDeadLetter),
-            RepairKind::HandBack if self.was_passed() => return Err(RepairReason::OtherOutcome),
+            RepairKind::HandBack if self.was_bypassed() => return Err(RepairReason::OtherOutcome),
             RepairKind::Reprocess | RepairKind::HandBack | RepairKind::Unspecified => {
                 // An earlier replacement is no reason to leave the message out if that replacement has failed, is
                 // parked or was canceled, because the destination has not received it.
                 let has_failed = matches!(
                     self.state,
-                    State::Waiting(WaitingPlace::Failed | WaitingPlace::Parked) | State::Owed
+                    VersionState::Waiting(WaitingPlace::Failed | WaitingPlace::Parked)
+                        | VersionState::Owed
                 );
                 let replaced = if has_failed { None } else { replaced };
-                match self.decision().or(replaced) {
+                match self.prior_decision().or(replaced) {
                     Some(reason) => return Err(reason),
                     None => (self.newest, None),
                 }
@@ -473,7 +485,7 @@ impl<'a> Standing<'a> {
         }
         self.check_contents(request)?;
         let unusual = match self.reprocessable_edit.map(|edit| &edit.start) {
-            _ if self.state == State::Owed => Some(RepairReason::CopyCancelled),
+            _ if self.state == VersionState::Owed => Some(RepairReason::CopyCancelled),
             Some(EditStart::Stage { .. }) if !request.has_contents => {
                 Some(RepairReason::EditSkipsStages)
             }
@@ -493,7 +505,7 @@ impl<'a> Standing<'a> {
     ) -> Option<Result<Approval<'a>, RepairReason>> {
         let is_wanted = match request.selection() {
             RepairSelection::Named => true,
-            RepairSelection::Rejected => self.state == State::FinallyRejected,
+            RepairSelection::Rejected => self.state == VersionState::FinallyRejected,
             _ => false,
         };
         if !is_wanted || !self.is_finally_rejected() {
@@ -545,7 +557,7 @@ impl<'a> Standing<'a> {
     }
 
     /// Returns the destination's dead letters that have the same contents as `member`, each with its number of edits.
-    pub(super) fn refused_copies_of(&self, member: &Member) -> Vec<(DeadLetterKey, u16)> {
+    pub(super) fn refused_copies_of(&self, member: &FamilyMember) -> Vec<(DeadLetterKey, u16)> {
         self.waiting
             .iter()
             .filter(|(copy, _)| copy.at.destination.is_some() && copy.body == member.message.body)
@@ -553,7 +565,7 @@ impl<'a> Standing<'a> {
             .collect()
     }
 
-    fn last_selected_delivery(&self) -> Result<&'a Member, RepairReason> {
+    fn last_selected_delivery(&self) -> Result<&'a FamilyMember, RepairReason> {
         let last = self.delivered.iter().rfind(|member| member.is_selected);
         last.copied().ok_or(RepairReason::NotDelivered)
     }
@@ -591,11 +603,13 @@ impl<'a> Standing<'a> {
             | RepairSelection::Named
             | RepairSelection::Missing
             | RepairSelection::Differing => true,
-            RepairSelection::NotAccepted => self.state != State::Delivered,
-            RepairSelection::Rejected => self.state == State::Rejected || attempts.is_refused(),
+            RepairSelection::NotAccepted => self.state != VersionState::Delivered,
+            RepairSelection::Rejected => {
+                self.state == VersionState::Rejected || attempts.is_refused()
+            }
             RepairSelection::Unacknowledged => {
                 attempts.is_unacknowledged()
-                    && self.state != State::Rejected
+                    && self.state != VersionState::Rejected
                     && !self.has_event(self.newest, EventKind::Noted)
             }
         }
@@ -603,7 +617,11 @@ impl<'a> Standing<'a> {
 }
 
 /// Returns the state of a version that the destination no longer awaits, or `None` if a later copy has taken its place.
-fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Option<State> {
+fn settled_state(
+    member: &FamilyMember,
+    target: &DestinationSnapshot,
+    events: &[&EventRow],
+) -> Option<VersionState> {
     let has = |kind| events.iter().any(|event| event.kind == kind);
     let sequence = member.message.sequence;
     let number = target
@@ -629,11 +647,11 @@ fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Opti
                 || replies.late.iter().any(|(at, _)| *at == sequence)
         };
         Some(match last {
-            None => State::Delivered,
+            None => VersionState::Delivered,
             Some(event) if event.kind == EventKind::RejectedLate && is_open(event) => {
-                State::Rejected
+                VersionState::Rejected
             }
-            Some(_) => State::Dismissed,
+            Some(_) => VersionState::Dismissed,
         })
     } else if member.is_rejected_in_stage()
         || number.is_some_and(|number| member.rejected.contains(number))
@@ -642,15 +660,15 @@ fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Opti
                 .any(|event| event.kind == EventKind::RejectionFinal && event.place == target.name)
     {
         Some(if has(EventKind::Dismissed) {
-            State::FinalRejectionDismissed
+            VersionState::FinalRejectionDismissed
         } else {
-            State::FinallyRejected
+            VersionState::FinallyRejected
         })
     } else if has(EventKind::Cancelled) {
-        Some(State::Cancelled)
+        Some(VersionState::Cancelled)
     } else if has(EventKind::Discarded) {
-        Some(State::Discarded)
+        Some(VersionState::Discarded)
     } else {
-        (number.is_none() || member.status == Status::Filtered).then_some(State::Passed)
+        (number.is_none() || member.status == Status::Filtered).then_some(VersionState::Bypassed)
     }
 }

@@ -2,7 +2,7 @@
 
 mod differences;
 
-use super::families::{Families, Member, Snapshot, Target};
+use super::families::{DestinationSnapshot, Families, FamilyMember, RepairSnapshot};
 use super::plan::InterfaceRepairPlan;
 use ordo_core::{
     BodyId, DestinationNumber, DestinationSet, Digest, EventKind, EventRow, InterfaceId, MessageId,
@@ -11,8 +11,8 @@ use ordo_core::{
 use ordo_wire::v1::{RepairKind, RepairMessagesRequest, RepairMessagesResponse, RepairReason};
 use uuid::Uuid;
 
-fn delivered(sequence: u64) -> Member {
-    Member {
+fn delivered(sequence: u64) -> FamilyMember {
+    FamilyMember {
         message: ResendMessage {
             sequence: Sequence(sequence),
             message_id: MessageId(Uuid::nil()),
@@ -34,8 +34,8 @@ fn delivered(sequence: u64) -> Member {
     }
 }
 
-fn snapshot(forgotten_through: u64) -> Snapshot {
-    Snapshot {
+fn snapshot(forgotten_through: u64) -> RepairSnapshot {
+    RepairSnapshot {
         name: "lab".into(),
         id: InterfaceId(Uuid::nil()),
         config: Default::default(),
@@ -47,7 +47,7 @@ fn snapshot(forgotten_through: u64) -> Snapshot {
         forgotten_through: Sequence(forgotten_through),
         has_held_keys: false,
         backlog: 0,
-        targets: vec![Target {
+        targets: vec![DestinationSnapshot {
             number: DestinationNumber(0),
             name: "default".to_owned(),
             state: Default::default(),
@@ -58,7 +58,7 @@ fn snapshot(forgotten_through: u64) -> Snapshot {
     }
 }
 
-fn families(members: Vec<Member>) -> Families {
+fn families(members: Vec<FamilyMember>) -> Families {
     let mut families = Families::default();
     for member in members {
         let family = families
@@ -72,7 +72,7 @@ fn families(members: Vec<Member>) -> Families {
 }
 
 /// Plans the resend of message 1, with the later ones.
-async fn resend(members: Vec<Member>, forgotten_through: u64) -> RepairMessagesResponse {
+async fn resend(members: Vec<FamilyMember>, forgotten_through: u64) -> RepairMessagesResponse {
     let request = RepairMessagesRequest {
         kind: RepairKind::Resend.into(),
         repeat_later: true,

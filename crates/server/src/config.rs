@@ -7,7 +7,7 @@ mod table;
 mod tls;
 
 pub use figment::value::{Dict, Value};
-pub use ordo_wire::config_errors::{ConfigErrors, Problem};
+pub use ordo_wire::config_errors::{ConfigErrors, InvalidSetting};
 pub use table::{Table, render};
 pub use tls::{TlsKey, TlsTable, file_problem, is_token};
 
@@ -77,7 +77,7 @@ pub struct Reader {
     figment: Figment,
     /// The problems found so far. They are in a `RefCell` because a table and its subtables borrow the reader at the
     /// same time.
-    problems: RefCell<Vec<Problem>>,
+    problems: RefCell<Vec<InvalidSetting>>,
 }
 
 impl Reader {
@@ -97,7 +97,7 @@ impl Reader {
 
     /// Returns all problems, in the order in which they were found.
     #[must_use]
-    pub fn into_problems(self) -> Vec<Problem> {
+    pub fn into_problems(self) -> Vec<InvalidSetting> {
         self.problems.into_inner()
     }
 
@@ -117,8 +117,8 @@ fn parse(text: &str, place: Option<&str>) -> Result<Dict, ConfigErrors> {
 }
 
 fn unusable(why: String, place: Option<&str>) -> ConfigErrors {
-    ConfigErrors(vec![Problem {
+    ConfigErrors(vec![InvalidSetting {
         place: place.map(str::to_owned),
-        ..Problem::new("the configuration file", why, "a readable TOML file")
+        ..InvalidSetting::new("the configuration file", why, "a readable TOML file")
     }])
 }

@@ -29,7 +29,7 @@ pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; char
 
 /// Timeout for receiving a request's headers, counted from the start of the connection or from the previous response.
 /// This is therefore also the idle timeout.
-const HEAD_WITHIN: Duration = Duration::from_secs(10);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size in bytes of a request's head, that is, the request line and the headers.
 const HEAD_BYTES_MAX: usize = ordo_wire::token::REQUEST_HEAD_BYTES_MAX;
 const HEADERS_MAX: usize = 64;
@@ -37,7 +37,7 @@ const HEADERS_MAX: usize = 64;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// An accepted connection that is ready to be served over HTTP.
-pub struct Accepted<C> {
+pub struct AcceptedHttpConnection<C> {
     stream: C,
     on_request: Arc<dyn Fn() + Send + Sync>,
     /// The connection's slot under the connection limit of [`accept`], held until the connection ends. `None` if the
@@ -45,7 +45,7 @@ pub struct Accepted<C> {
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<C> Accepted<C> {
+impl<C> AcceptedHttpConnection<C> {
     /// Wraps a connection that the caller has accepted. `on_request` is called for each request on the connection.
     pub fn new(stream: C, on_request: impl Fn() + Send + Sync + 'static) -> Self {
         Self {
@@ -58,7 +58,7 @@ impl<C> Accepted<C> {
 
 /// What happens to requests in flight when the server stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shutdown {
+pub enum HttpShutdown {
     /// Requests in flight are completed before their connections close.
     Graceful,
     /// Connections are closed immediately, aborting the requests in flight.
@@ -72,7 +72,7 @@ pub fn accept(
     listener: TcpListener,
     connections_max: usize,
     tls: Option<Arc<TlsPort>>,
-) -> impl Stream<Item = io::Result<Accepted<Box<dyn Io>>>> + Unpin {
+) -> impl Stream<Item = io::Result<AcceptedHttpConnection<Box<dyn Io>>>> + Unpin {
     let state = (listener, Arc::new(Semaphore::new(connections_max)));
     let incoming = stream::unfold(state, |(listener, permits)| async move {
         let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
@@ -88,7 +88,7 @@ pub fn accept(
         Some(((stream, Some(address), permit), (listener, permits)))
     });
     let accepted = |stream: Box<dyn Io>, permit| {
-        let mut accepted = Accepted::new(stream, || {});
+        let mut accepted = AcceptedHttpConnection::new(stream, || {});
         accepted.permit = Some(permit);
         Ok(accepted)
     };
@@ -105,10 +105,10 @@ pub fn accept(
 
 /// Serves `router` until `closing` resolves or `incoming` ends or fails. Returns once all connections are closed.
 pub async fn serve<C>(
-    incoming: impl Stream<Item = io::Result<Accepted<C>>> + Unpin,
+    incoming: impl Stream<Item = io::Result<AcceptedHttpConnection<C>>> + Unpin,
     router: Router,
     closing: impl Future<Output = ()>,
-    shutdown: Shutdown,
+    shutdown: HttpShutdown,
 ) where
     C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -116,7 +116,7 @@ pub async fn serve<C>(
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_WITHIN)
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX);
     let graceful = GracefulShutdown::new();
@@ -124,7 +124,7 @@ pub async fn serve<C>(
     let closing = pin!(closing);
     let mut incoming = incoming.take_until(closing);
     while let Some(Ok(accepted)) = incoming.next().await {
-        let Accepted {
+        let AcceptedHttpConnection {
             stream,
             on_request,
             permit,
@@ -149,7 +149,7 @@ pub async fn serve<C>(
         });
     }
     drop(incoming);
-    if shutdown == Shutdown::Immediate {
+    if shutdown == HttpShutdown::Immediate {
         abort.cancel();
     }
     graceful.shutdown().await;

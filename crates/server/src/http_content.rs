@@ -29,7 +29,7 @@ const CODINGS: [(&str, &[&str]); 3] = [
 
 /// The reason why an HTTP body cannot be used as a payload: the body is encoded or partial.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Indirect {
+pub enum UnsupportedBody {
     /// The header with this name declares an encoding that Ordo does not decode.
     #[error("{0} names a coding that is not supported; send the body uncompressed and unencoded")]
     Coded(&'static str),
@@ -42,7 +42,7 @@ pub enum Indirect {
 ///
 /// # Errors
 /// A header declares an unsupported encoding or a partial body.
-pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
+pub fn check_plain(headers: &HeaderMap) -> Result<(), UnsupportedBody> {
     for (name, plain) in CODINGS {
         let lists = headers.get_all(name).iter();
         let codings = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
@@ -59,11 +59,11 @@ pub fn check_plain(headers: &HeaderMap) -> Result<(), Indirect> {
         if !codings.next().is_none_or(is_plain)
             || codings.any(|coding| !coding.eq_ignore_ascii_case(b"identity"))
         {
-            return Err(Indirect::Coded(name));
+            return Err(UnsupportedBody::Coded(name));
         }
     }
     if headers.contains_key("content-range") {
-        Err(Indirect::Partial)
+        Err(UnsupportedBody::Partial)
     } else {
         Ok(())
     }
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn check(name: &'static str, values: &[&'static str]) -> Result<(), Indirect> {
+    fn check(name: &'static str, values: &[&'static str]) -> Result<(), UnsupportedBody> {
         let mut headers = HeaderMap::new();
         for value in values {
             headers.append(name, HeaderValue::from_static(value));
@@ -126,7 +126,7 @@ mod tests {
         for values in [&["gzip"][..], &["identity, br"], &["identity", "gzip"]] {
             assert_eq!(
                 check("content-encoding", values),
-                Err(Indirect::Coded("Content-Encoding"))
+                Err(UnsupportedBody::Coded("Content-Encoding"))
             );
         }
         for values in [
@@ -136,7 +136,7 @@ mod tests {
         ] {
             assert_eq!(
                 check("transfer-encoding", values),
-                Err(Indirect::Coded("Transfer-Encoding"))
+                Err(UnsupportedBody::Coded("Transfer-Encoding"))
             );
         }
         assert_eq!(check("content-encoding", &["Identity", ""]), Ok(()));
@@ -144,7 +144,7 @@ mod tests {
         assert_eq!(check("transfer-encoding", &["Chunked"]), Ok(()));
         assert_eq!(
             check("content-range", &["bytes 0-1/9"]),
-            Err(Indirect::Partial)
+            Err(UnsupportedBody::Partial)
         );
     }
 

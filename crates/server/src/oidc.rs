@@ -11,7 +11,7 @@ use reqwest::{Certificate, Client, RequestBuilder, StatusCode};
 use serde::Deserialize;
 use url::{Host, Url};
 
-use crate::config::Problem;
+use crate::config::InvalidSetting;
 
 /// Describes the values that [`is_issuer`] accepts, for configuration errors.
 pub const ISSUER_ALLOWED: &str =
@@ -20,7 +20,7 @@ pub const ISSUER_ALLOWED: &str =
 pub const CA_ALLOWED: &str = "a PEM file with the CA certificates that are trusted";
 
 /// Timeout for a request to the provider, including the whole response.
-const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
 
 /// An HTTP client for one OpenID Connect provider. The client follows no redirects, and its errors are human-readable
@@ -33,7 +33,7 @@ pub struct ProviderClient {
 /// The fields of an OpenID Connect discovery document that Ordo uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Metadata {
+pub struct DiscoveryDocument {
     issuer: String,
     /// The URL of the provider's public signing keys.
     pub jwks_uri: String,
@@ -75,9 +75,9 @@ impl ProviderClient {
     ///
     /// # Errors
     /// The CAs cannot be read. The problem is reported for the key `ca` in the configuration table `table`.
-    pub fn new(table: &str, issuer: &str, ca: Option<&Path>) -> Result<Self, Problem> {
+    pub fn new(table: &str, issuer: &str, ca: Option<&Path>) -> Result<Self, InvalidSetting> {
         let unusable = |why: String| {
-            Problem::new(
+            InvalidSetting::new(
                 format!("{table}.ca"),
                 format!("unusable: {why}"),
                 CA_ALLOWED,
@@ -86,7 +86,7 @@ impl ProviderClient {
         let mut http = Client::builder()
             .user_agent(concat!("ordo/", env!("CARGO_PKG_VERSION")))
             .redirect(Policy::none())
-            .timeout(RESPONSE_WITHIN);
+            .timeout(REQUEST_TIMEOUT);
         if issuer.parse().is_ok_and(|url| is_loopback(&url)) {
             http = http.no_proxy();
         }
@@ -105,7 +105,9 @@ impl ProviderClient {
         }
         Ok(Self {
             issuer: issuer.to_owned(),
-            http: http.build().map_err(|error| unusable(causes(error)))?,
+            http: http
+                .build()
+                .map_err(|error| unusable(describe_with_causes(error)))?,
         })
     }
 
@@ -113,10 +115,10 @@ impl ProviderClient {
     ///
     /// # Errors
     /// The document cannot be fetched or parsed, or names another issuer.
-    pub async fn discover(&self) -> Result<Metadata, String> {
+    pub async fn discover(&self) -> Result<DiscoveryDocument, String> {
         let base = self.issuer.trim_end_matches('/');
         let url = format!("{base}/.well-known/openid-configuration");
-        let metadata: Metadata = serde_json::from_slice(&self.get(&url).await?)
+        let metadata: DiscoveryDocument = serde_json::from_slice(&self.get(&url).await?)
             .map_err(|error| format!("{url} is not a discovery document: {error}"))?;
         if metadata.issuer != self.issuer {
             let found: String = metadata.issuer.chars().take(255).collect();
@@ -176,7 +178,7 @@ impl ProviderClient {
 }
 
 async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), String> {
-    let failed = |error| format!("{url}: {}", causes(error));
+    let failed = |error| format!("{url}: {}", describe_with_causes(error));
     let request = request.header(ACCEPT, "application/json");
     let mut response = request.send().await.map_err(failed)?;
     let mut body = Vec::new();
@@ -192,7 +194,7 @@ async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>
 }
 
 /// Formats an error with its whole chain of causes, because only the innermost cause says what went wrong.
-fn causes(error: reqwest::Error) -> String {
+fn describe_with_causes(error: reqwest::Error) -> String {
     let error = error.without_url();
     let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
     let texts: Vec<_> = chain.map(ToString::to_string).collect();

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::ready;
 use futures_util::{Stream, StreamExt};
-use ordo_tls::{Acceptor, Cause, HANDSHAKE_WITHIN, HandshakeError, Io, Session};
+use ordo_tls::{
+    AcceptedSecurity, Acceptor, HANDSHAKE_TIMEOUT, HandshakeError, HandshakeFailureCause, Io,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -16,14 +18,14 @@ use tokio::time::{Instant, timeout};
 const LOG_EVERY: Duration = Duration::from_secs(60);
 /// Timeout for a connection's first byte and its handshake together. On a port that also accepts plaintext, the
 /// acceptor itself would wait for the first byte indefinitely.
-const SECURED_WITHIN: Duration = HANDSHAKE_WITHIN.saturating_mul(2);
+const ACCEPT_TIMEOUT: Duration = HANDSHAKE_TIMEOUT.saturating_mul(2);
 
 /// The TLS acceptor of one port, with logging and counting of failed handshakes.
 pub struct TlsPort {
     name: String,
     acceptor: Arc<Acceptor>,
-    on_failure: Box<dyn Fn(Cause) + Send + Sync>,
-    logged_at: Mutex<BTreeMap<Cause, Instant>>,
+    on_failure: Box<dyn Fn(HandshakeFailureCause) + Send + Sync>,
+    logged_at: Mutex<BTreeMap<HandshakeFailureCause, Instant>>,
 }
 
 impl TlsPort {
@@ -32,7 +34,7 @@ impl TlsPort {
     pub fn new(
         name: impl Into<String>,
         acceptor: Arc<Acceptor>,
-        on_failure: impl Fn(Cause) + Send + Sync + 'static,
+        on_failure: impl Fn(HandshakeFailureCause) + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
             name: name.into(),
@@ -50,7 +52,7 @@ impl TlsPort {
         &self,
         io: impl Io,
         address: Option<SocketAddr>,
-    ) -> Result<(Box<dyn Io>, Session), HandshakeError> {
+    ) -> Result<(Box<dyn Io>, AcceptedSecurity), HandshakeError> {
         let accepted = self.acceptor.accept(io).await;
         accepted.inspect_err(|error| self.failed(error, address))
     }
@@ -63,11 +65,12 @@ impl TlsPort {
     pub fn handshakes<C: Io, T: Send + 'static>(
         self: Arc<Self>,
         incoming: impl Stream<Item = (C, Option<SocketAddr>, T)> + Send + 'static,
-    ) -> impl Stream<Item = (Box<dyn Io>, Session, Option<SocketAddr>, T)> + Send + 'static {
+    ) -> impl Stream<Item = (Box<dyn Io>, AcceptedSecurity, Option<SocketAddr>, T)> + Send + 'static
+    {
         let handshake = move |(io, address, permit): (C, _, T)| {
             let port = Arc::clone(&self);
             async move {
-                let accepted = timeout(SECURED_WITHIN, port.accept(io, address)).await;
+                let accepted = timeout(ACCEPT_TIMEOUT, port.accept(io, address)).await;
                 let (io, session) = accepted.ok()?.ok()?;
                 Some((io, session, address, permit))
             }
@@ -77,7 +80,7 @@ impl TlsPort {
     }
 
     fn failed(&self, error: &HandshakeError, address: Option<SocketAddr>) {
-        if error.cause == Cause::Probe {
+        if error.cause == HandshakeFailureCause::Probe {
             return;
         }
         (self.on_failure)(error.cause);

@@ -2,12 +2,12 @@
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use ordo_storage::entry::{decode, encode};
-use ordo_test_support::traffic::{MESSAGES, Traffic};
+use ordo_test_support::traffic::{MESSAGES, TrafficGenerator};
 
 fn entries(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("entry");
     group.throughput(Throughput::Elements(MESSAGES));
-    let (mut traffic, _) = Traffic::over(1, 1);
+    let (mut traffic, _) = TrafficGenerator::over(1, 1);
     for (kind, entry) in ["ingest", "report", "answer"].iter().zip(traffic.lives()) {
         let encoded = encode(&entry);
         group.bench_function(BenchmarkId::new("encode", kind), |bencher| {

@@ -9,12 +9,12 @@ use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, 
 use futures_util::stream;
 use openraft::storage::RaftStateMachine;
 use ordo_core::{BodyId, IndexKey, InterfaceId, Key, Sequence};
-use ordo_storage::log::{self, Head, Log, LogOptions, LogWriter, PurgePoint, Record};
+use ordo_storage::log::{self, Log, LogOptions, LogRecord, LogWriter, PurgePoint, RecordHead};
 use ordo_storage::{
-    Entry, EntryPayload, FileDisk, LeaderId, LogId, Machine, MachineOptions, StateStore, Step,
-    StepWatch, StoreOptions, decode_key, encode_key,
+    Entry, EntryPayload, FileDisk, LeaderId, LogId, Machine, MachineOptions, MachineStep,
+    StateStore, StepWatch, StoreOptions, decode_key, encode_key,
 };
-use ordo_test_support::traffic::{MESSAGES, Traffic};
+use ordo_test_support::traffic::{MESSAGES, TrafficGenerator};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -56,16 +56,16 @@ fn keys(criterion: &mut Criterion) {
 /// Appends entries with these contents, and returns the time until they are written.
 fn append(log: &Log, writer: &mut LogWriter, bodies: &[Bytes]) -> Duration {
     let next = log.bounds().next;
-    let records = (next..).zip(bodies).map(|(index, body)| Record {
+    let records = (next..).zip(bodies).map(|(index, body)| LogRecord {
         index,
-        head: Head::EMPTY,
+        head: RecordHead::EMPTY,
         body: body.clone(),
     });
     let records = records.collect();
     let begun = Instant::now();
     log.append(records, Box::new(|result| result.unwrap()))
         .unwrap();
-    assert_eq!(writer.step(), log::Step::Worked);
+    assert_eq!(writer.step(), log::WriterStep::Worked);
     let took = begun.elapsed();
     // Segments are used again, as on a node that takes snapshots, and the directory stays small.
     let purged = PurgePoint {
@@ -74,13 +74,13 @@ fn append(log: &Log, writer: &mut LogWriter, bodies: &[Bytes]) -> Duration {
         index: log.bounds().next - 1,
     };
     log.purge(purged).unwrap();
-    assert_eq!(writer.step(), log::Step::Worked);
+    assert_eq!(writer.step(), log::WriterStep::Worked);
     took
 }
 
 /// One entry, or as many as gather under load, with one sync.
 fn appends(criterion: &mut Criterion) {
-    let (mut traffic, _) = Traffic::over(1, 1);
+    let (mut traffic, _) = TrafficGenerator::over(1, 1);
     let body = ordo_storage::entry::encode(&traffic.lives()[0]);
     let mut group = criterion.benchmark_group("log");
     // There is nothing to sync in files in memory.
@@ -125,8 +125,8 @@ fn rows(criterion: &mut Criterion) {
     let store = StateStore::open(directory.path(), StoreOptions::default()).unwrap();
     let written_ns = Arc::new(AtomicU64::new(0));
     let sum = Arc::clone(&written_ns);
-    let watch = move |step: Step, took: Duration| {
-        if step == Step::Write {
+    let watch = move |step: MachineStep, took: Duration| {
+        if step == MachineStep::Write {
             sum.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
         }
     };
@@ -148,7 +148,7 @@ fn rows(criterion: &mut Criterion) {
             .block_on(machine.apply(stream::iter(entries)))
             .unwrap();
     };
-    let (mut traffic, first) = Traffic::over(100, 3);
+    let (mut traffic, first) = TrafficGenerator::over(100, 3);
     apply(vec![first]);
 
     let mut group = criterion.benchmark_group("state store");

@@ -101,7 +101,7 @@ impl FileDisk {
     }
 
     /// Returns a disk over the existing `directory` that opens files read-only.
-    pub(crate) fn to_read(directory: PathBuf) -> Self {
+    pub(crate) fn read_only(directory: PathBuf) -> Self {
         Self {
             directory,
             writable: false,

@@ -10,14 +10,14 @@ use std::time::Duration;
 /// Selects how long-running work is executed. Simulations use only tasks, because thread scheduling is not
 /// deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Driver {
+pub enum WorkDriver {
     /// Each piece of work gets a dedicated thread, so that the async runtime is not blocked.
     Threads,
     /// Each piece of work runs as a task on the current async runtime.
     Tasks,
 }
 
-impl Driver {
+impl WorkDriver {
     /// Starts `work` in the background, on a thread called `name` or as a task. The future may await channels, but not
     /// timers or sockets.
     ///

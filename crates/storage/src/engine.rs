@@ -4,6 +4,8 @@
 //! See [`StateStore::open_with`](crate::StateStore::open_with). The Raft log's counterpart is [`Disk`](crate::Disk).
 
 pub use crate::store::codec::{decode as decode_row, put_mutations};
-pub use crate::store::engine::{AfterRead, Batch, Cursor, Engine, EngineFactory, ReadJob, Sizes};
-pub use crate::store::keys::{OF_MEMORY, STATE_FROM};
+pub use crate::store::engine::{
+    AfterRead, Engine, EngineBatch, EngineCursor, EngineFactory, EngineSizes, ReadJob,
+};
+pub use crate::store::keys::{IN_MEMORY_KINDS, STATE_FROM};
 pub use crate::store::rows::encode as encode_row;

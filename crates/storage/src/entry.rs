@@ -11,7 +11,7 @@ pub use to_proto::command_to_proto;
 
 use bytes::{Buf, Bytes};
 use ordo_core::{ClusterTime, Command, Entry, FeatureLevel, RunPosition, WallTime};
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::EncodedMessage;
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::tags::internal as tags;
 use prost::Message;
@@ -59,7 +59,7 @@ pub fn encode(entry: &Entry) -> Bytes {
         }
         _ => COMMAND_BYTES,
     });
-    let mut encoded = Encoded(Vec::with_capacity(COMMAND_BYTES + bytes.sum::<usize>()));
+    let mut encoded = EncodedMessage(Vec::with_capacity(COMMAND_BYTES + bytes.sum::<usize>()));
     encoded.0.push(ENTRY_VERSION);
     // Concatenated protobuf encodings merge into one message, so the fixed fields and each command can be encoded
     // separately.

@@ -24,21 +24,22 @@ mod store;
 mod types;
 
 pub use disk::{Disk, DiskFile, FileDisk, sync_directory};
-pub use driver::{Driver, lower_priority};
+pub use driver::{WorkDriver, lower_priority};
 pub use error::{LogError, StoreError};
 pub use machine::job_loop::MachineLoop;
 pub use machine::raft::Builder as SnapshotBuilder;
 pub use machine::requested_hash::RequestedHash;
 pub use machine::{
-    ApplyBatch, Machine, MachineHandle, MachineOptions, Observer, Step, StepWatch, Stopped, View,
+    ApplyBatch, Machine, MachineHandle, MachineOptions, MachineStep, MachineStopped, Observer,
+    StateView, StepWatch,
 };
-pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record, last_of};
+pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record, last_log_id_of};
 pub use runtime::OrdoRuntime;
 pub use scrub::Scrub;
-pub use snapshot::Sending;
+pub use snapshot::SnapshotSendGuard;
 pub use snapshot::manifest::SnapshotFile;
 pub use snapshot::pinned::PinnedSnapshot;
-pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
+pub use snapshot::receive::{ExistingFilePrefix, ReceivedSnapshot, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
 pub use stopped::StoppedStorage;
 pub use store::bodies::Body;
@@ -46,8 +47,8 @@ pub use store::directory::{disk_bytes, disk_free_bytes};
 pub use store::engine::{CompactionPause, RangeEstimate};
 pub use store::hash::{StateHash, StateHasher};
 pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
-pub use store::lineage::{Lineage, exclude_each_other};
-pub use store::meta::Applied;
+pub use store::lineage::{LeaderLineage, log_ids_conflict};
+pub use store::meta::AppliedMeta;
 pub use store::queries::TermLookup;
 pub use store::rocks::open::{wait_before_exit, wait_until_closed};
 pub use store::rows::RowError;

@@ -39,22 +39,22 @@ use crate::disk::Disk;
 use crate::error::LogError;
 use bytes::Bytes;
 pub use latency::WriteLatency;
-pub use segment::{SpareJob, SpareMade};
-use shared::{Op, SharedLog};
+pub use segment::{SpareJob, SpareJobResult};
+use shared::{SharedLog, WriterOp};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 pub use thread::LogThread;
 pub(crate) use verify::LogCursor;
-pub use writer::{LogWriter, Step};
+pub use writer::{LogWriter, WriterStep};
 
 /// A generator of salts: the random values that distinguish current batches from stale data in a segment file.
 pub type SaltSource = Box<dyn FnMut() -> u64 + Send>;
 
 /// A callback that runs when an operation has become durable or has failed. Must be short, because it runs on the
 /// writer's thread.
-pub type Done = Box<dyn FnOnce(Result<(), LogError>) + Send>;
+pub type CompletionCallback = Box<dyn FnOnce(Result<(), LogError>) + Send>;
 
 /// Layout and limits of the log.
 pub struct LogOptions {
@@ -114,7 +114,7 @@ impl fmt::Debug for LogOptions {
 
 /// A Raft vote, as the log stores it in the meta file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Vote {
+pub struct StoredVote {
     /// The term in which the vote was cast.
     pub term: u64,
     /// The candidate that was voted for.
@@ -138,12 +138,12 @@ const HEAD_BYTES_MAX: usize = 23;
 
 /// The first bytes of a record, stored inline so that a header can precede a payload without copying the payload.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Head {
+pub struct RecordHead {
     length: u8,
     bytes: [u8; HEAD_BYTES_MAX],
 }
 
-impl Head {
+impl RecordHead {
     /// An empty head.
     pub const EMPTY: Self = Self {
         length: 0,
@@ -170,16 +170,16 @@ impl Head {
 /// A record of the log, stored on disk as `head` followed by `body`. A record that was read from disk has an empty
 /// `head` and all of its bytes in `body`.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Record {
+pub struct LogRecord {
     /// The record's index in the log.
     pub index: u64,
     /// The first bytes of the record.
-    pub head: Head,
+    pub head: RecordHead,
     /// The bytes that follow `head`.
     pub body: Bytes,
 }
 
-impl Record {
+impl LogRecord {
     /// Returns the combined length of head and body in bytes.
     pub fn len(&self) -> usize {
         self.head.as_slice().len() + self.body.len()
@@ -199,7 +199,7 @@ impl Record {
     }
 }
 
-impl fmt::Debug for Record {
+impl fmt::Debug for LogRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -280,7 +280,7 @@ impl Log {
             disk.remove(&name).map_err(LogError::io("remove", &name))?;
         }
         let (log, mut writer) = Self::open(disk, options)?;
-        let vote = Vote {
+        let vote = StoredVote {
             term: point.term,
             node_id: point.node_id,
             committed: true,
@@ -288,7 +288,7 @@ impl Log {
         // The results of these steps can be ignored, because `log.failure()` below returns any write error.
         log.save_vote(vote, Box::new(drop));
         log.purge(point)?;
-        while writer.step() == Step::Worked {}
+        while writer.step() == WriterStep::Worked {}
         let _ = writer.write_marker();
         log.close();
         log.failure().map_or(Ok(()), Err)
@@ -302,7 +302,11 @@ impl Log {
     /// [`LogError::OutOfOrder`] if the first record does not follow the log (an empty log that was never purged may
     /// begin anywhere) or the records do not follow each other; [`LogError::TooLarge`]; and the earlier failure if the
     /// log has already failed.
-    pub fn append(&self, records: Vec<Record>, done: Done) -> Result<(), LogError> {
+    pub fn append(
+        &self,
+        records: Vec<LogRecord>,
+        done: CompletionCallback,
+    ) -> Result<(), LogError> {
         if let Err(error) = self.shared.append(records, done) {
             let (error, done) = *error;
             done(Err(error.clone()));
@@ -329,13 +333,13 @@ impl Log {
     }
 
     /// Saves a vote. Once `done` is called with `Ok`, the vote is durable and [`Log::vote`] returns it.
-    pub fn save_vote(&self, vote: Vote, done: Done) {
-        self.shared.enqueue_or_fail(Op::Vote { vote, done });
+    pub fn save_vote(&self, vote: StoredVote, done: CompletionCallback) {
+        self.shared.enqueue_or_fail(WriterOp::Vote { vote, done });
     }
 
     /// Calls `done` once all previously queued operations are durable.
-    pub fn flush(&self, done: Done) {
-        self.shared.enqueue_or_fail(Op::Flush { done });
+    pub fn flush(&self, done: CompletionCallback) {
+        self.shared.enqueue_or_fail(WriterOp::Flush { done });
     }
 
     /// Records the last committed index. This needs no extra sync, because the index is stored in the header of the
@@ -350,7 +354,7 @@ impl Log {
     }
 
     /// Returns the last vote that is durable on disk.
-    pub fn vote(&self) -> Option<Vote> {
+    pub fn vote(&self) -> Option<StoredVote> {
         self.shared.lock().vote
     }
 
@@ -383,20 +387,20 @@ impl Log {
 
     /// Queues the deletion of all but one of the spare segment files that are kept for reuse.
     pub fn remove_spares(&self) {
-        self.shared.enqueue_or_fail(Op::RemoveSpares);
+        self.shared.enqueue_or_fail(WriterOp::RemoveSpares);
     }
 
     /// Queues a seal, which lets old log contents be erased from the disk. The writer deletes all spare files and
     /// continues in a new file. The segments written so far become sealed: once their records are purged, they are
     /// deleted instead of reused.
     pub fn seal(&self) {
-        self.shared.enqueue_or_fail(Op::Seal);
+        self.shared.enqueue_or_fail(WriterOp::Seal);
     }
 
     /// Queues the deletion of the segments that [`Log::seal`] has sealed, provided that they contain only purged
     /// records and have no readers.
     pub fn remove_sealed(&self) {
-        self.shared.enqueue_or_fail(Op::RemoveSealed);
+        self.shared.enqueue_or_fail(WriterOp::RemoveSealed);
     }
 
     /// Returns true if any segment that [`Log::seal`] has sealed since the log was opened is still on the disk.
@@ -447,7 +451,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::Damage`] if a record on the disk fails verification, or [`LogError::Io`] if a read fails.
-    pub fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<Record>, LogError> {
+    pub fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<LogRecord>, LogError> {
         let plan = self.shared.lock().plan_read(start, end, bytes_max);
         plan.run()
     }

@@ -17,7 +17,7 @@ use crate::error::StoreError;
 use crate::store::StateStore;
 use crate::store::hash::StateHash;
 use crate::types::LogId;
-use job_loop::{Job, MachineLoop, Query};
+use job_loop::{MachineJob, MachineLoop, Query};
 use ordo_core::{Effect, Production, Rules, State};
 use requested_hash::RequestedHash;
 use std::fmt;
@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 /// The maximum number of incremental save steps before a save. The changes that remain after that are written to the
 /// store in one step.
-const PARTS_MAX: u32 = 1_000;
+const SAVE_STEPS_MAX: u32 = 1_000;
 
 /// Receives notifications from the state machine. The leader loops are driven through this trait. All methods run on
 /// the machine thread, so they must be short and never block.
@@ -37,40 +37,40 @@ pub trait Observer: Send + 'static {
     type Event: Send + 'static;
 
     /// Called once after the state has been loaded from the disk, before any other method.
-    fn loaded(&mut self, _view: View<'_>) {}
+    fn loaded(&mut self, _view: StateView<'_>) {}
 
     /// Called after a batch of entries has been applied, and before the proposers get their replies. The batch's rows
     /// are already readable from the store, but not synced, since the Raft log provides durability.
-    fn applied(&mut self, view: View<'_>, batch: &ApplyBatch);
+    fn applied(&mut self, view: StateView<'_>, batch: &ApplyBatch);
 
     /// Handles an event that was sent through [`MachineHandle::send`].
-    fn event(&mut self, view: View<'_>, event: Self::Event);
+    fn event(&mut self, view: StateView<'_>, event: Self::Event);
 
     /// Called after a snapshot has replaced the state. Anything derived from the old state is now stale.
-    fn installed(&mut self, view: View<'_>);
+    fn installed(&mut self, view: StateView<'_>);
 
     /// Called when the job queue has drained. The observer should now send any output that it has buffered.
-    fn idle(&mut self, view: View<'_>);
+    fn idle(&mut self, view: StateView<'_>);
 }
 
 /// An observer that ignores everything.
 impl Observer for () {
     type Event = std::convert::Infallible;
 
-    fn applied(&mut self, _: View<'_>, _: &ApplyBatch) {}
+    fn applied(&mut self, _: StateView<'_>, _: &ApplyBatch) {}
 
-    fn event(&mut self, _: View<'_>, event: Self::Event) {
+    fn event(&mut self, _: StateView<'_>, event: Self::Event) {
         match event {}
     }
 
-    fn installed(&mut self, _: View<'_>) {}
+    fn installed(&mut self, _: StateView<'_>) {}
 
-    fn idle(&mut self, _: View<'_>) {}
+    fn idle(&mut self, _: StateView<'_>) {}
 }
 
 /// A read-only view of the state and the store at one applied index.
 #[derive(Clone, Copy)]
-pub struct View<'a> {
+pub struct StateView<'a> {
     /// The state in memory.
     pub state: &'a State,
     /// The store, for the data that is not kept in memory: payloads, headers, and the records and events of messages.
@@ -91,7 +91,7 @@ pub struct ApplyBatch {
 
 /// The kinds of work that the machine thread does, as timed for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum MachineStep {
     /// Applying a batch of entries, including the write to the store and the replies.
     Apply,
     /// The part of [`MachineStep::Apply`] that writes the batch's changes to the store.
@@ -108,7 +108,7 @@ pub enum Step {
     Idle,
 }
 
-impl Step {
+impl MachineStep {
     /// Returns the step's label in metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -126,7 +126,7 @@ impl Step {
 
 /// A callback that receives the kind and duration of every step of the machine thread. Runs on that thread.
 #[derive(Clone)]
-pub struct StepWatch(pub Arc<dyn Fn(Step, Duration) + Send + Sync>);
+pub struct StepWatch(pub Arc<dyn Fn(MachineStep, Duration) + Send + Sync>);
 
 impl fmt::Debug for StepWatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -150,7 +150,7 @@ pub struct MachineOptions {
     /// The threshold for the first save of the state after a start or a snapshot, as a percentage of the normal amount
     /// of unsaved changes. All nodes apply the same entries, so giving them different values keeps them from writing to
     /// disk at the same time.
-    pub first_saved_at: usize,
+    pub first_save_percent: usize,
     /// A callback that receives the duration of each step of the machine thread. Used only for metrics.
     pub steps: Option<StepWatch>,
     /// The rules that apply follows. Always [`Production`], except in simulations.
@@ -169,7 +169,7 @@ impl Default for MachineOptions {
             batch_bytes_max: 4 << 20,
             check_invariants: false,
             allow_gaps: false,
-            first_saved_at: 100,
+            first_save_percent: 100,
             steps: None,
             rules: &Production,
             release_memory: || (),
@@ -181,11 +181,11 @@ impl Default for MachineOptions {
 /// The error for a job that can't run because the machine thread has exited, either normally or after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the state machine has stopped")]
-pub struct Stopped;
+pub struct MachineStopped;
 
 /// Sends jobs to the machine thread from any other thread. Cheap to clone.
 pub struct MachineHandle<E> {
-    jobs: mpsc::UnboundedSender<Job<E>>,
+    jobs: mpsc::UnboundedSender<MachineJob<E>>,
 }
 
 impl<E> Clone for MachineHandle<E> {
@@ -209,7 +209,7 @@ impl<E: Send + 'static> MachineHandle<E> {
     /// The queue is unbounded, so the sender must limit its events in flight, for example with credits, a window, or
     /// one event per stream.
     pub fn send(&self, event: E) {
-        let _ = self.jobs.send(Job::Event(event));
+        let _ = self.jobs.send(MachineJob::Event(event));
     }
 
     /// Runs `question` on the machine thread, after all jobs that are already queued, and returns the result.
@@ -218,21 +218,23 @@ impl<E: Send + 'static> MachineHandle<E> {
     /// If the machine thread has exited.
     pub async fn query<T: Send + 'static>(
         &self,
-        question: impl FnOnce(View<'_>) -> T + Send + 'static,
-    ) -> Result<T, Stopped> {
+        question: impl FnOnce(StateView<'_>) -> T + Send + 'static,
+    ) -> Result<T, MachineStopped> {
         let (answer, answered) = oneshot::channel();
         let query: Query = Box::new(move |view| {
             let _ = answer.send(question(view));
         });
-        self.jobs.send(Job::Query(query)).map_err(|_| Stopped)?;
-        answered.await.map_err(|_| Stopped)
+        self.jobs
+            .send(MachineJob::Query(query))
+            .map_err(|_| MachineStopped)?;
+        answered.await.map_err(|_| MachineStopped)
     }
 
     /// Sends a job to the machine thread and awaits the result. `job` builds the job from the sender of the reply
     /// channel.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn run_job<T>(
         &self,
-        job: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> Job<E>,
+        job: impl FnOnce(oneshot::Sender<Result<T, StoreError>>) -> MachineJob<E>,
     ) -> Result<T, StoreError> {
         let (answer, answered) = oneshot::channel();
         self.jobs
@@ -248,8 +250,8 @@ impl<E: Send + 'static> MachineHandle<E> {
     /// If the stored data is corrupt or an I/O operation fails; [`StoreError::Stopped`] if the machine thread has
     /// exited.
     pub async fn state_hash(&self) -> Result<StateHash, StoreError> {
-        self.save_ahead().await?;
-        self.ask(Job::Hash).await
+        self.save_incrementally().await?;
+        self.run_job(MachineJob::Hash).await
     }
 
     /// Subscribes to the hash of the state as of the next log entry with a `HashState` command. The hash is computed on
@@ -258,7 +260,7 @@ impl<E: Send + 'static> MachineHandle<E> {
     #[must_use]
     pub fn next_requested_hash(&self) -> RequestedHash {
         let (waiter, requested) = requested_hash::channel();
-        let _ = self.jobs.send(Job::AwaitHash(waiter));
+        let _ = self.jobs.send(MachineJob::AwaitHash(waiter));
         requested
     }
 
@@ -268,15 +270,15 @@ impl<E: Send + 'static> MachineHandle<E> {
     /// # Errors
     /// If the store has failed; [`StoreError::Stopped`] if the machine thread has exited.
     pub async fn save(&self) -> Result<(), StoreError> {
-        self.save_ahead().await?;
-        self.ask(Job::Save).await
+        self.save_incrementally().await?;
+        self.run_job(MachineJob::Save).await
     }
 
     /// Writes most of the unsaved changes to the store in small steps, between which the machine thread handles other
     /// jobs. The number of steps is capped, because under heavy load new changes may arrive faster than they are saved.
-    async fn save_ahead(&self) -> Result<(), StoreError> {
-        for _ in 0..PARTS_MAX {
-            if !self.ask(Job::SaveAhead).await? {
+    async fn save_incrementally(&self) -> Result<(), StoreError> {
+        for _ in 0..SAVE_STEPS_MAX {
+            if !self.run_job(MachineJob::SaveIncrement).await? {
                 break;
             }
         }
@@ -290,7 +292,7 @@ impl<E: Send + 'static> MachineHandle<E> {
     /// If the flush fails. No data is lost, because the next start replays more of the log.
     pub async fn stop(&self) -> Result<(), StoreError> {
         let (answer, answered) = oneshot::channel();
-        if self.jobs.send(Job::Stop(answer)).is_err() {
+        if self.jobs.send(MachineJob::Stop(answer)).is_err() {
             return Ok(());
         }
         answered.await.unwrap_or(Ok(()))
@@ -300,7 +302,7 @@ impl<E: Send + 'static> MachineHandle<E> {
 /// The state machine that is passed to openraft; `machine/raft.rs` implements openraft's trait. `E` is the observer's
 /// event type.
 pub struct Machine<E> {
-    pub(crate) jobs: mpsc::UnboundedSender<Job<E>>,
+    pub(crate) jobs: mpsc::UnboundedSender<MachineJob<E>>,
     pub(crate) store: StateStore,
     pub(crate) options: MachineOptions,
 }

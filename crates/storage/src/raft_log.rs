@@ -4,7 +4,7 @@
 //! by the payload. Payload bytes are copied only once, from the network's buffer into the write buffer.
 
 use crate::error::LogError;
-use crate::log::{self, Head, Log, PurgePoint, Record};
+use crate::log::{self, Log, LogRecord, PurgePoint, RecordHead};
 use crate::runtime::OrdoRuntime;
 use crate::store::StateStore;
 use crate::types::{
@@ -62,7 +62,7 @@ impl RaftLog {
     /// # Errors
     /// If the last record can't be read.
     pub fn open(log: Log) -> Result<Self, LogError> {
-        let last = last_of(&log)?;
+        let last = last_log_id_of(&log)?;
         Ok(Self {
             reader: LogEntries {
                 log,
@@ -102,7 +102,7 @@ impl RaftLog {
         }
         if kept < last.index {
             self.log().truncate(kept + 1)?;
-            self.last = last_of(self.log())?;
+            self.last = last_log_id_of(self.log())?;
             tracing::warn!(%last, %applied, "the log's end was replaced by another leader, and is dropped");
         }
         Ok(())
@@ -125,7 +125,7 @@ impl RaftLog {
 ///
 /// # Errors
 /// If the last record can't be read.
-pub fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
+pub fn last_log_id_of(log: &Log) -> Result<Option<LogId>, LogError> {
     let bounds = log.bounds();
     match bounds.last() {
         Some(index) => log_id_at(log, index),
@@ -149,7 +149,7 @@ fn purged_log_id(purge: PurgePoint) -> LogId {
     }
 }
 
-fn encode(entry: Entry) -> Result<Record, LogError> {
+fn encode(entry: Entry) -> Result<LogRecord, LogError> {
     let index = entry.log_id.index;
     let (kind, body) = match entry.payload {
         EntryPayload::Blank => (KIND_BLANK, Bytes::new()),
@@ -164,9 +164,9 @@ fn encode(entry: Entry) -> Result<Record, LogError> {
     head[1] = kind;
     head[2..10].copy_from_slice(&leader.term.to_le_bytes());
     head[10..18].copy_from_slice(&leader.node_id.to_le_bytes());
-    Ok(Record {
+    Ok(LogRecord {
         index,
-        head: Head::new(head),
+        head: RecordHead::new(head),
         body,
     })
 }
@@ -177,15 +177,15 @@ fn encode(entry: Entry) -> Result<Record, LogError> {
 /// # Errors
 /// [`LogError::Unreadable`] if the payload is too short, or has an unknown version or kind.
 pub fn decode_record(index: u64, payload: Bytes) -> Result<Entry, LogError> {
-    decode(Record {
+    decode(LogRecord {
         index,
-        head: Head::EMPTY,
+        head: RecordHead::EMPTY,
         body: payload,
     })
 }
 
-fn decode(record: Record) -> Result<Entry, LogError> {
-    let Record { index, head, body } = record;
+fn decode(record: LogRecord) -> Result<Entry, LogError> {
+    let LogRecord { index, head, body } = record;
     let unreadable = |what: &str| LogError::Unreadable {
         index,
         what: what.to_owned(),
@@ -244,7 +244,7 @@ fn decode_membership(index: u64, body: &[u8]) -> Result<Membership, LogError> {
     Membership::new(record.configs, record.nodes).map_err(|error| unreadable(error.to_string()))
 }
 
-fn decode_all(records: Vec<Record>) -> io::Result<Vec<Entry>> {
+fn decode_all(records: Vec<LogRecord>) -> io::Result<Vec<Entry>> {
     records
         .into_iter()
         .map(|record| decode(record).map_err(io::Error::from))
@@ -366,7 +366,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (notify, notified) = oneshot::channel();
-        let vote = log::Vote {
+        let vote = log::StoredVote {
             term: vote.leader_id.term,
             node_id: vote.leader_id.node_id,
             committed: vote.committed,

@@ -16,7 +16,7 @@ use std::future::Future;
 use std::time::Duration;
 use uuid::Uuid;
 
-type Seeded = DeterministicRng<TokioRuntime>;
+type SeededRuntime = DeterministicRng<TokioRuntime>;
 
 tokio::task_local! {
     static SEED: Cell<u64>;
@@ -59,7 +59,7 @@ impl AsyncRuntime for OrdoRuntime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = <Seeded as AsyncRuntime>::ThreadLocalRng;
+    type ThreadLocalRng = <SeededRuntime as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -108,7 +108,8 @@ impl AsyncRuntime for OrdoRuntime {
         let seed = next_seed().unwrap_or_else(|| Uuid::new_v4().as_u64_pair().0);
         // `DeterministicRng` hands out a generator only inside its async scope. The future never suspends, so one poll
         // is enough.
-        let drawn = Seeded::scope(seed, async { Seeded::thread_rng() }).now_or_never();
+        let drawn =
+            SeededRuntime::scope(seed, async { SeededRuntime::thread_rng() }).now_or_never();
         drawn.expect("a future without an await point is ready at once")
     }
 

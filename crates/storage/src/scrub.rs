@@ -4,8 +4,8 @@
 use crate::disk::FileDisk;
 use crate::error::StoreError;
 use crate::log::{Log, LogCursor};
-use crate::snapshot::Kept;
-use crate::snapshot::manifest::{Manifest, SnapshotFile};
+use crate::snapshot::StoredSnapshot;
+use crate::snapshot::manifest::{SnapshotFile, SnapshotManifest};
 use crate::store::StateStore;
 use std::fs::File;
 use std::io;
@@ -19,11 +19,11 @@ pub struct Scrub {
     log: Log,
     log_files: FileDisk,
     store: StateStore,
-    part: Part,
+    part: ScrubPhase,
 }
 
 /// The kind of files that a scrub is currently verifying.
-enum Part {
+enum ScrubPhase {
     Tables,
     Log(LogCursor),
     /// Verifying the newest snapshot, with the position in the file that was read last. Files are read in name order,
@@ -43,9 +43,9 @@ impl Scrub {
     pub fn new(log: Log, log_directory: PathBuf, store: StateStore) -> Self {
         Self {
             log,
-            log_files: FileDisk::to_read(log_directory),
+            log_files: FileDisk::read_only(log_directory),
             store,
-            part: Part::Tables,
+            part: ScrubPhase::Tables,
         }
     }
 
@@ -57,16 +57,16 @@ impl Scrub {
     /// corruption only if repeating the step fails in the same way.
     pub fn step(&mut self) -> io::Result<Option<u64>> {
         match &mut self.part {
-            Part::Tables => {
+            ScrubPhase::Tables => {
                 self.store.engine().engine().check_files()?;
-                self.part = Part::Log(LogCursor::default());
+                self.part = ScrubPhase::Log(LogCursor::default());
             }
-            Part::Log(cursor) => match self.log.verify_step(&self.log_files, cursor)? {
-                None => self.part = Part::Snapshot(None),
+            ScrubPhase::Log(cursor) => match self.log.verify_step(&self.log_files, cursor)? {
+                None => self.part = ScrubPhase::Snapshot(None),
                 read => return Ok(read),
             },
-            Part::Snapshot(cursor) => {
-                let newest = self.store.snapshots().newest_kept();
+            ScrubPhase::Snapshot(cursor) => {
+                let newest = self.store.snapshots().newest_stored();
                 return Ok(newest.map_or(Ok(None), |snapshot| snapshot.verify_step(cursor))?);
             }
         }
@@ -74,7 +74,7 @@ impl Scrub {
     }
 }
 
-impl Kept {
+impl StoredSnapshot {
     fn verify_step(&self, cursor: &mut Option<FileCursor>) -> Result<Option<u64>, StoreError> {
         let is_unfinished = |cursor: &&FileCursor| {
             cursor.offset < cursor.file.bytes && self.manifest.has(&cursor.file)
@@ -90,7 +90,7 @@ impl Kept {
                     .filter(|file| Some(&file.name) > last);
                 match later.min_by_key(|file| &file.name) {
                     Some(next) => (next.clone(), 0, 0),
-                    None => return Manifest::read(&self.path).map(|_| None),
+                    None => return SnapshotManifest::read(&self.path).map(|_| None),
                 }
             }
         };

@@ -38,10 +38,10 @@ use crate::store::directory::{
 };
 use crate::store::meta;
 use crate::types::{Snapshot, SnapshotDirectory, SnapshotMeta};
-use manifest::{Manifest, SnapshotFile};
+use manifest::{SnapshotFile, SnapshotManifest};
 use parking_lot::Mutex;
 use pinned::{PINNED, Pins};
-use progress::Progress;
+use progress::SnapshotProgress;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -60,13 +60,13 @@ pub(crate) struct SnapshotStore {
     /// bytes. Cached because the sender offers the same snapshot again every second.
     too_large: Mutex<Option<(SnapshotMeta, u64)>>,
     backend: Arc<Backend>,
-    newest: Mutex<Option<Kept>>,
+    newest: Mutex<Option<StoredSnapshot>>,
     /// Held while a snapshot is built, so that only one build runs at a time.
     building: Mutex<()>,
     /// Held from the first byte of an incoming snapshot until the snapshot is installed, so that only one transfer runs
     /// at a time.
     receiving: Arc<AsyncMutex<()>>,
-    progress: Progress,
+    progress: SnapshotProgress,
     /// Counts the outgoing snapshot transfers: each transfer holds a clone of this `Arc`.
     sending: Arc<()>,
     /// True if the log is so long that it must be purged, so that new snapshots no longer wait for outgoing transfers.
@@ -77,25 +77,25 @@ pub(crate) struct SnapshotStore {
 /// A guard that defers new snapshots while a snapshot is being sent; see
 /// [`StateStore::begin_sending_snapshot`](crate::StateStore::begin_sending_snapshot).
 #[derive(Debug)]
-pub struct Sending {
-    _one_more: Arc<()>,
+pub struct SnapshotSendGuard {
+    _sender_count: Arc<()>,
 }
 
 /// A complete snapshot in the `snapshots` directory.
 #[derive(Clone)]
-pub(crate) struct Kept {
-    pub(crate) manifest: Manifest,
+pub(crate) struct StoredSnapshot {
+    pub(crate) manifest: SnapshotManifest,
     pub(crate) path: PathBuf,
 }
 
-impl Kept {
+impl StoredSnapshot {
     /// Finds the newest complete snapshot in `directory`, and reads that snapshot's manifest.
     pub(crate) fn newest_in(directory: &Path) -> Result<Option<Self>, StoreError> {
         let Some(name) = finished_in(directory)?.pop() else {
             return Ok(None);
         };
         let path = directory.join(name);
-        let manifest = Manifest::read(&path)?;
+        let manifest = SnapshotManifest::read(&path)?;
         Ok(Some(Self { manifest, path }))
     }
 
@@ -127,12 +127,12 @@ impl SnapshotStore {
             newest: Mutex::new(None),
             building: Mutex::new(()),
             receiving: Arc::default(),
-            progress: Progress::default(),
+            progress: SnapshotProgress::default(),
             sending: Arc::default(),
             log_is_long: AtomicBool::new(false),
             pins: Arc::default(),
         };
-        *snapshots.newest.lock() = Kept::newest_in(directory)?;
+        *snapshots.newest.lock() = StoredSnapshot::newest_in(directory)?;
         Ok(snapshots)
     }
 
@@ -146,9 +146,9 @@ impl SnapshotStore {
         Arc::strong_count(&self.receiving) > 1
     }
 
-    pub(crate) fn send_one(&self) -> Sending {
-        Sending {
-            _one_more: Arc::clone(&self.sending),
+    pub(crate) fn begin_send(&self) -> SnapshotSendGuard {
+        SnapshotSendGuard {
+            _sender_count: Arc::clone(&self.sending),
         }
     }
 
@@ -158,13 +158,13 @@ impl SnapshotStore {
 
     /// Returns true if taking a new snapshot must be deferred because a snapshot is being sent and the log is not yet
     /// too long.
-    pub(crate) fn next_waits(&self) -> bool {
+    pub(crate) fn is_next_deferred(&self) -> bool {
         Arc::strong_count(&self.sending) > 1 && !self.log_is_long.load(Ordering::Relaxed)
     }
 
     /// Returns the newest snapshot, if there is any.
     pub(crate) fn newest(&self) -> Option<Snapshot> {
-        self.newest.lock().as_ref().map(Kept::snapshot)
+        self.newest.lock().as_ref().map(StoredSnapshot::snapshot)
     }
 
     /// Returns the last log index that the newest snapshot covers, or 0 if there is no snapshot.
@@ -198,11 +198,11 @@ impl SnapshotStore {
             applied.index() >= applied_before,
             "a checkpoint begins with a flush of everything applied"
         );
-        let known = self.newest_kept();
+        let known = self.newest_stored();
         let known = known
             .as_ref()
             .map(|kept| (kept.path.as_path(), &kept.manifest));
-        let manifest = Manifest::describe(&path, &names, &applied, known)?;
+        let manifest = SnapshotManifest::describe(&path, &names, &applied, known)?;
         for name in &names {
             sync_file(&path.join(name))?;
         }
@@ -229,7 +229,7 @@ impl SnapshotStore {
         from: &Path,
         verified: &[SnapshotFile],
     ) -> Result<(PathBuf, Vec<String>), StoreError> {
-        let manifest = Manifest::read(from)?;
+        let manifest = SnapshotManifest::read(from)?;
         if manifest.meta != *meta {
             let what = format!("it covers {}, not {meta}", manifest.meta);
             return Err(StoreError::snapshot(from, what));
@@ -314,18 +314,18 @@ impl SnapshotStore {
     }
 
     /// Returns the progress counter for incoming snapshots.
-    pub(crate) fn progress(&self) -> &Progress {
+    pub(crate) fn progress(&self) -> &SnapshotProgress {
         &self.progress
     }
 
     /// Returns the manifest and path of the newest snapshot, if there is any.
-    pub(crate) fn newest_kept(&self) -> Option<Kept> {
+    pub(crate) fn newest_stored(&self) -> Option<StoredSnapshot> {
         self.newest.lock().clone()
     }
 
     /// Links or copies the snapshot in the external directory `from` into `snapshots/copying`, and returns the new
     /// path.
-    fn copy(&self, from: &Path, manifest: &Manifest) -> Result<PathBuf, StoreError> {
+    fn copy(&self, from: &Path, manifest: &SnapshotManifest) -> Result<PathBuf, StoreError> {
         let path = self.directory.join(COPYING);
         remove_directory(&path)?;
         make_directory(&path)?;
@@ -342,7 +342,11 @@ impl SnapshotStore {
     ///
     /// The snapshot at `path` is deleted instead if the existing snapshot covers more of the log, or covers the same
     /// entries with the same table files.
-    fn keep(&self, path: PathBuf, manifest: Manifest) -> Result<Kept, StoreError> {
+    fn keep(
+        &self,
+        path: PathBuf,
+        manifest: SnapshotManifest,
+    ) -> Result<StoredSnapshot, StoreError> {
         let mut newest = self.newest.lock();
         let name = match newest.as_ref() {
             Some(kept) if kept.manifest.index() >= manifest.index() => {
@@ -356,7 +360,7 @@ impl SnapshotStore {
         };
         let place = self.directory.join(name);
         rename(&path, &place)?;
-        let kept = Kept {
+        let kept = StoredSnapshot {
             manifest,
             path: place,
         };
@@ -377,7 +381,7 @@ pub(crate) fn remove_leftovers(directory: &Path) -> Result<(), StoreError> {
         }
     }
     // Fail here if the newest snapshot's manifest is corrupt, so that the older snapshots are not deleted.
-    Kept::newest_in(directory)?;
+    StoredSnapshot::newest_in(directory)?;
     remove_older(directory)
 }
 
@@ -399,7 +403,7 @@ fn finished_in(directory: &Path) -> Result<Vec<String>, StoreError> {
 }
 
 /// Returns the directory name for a snapshot. The names sort by log index.
-fn name_of(manifest: &Manifest) -> String {
+fn name_of(manifest: &SnapshotManifest) -> String {
     let term = manifest
         .meta
         .last_log_id
@@ -409,7 +413,7 @@ fn name_of(manifest: &Manifest) -> String {
 
 /// Returns the directory name for a snapshot that replaces `kept` at the same log index. A numeric suffix makes the new
 /// name sort after the old name.
-fn name_after(kept: &Kept) -> String {
+fn name_after(kept: &StoredSnapshot) -> String {
     let number = kept.path.extension().and_then(|number| number.to_str());
     let number: u64 = number.and_then(|number| number.parse().ok()).unwrap_or(0);
     format!("{}.{:010}", name_of(&kept.manifest), number + 1)

@@ -6,11 +6,11 @@
 use crate::disk::{Disk, FileDisk};
 use crate::error::{LogError, StoreError};
 use crate::log::Log;
-use crate::raft_log::{APPEND_BYTES, decode_record, last_of, log_id_at};
-use crate::snapshot::Kept;
+use crate::raft_log::{APPEND_BYTES, decode_record, last_log_id_of, log_id_at};
+use crate::snapshot::StoredSnapshot;
 use crate::store::directory::{StateDirectory, link_or_copy, list, make_directory, sync_directory};
 use crate::store::engine::{Engine, EngineFactory};
-use crate::store::meta::{self, Applied};
+use crate::store::meta::{self, AppliedMeta};
 use crate::store::{codec, keys};
 use crate::types::{Entry, EntryPayload, LogId, Membership};
 use ordo_core::{Incarnation, Key, Row};
@@ -23,12 +23,12 @@ pub struct StoppedStorage {
     log: Log,
     /// The last applied entry and membership of the stored state, or of the newest snapshot if a crash interrupted that
     /// snapshot's installation.
-    applied: Applied,
+    applied: AppliedMeta,
     last: Option<LogId>,
     incarnation: Incarnation,
     /// The directory of the state's table files, or `None` if the state is in an engine other than RocksDB.
     state: Option<PathBuf>,
-    snapshot: Option<Kept>,
+    snapshot: Option<StoredSnapshot>,
 }
 
 impl StoppedStorage {
@@ -37,7 +37,7 @@ impl StoppedStorage {
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
-        let disk = FileDisk::to_read(data_dir.join("log"));
+        let disk = FileDisk::read_only(data_dir.join("log"));
         let (engine, state) = StateDirectory::open_current_to_read(&data_dir.join("state"))?;
         let name = state.display().to_string();
         Ok(Self {
@@ -63,7 +63,7 @@ impl StoppedStorage {
         let log = Log::open_to_read(disk)?;
         let snapshots = data_dir.join("snapshots");
         let snapshot = if snapshots.exists() {
-            Kept::newest_in(&snapshots)?
+            StoredSnapshot::newest_in(&snapshots)?
         } else {
             None
         };
@@ -181,7 +181,7 @@ impl StoppedStorage {
 /// conflicting entry at that index. See [`RaftLog::drop_replaced`](crate::RaftLog::drop_replaced) for how such a
 /// conflict arises.
 fn last_valid(log: &Log, applied: Option<LogId>) -> Result<Option<LogId>, LogError> {
-    let last = last_of(log)?;
+    let last = last_log_id_of(log)?;
     let Some(applied) = applied else {
         return Ok(last);
     };

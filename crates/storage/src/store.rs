@@ -32,16 +32,16 @@ pub(crate) mod warm;
 mod write;
 mod write_buffer;
 
-use crate::driver::Driver;
+use crate::driver::WorkDriver;
 use crate::error::StoreError;
 use crate::snapshot::SnapshotStore;
 use crate::types::LogId;
 use backend::Backend;
 use cache::BodyCache;
 use directory::StateDirectory;
-use engine::{Engine, EngineFactory, Sizes};
+use engine::{Engine, EngineFactory, EngineSizes};
 use load::StateRows;
-use meta::Applied;
+use meta::AppliedMeta;
 use ordo_core::{Key, Row, State};
 use parking_lot::{Mutex, RwLock};
 use std::fmt;
@@ -109,19 +109,19 @@ type OnFailure = Box<dyn FnOnce(&StoreError) + Send>;
 /// The first disk failure is permanent: it is reported to the `on_failure` callback, and every later write is refused.
 #[derive(Clone)]
 pub struct StateStore {
-    inner: Arc<Inner>,
+    inner: Arc<StoreInner>,
 }
 
-struct Inner {
+struct StoreInner {
     backend: Arc<Backend>,
     /// The current engine, behind its write buffer. Readers hold the lock during a read, so that a store which a
     /// snapshot has replaced is not closed while in use.
     engine: RwLock<Arc<WriteBuffer>>,
     cache: Mutex<BodyCache>,
-    applied: Mutex<Applied>,
+    applied: Mutex<AppliedMeta>,
     /// The last entry whose changes have all been written to the store, including those to the in-memory state. A flush
     /// makes the store durable up to this entry.
-    saved: Mutex<Applied>,
+    saved: Mutex<AppliedMeta>,
     flushed_index: AtomicU64,
     changed_index: AtomicU64,
     failure: OnceLock<StoreError>,
@@ -187,7 +187,7 @@ impl StateStore {
         let engine = backend.open_current()?;
         let applied = meta::read(engine.engine(), &backend.name())?;
         Ok(Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(StoreInner {
                 backend,
                 engine: RwLock::new(engine),
                 cache: Mutex::new(BodyCache::new(options.cache_bytes_max)),
@@ -214,7 +214,7 @@ impl StateStore {
 
     /// Returns the last applied log id and membership.
     #[must_use]
-    pub fn applied(&self) -> Applied {
+    pub fn applied(&self) -> AppliedMeta {
         self.inner.applied.lock().clone()
     }
 
@@ -240,7 +240,7 @@ impl StateStore {
         self.inner.changed_index.load(Ordering::Acquire)
     }
 
-    pub(crate) fn changed_at(&self, index: u64) {
+    pub(crate) fn set_changed_index(&self, index: u64) {
         self.inner.changed_index.store(index, Ordering::Release);
     }
 
@@ -268,7 +268,7 @@ impl StateStore {
     #[must_use]
     pub fn stats(&self) -> StoreStats {
         let buffer = self.engine();
-        let Sizes {
+        let EngineSizes {
             tables,
             written,
             compacted,
@@ -285,7 +285,7 @@ impl StateStore {
 
     /// Returns whether this store's long-running work uses threads or tasks.
     #[must_use]
-    pub fn driver(&self) -> Driver {
+    pub fn driver(&self) -> WorkDriver {
         self.inner.backend.driver()
     }
 
@@ -297,13 +297,13 @@ impl StateStore {
     fn load_from(&self, engine: &dyn Engine) -> Result<State, StoreError> {
         let progress = self.inner.snapshots.progress();
         let mut rows = StateRows::new(engine.scan(), self.inner.backend.name());
-        let state = State::load_evicted(&mut rows.by_ref().inspect(|_| progress.made(1)));
+        let state = State::load_evicted(&mut rows.by_ref().inspect(|_| progress.add(1)));
         rows.finish()?;
         state.map_err(|error| self.inner.backend.damage(error.to_string()))
     }
 
     /// Records that the entries up to `index` are now durable in the store.
-    fn flushed_through(&self, index: u64) {
+    fn advance_flushed_index(&self, index: u64) {
         self.inner.flushed_index.fetch_max(index, Ordering::AcqRel);
     }
 
@@ -318,7 +318,7 @@ impl StateStore {
     }
 
     /// Runs `run` unless the store has already failed. An error from `run` permanently fails the store.
-    pub(crate) fn checked<T>(
+    pub(crate) fn run_checked<T>(
         &self,
         run: impl FnOnce() -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {

@@ -347,7 +347,7 @@ fn deliveries() -> impl Strategy<Value = Command> {
             })
         },
     );
-    let owner = (uuid(), ".{0,8}").prop_map(|(id, name)| ordo_core::Holder {
+    let owner = (uuid(), ".{0,8}").prop_map(|(id, name)| ordo_core::GrantHolder {
         consumer: ConsumerId(id),
         name,
     });
@@ -532,7 +532,7 @@ fn decisions() -> impl Strategy<Value = Command> {
             };
             Command::RepairMessages(Box::new(RepairMessages {
                 key: MessageKey::new(b"P1"),
-                mends: Some(DestinationNumber(0)),
+                gap_destination: Some(DestinationNumber(0)),
                 interface,
                 id: "id".to_owned(),
                 preview: "digest".to_owned(),
@@ -623,7 +623,7 @@ fn decisions() -> impl Strategy<Value = Command> {
                 abandoned_through: Sequence(6),
                 extension: ordo_core::ReplyChangesExtension {
                     receiver_hash: Some(id),
-                    habits: ordo_core::Habits {
+                    habits: ordo_core::ReplyHabits {
                         is_replying_set: Some(false),
                         answers_acks: Some(true),
                         ..Default::default()
@@ -717,7 +717,7 @@ fn orders() -> impl Strategy<Value = Command> {
                 digest: Digest(digest),
                 payload,
                 headers,
-                by_hand,
+                by_operator: by_hand,
                 fingerprint: Default::default(),
                 lookup: ordo_core::Lookup::Absent,
             })
@@ -727,7 +727,7 @@ fn orders() -> impl Strategy<Value = Command> {
         Command::AbandonOrder(AbandonOrder {
             interface,
             order,
-            by_hand,
+            by_operator: by_hand,
         })
     });
     let expire =
@@ -1071,7 +1071,7 @@ fn text(command: &Command) -> String {
             c.digest,
             c.payload,
             pairs(&c.headers),
-            c.by_hand
+            c.by_operator
         ),
         Command::ChangeAccess(c) => {
             let hashes = match &c.change {
@@ -1123,7 +1123,7 @@ proptest! {
 
     #[test]
     fn any_bytes_are_read_as_by_prost(entry in entry(), damage in damage()) {
-        for message in damage.of(encode(&entry)[1..].to_vec()) {
+        for message in damage.apply_to(encode(&entry)[1..].to_vec()) {
             let mut bytes = vec![ENTRY_VERSION];
             bytes.extend_from_slice(&message);
             let read = decode(bytes.into());

@@ -28,7 +28,7 @@ pub fn damage() -> impl Strategy<Value = Damage> {
 impl Damage {
     /// Returns three variants of `message`: with the field changes applied, with those changes and a flipped bit, and
     /// with those changes and truncated.
-    pub fn of(&self, mut message: Vec<u8>) -> [Vec<u8>; 3] {
+    pub fn apply_to(&self, mut message: Vec<u8>) -> [Vec<u8>; 3] {
         for change in &self.changes {
             message = changed(&message, &change.path, change).unwrap_or(message);
         }

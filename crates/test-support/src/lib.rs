@@ -35,4 +35,4 @@ pub mod waiting;
 #[cfg(feature = "storage")]
 pub use mem_disk::MemDisk;
 #[cfg(feature = "storage")]
-pub use memory_state::{Flawed, MemoryRows, MemoryState};
+pub use memory_state::{FlawedOperation, MemoryRows, MemoryState};

@@ -38,7 +38,7 @@ struct Content {
     dirty: BTreeSet<usize>,
     /// Sectors whose sync failed. They may or may not have reached the disk, and no later sync writes them, because
     /// Linux marks pages as clean after a failed writeback.
-    given_up: BTreeSet<usize>,
+    failed_to_sync: BTreeSet<usize>,
 }
 
 #[derive(Clone)]
@@ -120,7 +120,7 @@ impl MemDisk {
 
     /// Returns the directory as a process exit would leave it while the machine keeps running: all written data is
     /// visible, but unsynced data remains unsynced.
-    pub fn process_ends(&self) -> Self {
+    pub fn after_process_exit(&self) -> Self {
         let state = self.lock();
         let state = State {
             files: state.files.clone(),
@@ -163,7 +163,7 @@ impl MemDisk {
 impl Content {
     fn crash(&self, persists: &mut impl FnMut() -> bool) -> Self {
         let mut bytes = self.synced.clone();
-        for sector in self.dirty.union(&self.given_up) {
+        for sector in self.dirty.union(&self.failed_to_sync) {
             if !persists() {
                 continue;
             }
@@ -180,7 +180,7 @@ impl Content {
             synced: bytes.clone(),
             written: bytes,
             dirty: BTreeSet::new(),
-            given_up: BTreeSet::new(),
+            failed_to_sync: BTreeSet::new(),
         }
     }
 }
@@ -286,7 +286,7 @@ impl DiskFile for MemFile {
         content.written[start..end].copy_from_slice(data);
         for sector in start / SECTOR..end.div_ceil(SECTOR) {
             content.dirty.insert(sector);
-            content.given_up.remove(&sector);
+            content.failed_to_sync.remove(&sector);
         }
         spent
     }
@@ -312,7 +312,7 @@ impl DiskFile for MemFile {
         let mut state = self.disk.lock();
         if let Err(error) = state.spend() {
             let content = &mut state.files[self.file];
-            content.given_up.append(&mut content.dirty);
+            content.failed_to_sync.append(&mut content.dirty);
             return Err(error);
         }
         state.syncs += 1;

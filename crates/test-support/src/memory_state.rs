@@ -6,8 +6,8 @@
 
 use ordo_core::{Key, Mutation, Row};
 use ordo_storage::engine::{
-    Batch, Cursor, Engine, EngineFactory, OF_MEMORY, ReadJob, STATE_FROM, Sizes, decode_row,
-    encode_row, put_mutations,
+    Engine, EngineBatch, EngineCursor, EngineFactory, EngineSizes, IN_MEMORY_KINDS, ReadJob,
+    STATE_FROM, decode_row, encode_row, put_mutations,
 };
 use ordo_storage::{StateHasher, StoreError, decode_key};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -54,7 +54,7 @@ impl MemoryRows {
     }
 }
 
-impl Batch for MemoryRows {
+impl EngineBatch for MemoryRows {
     fn put(&mut self, key: &[u8], value: &[u8]) {
         self.digest ^= digest_of(key, value);
         if let Some(old) = self.rows.insert(key.to_vec(), value.to_vec()) {
@@ -84,7 +84,7 @@ impl Batch for MemoryRows {
 /// Returns one row's contribution to the store's XOR digest. Raft metadata and the rows that mirror the in-memory state
 /// contribute 0, because replicas write them at different times.
 fn digest_of(key: &[u8], value: &[u8]) -> u128 {
-    if key < STATE_FROM || OF_MEMORY.contains(&key[0]) {
+    if key < STATE_FROM || IN_MEMORY_KINDS.contains(&key[0]) {
         return 0;
     }
     let mut hasher = StateHasher::new();
@@ -98,19 +98,19 @@ pub struct MemoryState {
     flushed: Arc<Mutex<MemoryRows>>,
     /// The digest of the currently open store, including unflushed rows.
     digest: Arc<Mutex<u128>>,
-    flaw: Option<(Flawed, Flaw)>,
-    change: Option<Change>,
+    flaw: Option<(FlawedOperation, RowSelector)>,
+    change: Option<RowCorruption>,
 }
 
 /// A predicate that selects the rows affected by an injected storage bug.
-type Flaw = fn(&Key) -> bool;
+type RowSelector = fn(&Key) -> bool;
 
 /// A function that corrupts a row as the row is written to a snapshot.
-type Change = fn(&mut Row);
+type RowCorruption = fn(&mut Row);
 
 /// The store operation that an injected bug affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flawed {
+pub enum FlawedOperation {
     /// Flushes omit the selected rows, so a crash loses them.
     Flushes,
     /// Flushes keep the previously flushed value of the selected rows.
@@ -140,7 +140,7 @@ impl MemoryState {
     /// Creates an empty store in which the operation `what` mishandles the rows that `flaw` selects, to test that the
     /// checks detect the bug.
     #[must_use]
-    pub fn flawed(what: Flawed, flaw: fn(&Key) -> bool) -> Self {
+    pub fn flawed(what: FlawedOperation, flaw: fn(&Key) -> bool) -> Self {
         Self {
             flaw: Some((what, flaw)),
             ..Self::default()
@@ -150,7 +150,7 @@ impl MemoryState {
     /// Creates an empty store that applies `change` to every row written to a snapshot, to test that the checks detect
     /// the corruption.
     #[must_use]
-    pub fn changed(change: fn(&mut Row)) -> Self {
+    pub fn with_corrupt_snapshots(change: fn(&mut Row)) -> Self {
         Self {
             change: Some(change),
             ..Self::default()
@@ -175,7 +175,7 @@ impl MemoryState {
         }
     }
 
-    fn affects(&self, what: Flawed, key: &[u8]) -> bool {
+    fn affects(&self, what: FlawedOperation, key: &[u8]) -> bool {
         let flaw = self.flaw.filter(|(flawed, _)| *flawed == what);
         flaw.is_some_and(|(_, flaw)| decode_key(key).is_ok_and(|key| flaw(&key)))
     }
@@ -241,13 +241,13 @@ impl MemoryEngine {
     fn flush(&self) {
         let mut flushed = self.rows().clone();
         let mut last = self.flushed.flushed.lock();
-        let left_out = |key: &[u8]| self.flushed.affects(Flawed::Flushes, key);
-        let left_as_it_was = |key: &[u8]| self.flushed.affects(Flawed::Updates, key);
+        let left_out = |key: &[u8]| self.flushed.affects(FlawedOperation::Flushes, key);
+        let left_as_it_was = |key: &[u8]| self.flushed.affects(FlawedOperation::Updates, key);
         flushed
             .rows
             .retain(|key, _| !left_out(key) && !left_as_it_was(key));
         for (key, value) in std::mem::take(&mut *last).rows {
-            if left_as_it_was(&key) || self.flushed.affects(Flawed::Deletions, &key) {
+            if left_as_it_was(&key) || self.flushed.affects(FlawedOperation::Deletions, &key) {
                 flushed.rows.entry(key).or_insert(value);
             }
         }
@@ -256,8 +256,8 @@ impl MemoryEngine {
 }
 
 impl Engine for MemoryEngine {
-    fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
-        if matches!(self.flushed.flaw, Some((Flawed::Reads, _))) {
+    fn write(&self, fill: &mut dyn FnMut(&mut dyn EngineBatch)) -> Result<(), StoreError> {
+        if matches!(self.flushed.flaw, Some((FlawedOperation::Reads, _))) {
             *self.stale.lock() = Some(self.rows().clone());
         }
         fill(&mut *self.rows.write());
@@ -265,7 +265,7 @@ impl Engine for MemoryEngine {
         Ok(())
     }
 
-    fn is_buffered(&self, fill: &mut dyn FnMut(&mut dyn Batch)) {
+    fn on_buffered(&self, fill: &mut dyn FnMut(&mut dyn EngineBatch)) {
         let mut buffered = self.buffered.lock();
         let rows = buffered.get_or_insert_with(|| self.rows().clone());
         fill(rows);
@@ -274,12 +274,14 @@ impl Engine for MemoryEngine {
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         Ok(match &*self.stale.lock() {
-            Some(stale) if self.flushed.affects(Flawed::Reads, key) => stale.rows.get(key).cloned(),
+            Some(stale) if self.flushed.affects(FlawedOperation::Reads, key) => {
+                stale.rows.get(key).cloned()
+            }
             _ => self.rows().rows.get(key).cloned(),
         })
     }
 
-    fn cursor(&self) -> Box<dyn Cursor + '_> {
+    fn cursor(&self) -> Box<dyn EngineCursor + '_> {
         Box::new(MemoryCursor {
             rows: self.rows(),
             at: None,
@@ -289,7 +291,7 @@ impl Engine for MemoryEngine {
     fn checkpoint(&self, directory: &Path) -> Result<(), StoreError> {
         fs::create_dir(directory).map_err(io_error("create", directory))?;
         let mut bytes = Vec::new();
-        let left_out = |key: &[u8]| self.flushed.affects(Flawed::Snapshots, key);
+        let left_out = |key: &[u8]| self.flushed.affects(FlawedOperation::Snapshots, key);
         for (key, value) in self.rows().rows.iter().filter(|(key, _)| !left_out(key)) {
             let value = self.flushed.in_snapshot(key, value);
             for part in [key.as_slice(), &value] {
@@ -309,7 +311,7 @@ impl Engine for MemoryEngine {
         then();
     }
 
-    fn take_over(&self) {
+    fn activate(&self) {
         let rows = self.rows();
         *self.flushed.flushed.lock() = rows.clone();
         *self.flushed.digest.lock() = rows.digest;
@@ -317,16 +319,16 @@ impl Engine for MemoryEngine {
 
     fn retire(&self) {}
 
-    fn sizes(&self) -> Sizes {
+    fn sizes(&self) -> EngineSizes {
         let rows = self.rows();
         let tables = rows
             .rows
             .iter()
             .map(|(key, value)| (key.len() + value.len()) as u64)
             .sum();
-        Sizes {
+        EngineSizes {
             tables,
-            ..Sizes::default()
+            ..EngineSizes::default()
         }
     }
 }
@@ -359,7 +361,7 @@ struct MemoryCursor<'a> {
     at: Option<Vec<u8>>,
 }
 
-impl Cursor for MemoryCursor<'_> {
+impl EngineCursor for MemoryCursor<'_> {
     fn seek(&mut self, key: &[u8]) {
         self.at = self
             .rows

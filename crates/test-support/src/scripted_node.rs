@@ -29,12 +29,12 @@ pub async fn within<T>(what: impl Future<Output = T>) -> T {
 }
 
 /// The server side of one bidirectional stream, driven by the test. `Q` is the request type and `R` the response type.
-pub struct Session<Q, R> {
+pub struct ScriptedStream<Q, R> {
     requests: Streaming<Q>,
     responses: mpsc::UnboundedSender<Result<R, Status>>,
 }
 
-impl<Q, R> Session<Q, R> {
+impl<Q, R> ScriptedStream<Q, R> {
     /// Returns the client's next frame.
     pub async fn next(&mut self) -> Q {
         within(self.requests.message())
@@ -59,17 +59,17 @@ impl<Q, R> Session<Q, R> {
     }
 }
 
-pub type Ingest = Session<IngestRequest, IngestResponse>;
-pub type Work = Session<WorkRequest, WorkResponse>;
-pub type Deliver = Session<DeliverRequest, DeliverResponse>;
+pub type Ingest = ScriptedStream<IngestRequest, IngestResponse>;
+pub type Work = ScriptedStream<WorkRequest, WorkResponse>;
+pub type Deliver = ScriptedStream<DeliverRequest, DeliverResponse>;
 
 /// The server side of one watch stream, driven by the test.
-pub struct Watching {
+pub struct ScriptedWatch {
     pub request: WatchRequest,
     responses: mpsc::UnboundedSender<Result<WatchResponse, Status>>,
 }
 
-impl Watching {
+impl ScriptedWatch {
     pub fn send(&self, response: WatchResponse) {
         self.responses.send(Ok(response)).unwrap();
     }
@@ -81,7 +81,7 @@ impl Watching {
 
 /// Settings that determine how the fake node responds to calls and new streams, and a record of the requests so far.
 #[derive(Default)]
-pub struct Script {
+pub struct NodeScript {
     /// If set, every call and every new stream fails with this error.
     pub refuses: Option<Failure>,
     /// Errors for the next calls of the admin service. Each is used once, starting from the end.
@@ -108,29 +108,29 @@ pub struct Script {
 
 #[derive(Clone)]
 struct Services {
-    script: Arc<Mutex<Script>>,
+    script: Arc<Mutex<NodeScript>>,
     ingest: mpsc::UnboundedSender<Ingest>,
     work: mpsc::UnboundedSender<Work>,
     deliver: mpsc::UnboundedSender<Deliver>,
-    watch: mpsc::UnboundedSender<Watching>,
+    watch: mpsc::UnboundedSender<ScriptedWatch>,
 }
 
 /// A fake node that listens on loopback. Dropping it stops the server and closes all connections.
-pub struct Node {
+pub struct ScriptedNode {
     pub address: String,
-    script: Arc<Mutex<Script>>,
+    script: Arc<Mutex<NodeScript>>,
     ingest: mpsc::UnboundedReceiver<Ingest>,
     work: mpsc::UnboundedReceiver<Work>,
     deliver: mpsc::UnboundedReceiver<Deliver>,
-    watch: mpsc::UnboundedReceiver<Watching>,
+    watch: mpsc::UnboundedReceiver<ScriptedWatch>,
     stop: Arc<Notify>,
 }
 
-impl Node {
+impl ScriptedNode {
     pub async fn start() -> Self {
-        let script = Script {
+        let script = NodeScript {
             dedup_messages: 1000,
-            ..Script::default()
+            ..NodeScript::default()
         };
         let script = Arc::new(Mutex::new(script));
         let (ingest_in, ingest) = mpsc::unbounded_channel();
@@ -182,7 +182,7 @@ impl Node {
         Cluster::connect([self.address.clone()]).unwrap()
     }
 
-    pub fn script<T>(&self, change: impl FnOnce(&mut Script) -> T) -> T {
+    pub fn script<T>(&self, change: impl FnOnce(&mut NodeScript) -> T) -> T {
         change(&mut self.script.lock().unwrap())
     }
 
@@ -198,12 +198,12 @@ impl Node {
         within(self.deliver.recv()).await.unwrap()
     }
 
-    pub async fn watch(&mut self) -> Watching {
+    pub async fn watch(&mut self) -> ScriptedWatch {
         within(self.watch.recv()).await.unwrap()
     }
 }
 
-impl Drop for Node {
+impl Drop for ScriptedNode {
     fn drop(&mut self) {
         self.stop.notify_one();
     }
@@ -264,12 +264,12 @@ impl Services {
 
     fn open<Q, R>(
         &self,
-        to: &mpsc::UnboundedSender<Session<Q, R>>,
+        to: &mpsc::UnboundedSender<ScriptedStream<Q, R>>,
         request: Request<Streaming<Q>>,
     ) -> Result<Response<UnboundedReceiverStream<Result<R, Status>>>, Status> {
         self.admit()?;
         let (responses, stream) = mpsc::unbounded_channel();
-        let _ = to.send(Session {
+        let _ = to.send(ScriptedStream {
             requests: request.into_inner(),
             responses,
         });
@@ -337,7 +337,7 @@ impl WatchService for Services {
         self.admit()?;
         let (responses, stream) = mpsc::unbounded_channel();
         let request = request.into_inner();
-        let _ = self.watch.send(Watching { request, responses });
+        let _ = self.watch.send(ScriptedWatch { request, responses });
         Ok(self.respond(UnboundedReceiverStream::new(stream)))
     }
 }

@@ -14,7 +14,7 @@ pub const MESSAGES: u64 = 100;
 const PAYLOAD: &[u8] = &[b'x'; 250];
 
 /// A generator of log entries. Each entry's log index equals the `n` of its position, and no command is ever refused.
-pub struct Traffic {
+pub struct TrafficGenerator {
     interfaces: u64,
     stages: u8,
     entries: u64,
@@ -22,7 +22,7 @@ pub struct Traffic {
     pub messages: u64,
 }
 
-impl Traffic {
+impl TrafficGenerator {
     /// Creates a generator for `interfaces` interfaces with `stages` stages each. Also returns the first entry, which
     /// creates the interfaces and grants their destinations.
     pub fn over(interfaces: u64, stages: u8) -> (Self, Entry) {

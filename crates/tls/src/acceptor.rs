@@ -1,14 +1,14 @@
 //! The server side of a TLS handshake.
 
 use crate::certificate::Certificate;
-use crate::chain::Purpose;
+use crate::chain::CertificatePurpose;
 use crate::connector::FilesOnDisk;
-use crate::error::{Cause, HandshakeError, LoadError};
-use crate::files::{Material, provider};
-use crate::reload::{FileStatus, Reload, Reloading};
+use crate::error::{HandshakeError, HandshakeFailureCause, LoadError};
+use crate::files::{TlsMaterial, provider};
+use crate::reload::{FileStatus, Reload, ReloadableConfig};
 use crate::settings::{Mode, Protocol, Settings};
-use crate::verifier::Verifier;
-use crate::{HANDSHAKE_WITHIN, Io};
+use crate::verifier::CertificateVerifier;
+use crate::{HANDSHAKE_TIMEOUT, Io};
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
@@ -29,11 +29,11 @@ const LINGER_BYTES: u64 = 256 * 1024;
 pub const NEEDS_TLS: &str = "this port requires TLS";
 
 /// Accepts TLS on one listener.
-pub struct Acceptor(Reloading<ServerConfig>);
+pub struct Acceptor(ReloadableConfig<ServerConfig>);
 
 /// The security of an accepted connection: whether the client used TLS, and with which certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Session {
+pub struct AcceptedSecurity {
     /// True if the connection uses TLS, and false for plaintext.
     pub is_tls: bool,
     /// The client's verified certificate, if the client presented one.
@@ -47,7 +47,13 @@ impl Acceptor {
     /// # Errors
     /// A file is missing or cannot be used.
     pub fn new(settings: Settings, protocol: Protocol) -> Result<Self, LoadError> {
-        Reloading::new(settings, protocol, Purpose::Server, server_config).map(Self)
+        ReloadableConfig::new(
+            settings,
+            protocol,
+            CertificatePurpose::Server,
+            server_config,
+        )
+        .map(Self)
     }
 
     /// Returns the settings with which the acceptor was created.
@@ -70,31 +76,34 @@ impl Acceptor {
     ///
     /// # Errors
     /// The handshake failed.
-    pub async fn accept(&self, io: impl Io) -> Result<(Box<dyn Io>, Session), HandshakeError> {
+    pub async fn accept(
+        &self,
+        io: impl Io,
+    ) -> Result<(Box<dyn Io>, AcceptedSecurity), HandshakeError> {
         // A one-byte buffer is enough to peek at the first byte, and later reads bypass it once it is empty.
         let mut io = BufReader::with_capacity(1, io);
         if self.settings().mode != Mode::Required && !begins_tls(&mut io).await? {
-            return Ok((Box::new(io), Session::default()));
+            return Ok((Box::new(io), AcceptedSecurity::default()));
         }
-        let handshake = timeout(HANDSHAKE_WITHIN, self.handshake(io)).await;
+        let handshake = timeout(HANDSHAKE_TIMEOUT, self.handshake(io)).await;
         handshake.unwrap_or_else(|_| Err(HandshakeError::stalled()))
     }
 
     async fn handshake(
         &self,
         mut io: BufReader<impl Io>,
-    ) -> Result<(Box<dyn Io>, Session), HandshakeError> {
+    ) -> Result<(Box<dyn Io>, AcceptedSecurity), HandshakeError> {
         if !begins_tls(&mut io).await? {
             close_with(io, &plaintext_refusal(self.0.protocol)).await;
             let text = "the client sent plaintext to a TLS port";
-            return Err(HandshakeError::new(Cause::Plaintext, text));
+            return Err(HandshakeError::new(HandshakeFailureCause::Plaintext, text));
         }
         let accept = TlsAcceptor::from(self.0.config()).accept(io);
         match accept.into_fallible().await {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates();
                 let certificate = Certificate::presented(chain);
-                let session = Session {
+                let session = AcceptedSecurity {
                     is_tls: true,
                     certificate: certificate.map(Arc::new),
                 };
@@ -127,7 +136,7 @@ impl fmt::Debug for Acceptor {
 pub(crate) fn server_config(
     settings: &Settings,
     protocol: Protocol,
-    material: &Material,
+    material: &TlsMaterial,
 ) -> Result<ServerConfig, LoadError> {
     let Some((own, _)) = &material.own else {
         let text = "a TLS listener needs a certificate and its key";
@@ -138,7 +147,7 @@ pub(crate) fn server_config(
         .expect("the provider supports the default versions");
     let builder = match settings.client_certificate {
         Mode::Off => builder.with_no_client_auth(),
-        _ => builder.with_client_cert_verifier(Verifier::new(settings, material)?),
+        _ => builder.with_client_cert_verifier(CertificateVerifier::new(settings, material)?),
     };
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
     config.alpn_protocols = protocol.alpn();
@@ -152,7 +161,7 @@ async fn begins_tls(io: &mut BufReader<impl Io>) -> Result<bool, HandshakeError>
         Ok([first, ..]) => Ok(*first == HANDSHAKE_RECORD),
         _ => {
             let text = "the client closed the connection without sending anything";
-            Err(HandshakeError::new(Cause::Probe, text))
+            Err(HandshakeError::new(HandshakeFailureCause::Probe, text))
         }
     }
 }

@@ -22,14 +22,14 @@ pub(crate) const REVERSED: &str = "is a chain in reversed order: a CA comes firs
 
 /// The side of a handshake for which a certificate is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum CertificatePurpose {
     Server,
     Client,
 }
 
 /// A kind of defect for which a verifier may refuse a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum CertificateFlaw {
     Version1,
     WeakSignature,
     ShortKey,
@@ -46,8 +46,8 @@ pub(crate) enum Flaw {
 
 /// A flaw of one certificate in a chain.
 #[derive(Clone, Debug)]
-pub(crate) struct Finding {
-    pub(crate) flaw: Flaw,
+pub(crate) struct CertificateFinding {
+    pub(crate) flaw: CertificateFlaw,
     /// The faulty certificate's position in the path: 0 for the leaf, 1 for the leaf's issuer, and so on.
     pub(crate) depth: usize,
     /// A description of the flaw, worded to follow "the certificate", such as "is self-signed".
@@ -55,9 +55,9 @@ pub(crate) struct Finding {
 }
 
 /// A chain of parsed certificates, in the order in which they appear in a file or handshake.
-pub(crate) struct Chain<'a>(Vec<X509Certificate<'a>>);
+pub(crate) struct CertificateChain<'a>(Vec<X509Certificate<'a>>);
 
-impl<'a> Chain<'a> {
+impl<'a> CertificateChain<'a> {
     /// Parses DER certificates, skipping any that are invalid.
     pub(crate) fn parse(ders: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let parsed = ders.into_iter().map(X509Certificate::from_der);
@@ -100,7 +100,7 @@ impl<'a> Chain<'a> {
             let issuers = issuers.filter(|issuer| !is_self_signed(issuer));
             issuers.max_by_key(|issuer| {
                 (
-                    dates(issuer, now_ms).is_none(),
+                    validity_flaw(issuer, now_ms).is_none(),
                     ms(issuer.validity().not_after),
                 )
             })
@@ -112,26 +112,26 @@ impl<'a> Chain<'a> {
     /// Returns the flaws of all certificates on the path toward `roots`, when the chain is used for `purposes`.
     pub(crate) fn findings(
         &self,
-        purposes: &[Purpose],
+        purposes: &[CertificatePurpose],
         roots: Option<&RootCertStore>,
         now_ms: u64,
-    ) -> Vec<Finding> {
+    ) -> Vec<CertificateFinding> {
         let mut findings = Vec::new();
         for (depth, certificate) in self.path(roots, now_ms).into_iter().enumerate() {
             let mut flaws = weaknesses(certificate);
-            flaws.extend(dates(certificate, now_ms));
+            flaws.extend(validity_flaw(certificate, now_ms));
             flaws.extend(
                 purposes
                     .iter()
                     .filter_map(|wanted| purpose(certificate, *wanted)),
             );
             if depth == 0 {
-                flaws.extend(may_not_sign(certificate));
-                if purposes.contains(&Purpose::Server) {
-                    flaws.extend(only_common_name(certificate));
+                flaws.extend(key_usage_flaw(certificate));
+                if purposes.contains(&CertificatePurpose::Server) {
+                    flaws.extend(missing_san_flaw(certificate));
                 }
             }
-            findings.extend(flaws.into_iter().map(|(flaw, text)| Finding {
+            findings.extend(flaws.into_iter().map(|(flaw, text)| CertificateFinding {
                 flaw,
                 depth,
                 text: match depth {
@@ -162,7 +162,7 @@ impl<'a> Chain<'a> {
 
     /// Returns true if this chain has no intermediate CA, although the `previous` chain contained the one that issued
     /// this chain's leaf.
-    pub(crate) fn has_lost_issuer(&self, previous: &Chain<'_>, now_ms: u64) -> bool {
+    pub(crate) fn has_lost_issuer(&self, previous: &CertificateChain<'_>, now_ms: u64) -> bool {
         let [only] = self.path(None, now_ms)[..] else {
             return false;
         };
@@ -176,10 +176,10 @@ impl<'a> Chain<'a> {
         let of = |certificate: &X509Certificate<'_>| {
             let mut flaws = weaknesses(certificate);
             if !certificate.is_ca() {
-                flaws.extend(may_not_sign(certificate));
-                let may_serve = purpose(certificate, Purpose::Server).is_none();
+                flaws.extend(key_usage_flaw(certificate));
+                let may_serve = purpose(certificate, CertificatePurpose::Server).is_none();
                 if may_serve {
-                    flaws.extend(only_common_name(certificate));
+                    flaws.extend(missing_san_flaw(certificate));
                 }
             }
             let texts = flaws.into_iter().map(|(_, text)| format!("it {text}"));
@@ -194,7 +194,7 @@ impl<'a> Chain<'a> {
 }
 
 /// Joins the findings into one text, worded to follow "the certificate". Returns `None` if there are no findings.
-pub(crate) fn joined<'a>(findings: impl Iterator<Item = &'a Finding>) -> Option<String> {
+pub(crate) fn joined<'a>(findings: impl Iterator<Item = &'a CertificateFinding>) -> Option<String> {
     let texts: Vec<_> = findings.map(|finding| finding.text.as_str()).collect();
     (!texts.is_empty()).then(|| texts.join("; it also "))
 }
@@ -212,13 +212,13 @@ fn quoted(name: &impl ToString) -> String {
     format!("{name:?}")
 }
 
-fn weaknesses(certificate: &X509Certificate<'_>) -> Vec<(Flaw, String)> {
+fn weaknesses(certificate: &X509Certificate<'_>) -> Vec<(CertificateFlaw, String)> {
     const ONLY: &str = "which is accepted only in a pinned certificate or a trusted CA";
     let mut flaws = Vec::new();
     if certificate.version() != X509Version::V3 {
         let version = certificate.version().0.saturating_add(1);
         flaws.push((
-            Flaw::Version1,
+            CertificateFlaw::Version1,
             format!("has the format X.509 v{version} instead of v3, {ONLY}"),
         ));
     }
@@ -232,7 +232,7 @@ fn weaknesses(certificate: &X509Certificate<'_>) -> Vec<(Flaw, String)> {
     };
     if let Some(hash) = hash {
         flaws.push((
-            Flaw::WeakSignature,
+            CertificateFlaw::WeakSignature,
             format!("is signed with {hash} instead of SHA-256 or better, {ONLY}"),
         ));
     }
@@ -240,46 +240,55 @@ fn weaknesses(certificate: &X509Certificate<'_>) -> Vec<(Flaw, String)> {
         && let bits @ 1..RSA_BITS_MIN = key.key_size()
     {
         flaws.push((
-            Flaw::ShortKey,
+            CertificateFlaw::ShortKey,
             format!("has an RSA key of {bits} bits, and the minimum is {RSA_BITS_MIN}"),
         ));
     }
     flaws
 }
 
-fn dates(certificate: &X509Certificate<'_>, now_ms: u64) -> Option<(Flaw, String)> {
+fn validity_flaw(
+    certificate: &X509Certificate<'_>,
+    now_ms: u64,
+) -> Option<(CertificateFlaw, String)> {
     let validity = certificate.validity();
     let from_ms = ms(validity.not_before);
     let until_ms = ms(validity.not_after);
     if now_ms > until_ms {
-        return Some((Flaw::Expired, format!("expired at {}", date(until_ms))));
+        return Some((
+            CertificateFlaw::Expired,
+            format!("expired at {}", date(until_ms)),
+        ));
     }
     (now_ms < from_ms).then(|| {
         (
-            Flaw::NotYetValid,
+            CertificateFlaw::NotYetValid,
             format!("is not valid before {}", date(from_ms)),
         )
     })
 }
 
-fn purpose(certificate: &X509Certificate<'_>, purpose: Purpose) -> Option<(Flaw, String)> {
+fn purpose(
+    certificate: &X509Certificate<'_>,
+    purpose: CertificatePurpose,
+) -> Option<(CertificateFlaw, String)> {
     let usage = certificate.extended_key_usage().ok()??.value;
     let (is_allowed, name, task) = match purpose {
-        Purpose::Server => (usage.server_auth, "serverAuth", "accept"),
-        Purpose::Client => (usage.client_auth, "clientAuth", "open"),
+        CertificatePurpose::Server => (usage.server_auth, "serverAuth", "accept"),
+        CertificatePurpose::Client => (usage.client_auth, "clientAuth", "open"),
     };
     let text =
         || format!("lacks the extended key usage {name}, which is needed to {task} connections");
-    (!is_allowed).then(|| (Flaw::WrongPurpose, text()))
+    (!is_allowed).then(|| (CertificateFlaw::WrongPurpose, text()))
 }
 
-fn may_not_sign(certificate: &X509Certificate<'_>) -> Option<(Flaw, String)> {
+fn key_usage_flaw(certificate: &X509Certificate<'_>) -> Option<(CertificateFlaw, String)> {
     let usage = certificate.key_usage().ok()??.value;
     let text = "lacks the key usage digitalSignature, which Java and browsers require";
-    (!usage.digital_signature()).then(|| (Flaw::MayNotSign, text.to_owned()))
+    (!usage.digital_signature()).then(|| (CertificateFlaw::MayNotSign, text.to_owned()))
 }
 
-fn only_common_name(certificate: &X509Certificate<'_>) -> Option<(Flaw, String)> {
+fn missing_san_flaw(certificate: &X509Certificate<'_>) -> Option<(CertificateFlaw, String)> {
     let has_none = certificate.subject_alternative_name().ok()?.is_none();
-    has_none.then(|| (Flaw::OnlyCommonName, ONLY_COMMON_NAME.to_owned()))
+    has_none.then(|| (CertificateFlaw::OnlyCommonName, ONLY_COMMON_NAME.to_owned()))
 }

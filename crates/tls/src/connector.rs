@@ -1,13 +1,13 @@
 //! The client side of a TLS handshake.
 
 use crate::certificate::Certificate;
-use crate::chain::Purpose;
-use crate::error::{Cause, HandshakeError, LoadError};
-use crate::files::{Contents, Material, provider};
-use crate::reload::{FileStatus, Reload, Reloading};
+use crate::chain::CertificatePurpose;
+use crate::error::{HandshakeError, HandshakeFailureCause, LoadError};
+use crate::files::{PemContents, TlsMaterial, provider};
+use crate::reload::{FileStatus, Reload, ReloadableConfig};
 use crate::settings::{Protocol, Settings};
-use crate::verifier::Verifier;
-use crate::{HANDSHAKE_WITHIN, Io};
+use crate::verifier::CertificateVerifier;
+use crate::{HANDSHAKE_TIMEOUT, Io};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
@@ -21,14 +21,14 @@ use tokio_rustls::TlsConnector;
 
 /// How long a gRPC client waits after the handshake for the server's first frame, to detect a refused client
 /// certificate. Nodes send that frame immediately, but some proxies wait for the client to send first.
-const FIRST_FRAME_WITHIN: Duration = Duration::from_millis(300);
+const FIRST_FRAME_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Starts TLS on outgoing connections.
-pub struct Connector(Reloading<ClientConfig>);
+pub struct Connector(ReloadableConfig<ClientConfig>);
 
 /// The files of a [`Connector`], freshly read but not yet in use, so that the caller can try them before switching.
 pub struct FilesOnDisk {
-    pub(crate) contents: Contents,
+    pub(crate) contents: PemContents,
     /// A trial connector that uses the new files. `None` if the files are unchanged.
     pub renewed: Option<Connector>,
 }
@@ -39,7 +39,13 @@ impl Connector {
     /// # Errors
     /// A file is missing or cannot be used, or there is neither a CA nor a fingerprint.
     pub fn new(settings: Settings, protocol: Protocol) -> Result<Self, LoadError> {
-        Reloading::new(settings, protocol, Purpose::Client, client_config).map(Self)
+        ReloadableConfig::new(
+            settings,
+            protocol,
+            CertificatePurpose::Client,
+            client_config,
+        )
+        .map(Self)
     }
 
     /// Rereads and validates the files, without switching to them. This does blocking I/O.
@@ -47,7 +53,7 @@ impl Connector {
     /// # Errors
     /// A file is missing or cannot be used.
     pub fn read_files(&self) -> Result<FilesOnDisk, LoadError> {
-        let contents = Contents::read(&self.0.settings)?;
+        let contents = PemContents::read(&self.0.settings)?;
         let renewed = self.0.renewed(&contents)?.map(Self);
         Ok(FilesOnDisk { contents, renewed })
     }
@@ -77,18 +83,18 @@ impl Connector {
     ) -> Result<(Box<dyn Io>, Certificate), HandshakeError> {
         let server = ServerName::try_from(name.to_owned()).map_err(|_| {
             let text = format!("{name:?} is neither a DNS name nor an IP address");
-            HandshakeError::new(Cause::WrongName, text)
+            HandshakeError::new(HandshakeFailureCause::WrongName, text)
         })?;
         let connect = TlsConnector::from(self.0.config()).connect(server, io);
-        let connected = timeout(HANDSHAKE_WITHIN, connect).await;
+        let connected = timeout(HANDSHAKE_TIMEOUT, connect).await;
         let connected = connected.map_err(|_| HandshakeError::stalled())?;
-        let mut stream = connected.map_err(|error| self.failure(&error))?;
+        let mut stream = connected.map_err(|error| self.explain_failure(&error))?;
         // In TLS 1.3, the server's refusal of the client certificate arrives after the handshake, in place of the first
         // data.
         if self.0.protocol == Protocol::Grpc
-            && let Ok(Err(error)) = timeout(FIRST_FRAME_WITHIN, stream.fill_buf()).await
+            && let Ok(Err(error)) = timeout(FIRST_FRAME_TIMEOUT, stream.fill_buf()).await
         {
-            return Err(self.failure(&error));
+            return Err(self.explain_failure(&error));
         }
         let chain = stream.get_ref().1.peer_certificates();
         let certificate = Certificate::presented(chain);
@@ -98,7 +104,7 @@ impl Connector {
 
     /// Converts an I/O error into a handshake error. A TLS alert from the server does not say what is wrong with the
     /// client certificate, so that certificate's known flaws are appended.
-    fn failure(&self, error: &std::io::Error) -> HandshakeError {
+    fn explain_failure(&self, error: &std::io::Error) -> HandshakeError {
         let mut failure = HandshakeError::of_io(error);
         let inner = error
             .get_ref()
@@ -131,13 +137,13 @@ impl fmt::Debug for Connector {
 pub(crate) fn client_config(
     settings: &Settings,
     protocol: Protocol,
-    material: &Material,
+    material: &TlsMaterial,
 ) -> Result<ClientConfig, LoadError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default versions")
         .dangerous()
-        .with_custom_certificate_verifier(Verifier::new(settings, material)?);
+        .with_custom_certificate_verifier(CertificateVerifier::new(settings, material)?);
     let mut config = match &material.own {
         Some((own, _)) => {
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))))

@@ -28,7 +28,7 @@ impl LoadError {
 /// Why a handshake failed. A cause that concerns a certificate may refer to the certificate of either end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum Cause {
+pub enum HandshakeFailureCause {
     /// A certificate has expired.
     Expired,
     /// A certificate is not valid yet.
@@ -60,7 +60,7 @@ pub enum Cause {
     Other,
 }
 
-impl Cause {
+impl HandshakeFailureCause {
     /// All causes, so that the metrics can start each cause's counter at 0.
     pub const ALL: &[Self] = &[
         Self::Expired,
@@ -106,13 +106,13 @@ impl Cause {
 #[error("{HANDSHAKE_FAILED}: {text}")]
 pub struct HandshakeError {
     /// The category of the failure.
-    pub cause: Cause,
+    pub cause: HandshakeFailureCause,
     /// A human-readable description of the failure.
     pub text: String,
 }
 
 impl HandshakeError {
-    pub(crate) fn new(cause: Cause, text: impl Into<String>) -> Self {
+    pub(crate) fn new(cause: HandshakeFailureCause, text: impl Into<String>) -> Self {
         Self {
             cause,
             text: text.into(),
@@ -122,23 +122,23 @@ impl HandshakeError {
     /// Extracts a TLS failure that an I/O error wraps, if any. This is useful after the handshake too, because in TLS
     /// 1.3 a client learns only on its first read that its certificate was refused.
     #[must_use]
-    pub fn within(error: &io::Error) -> Option<Self> {
+    pub fn find_in(error: &io::Error) -> Option<Self> {
         let inner = error.get_ref()?;
         let own = inner.downcast_ref::<Self>().cloned();
         own.or_else(|| inner.downcast_ref().map(of_rustls))
     }
 
     pub(crate) fn of_io(error: &io::Error) -> Self {
-        Self::within(error).unwrap_or_else(|| {
+        Self::find_in(error).unwrap_or_else(|| {
             let text = format!("the other end closed the connection, or does not use TLS: {error}");
-            Self::new(Cause::Closed, text)
+            Self::new(HandshakeFailureCause::Closed, text)
         })
     }
 
     pub(crate) fn stalled() -> Self {
-        let seconds = crate::HANDSHAKE_WITHIN.as_secs();
+        let seconds = crate::HANDSHAKE_TIMEOUT.as_secs();
         let text = format!("the other end did not complete it within {seconds} s");
-        Self::new(Cause::Timeout, text)
+        Self::new(HandshakeFailureCause::Timeout, text)
     }
 
     /// Wraps the error so that a certificate verifier can return it through rustls, after which `of_rustls` recovers
@@ -163,25 +163,25 @@ pub(crate) fn of_rustls(error: &Error) -> HandshakeError {
         Error::InvalidCertificate(error) => return of_certificate(error),
         Error::AlertReceived(alert) => return of_alert(*alert),
         Error::NoCertificatesPresented => (
-            Cause::NoCertificate,
+            HandshakeFailureCause::NoCertificate,
             "the client presented no certificate, and this port requires one".to_owned(),
         ),
         Error::PeerIncompatible(detail) => (
-            Cause::NoCommonCipher,
+            HandshakeFailureCause::NoCommonCipher,
             format!("{NOTHING_IN_COMMON} ({detail:?})"),
         ),
         Error::NoApplicationProtocol => (
-            Cause::NoCommonCipher,
+            HandshakeFailureCause::NoCommonCipher,
             "no common application protocol (ALPN); check the port".to_owned(),
         ),
         Error::InvalidMessage(
             rustls::InvalidMessage::InvalidContentType
             | rustls::InvalidMessage::UnknownProtocolVersion,
         ) => (
-            Cause::Plaintext,
+            HandshakeFailureCause::Plaintext,
             "the other end responded in plaintext; TLS is not enabled on its port".to_owned(),
         ),
-        error => (Cause::Other, error.to_string()),
+        error => (HandshakeFailureCause::Other, error.to_string()),
     };
     HandshakeError::new(cause, text)
 }
@@ -189,40 +189,40 @@ pub(crate) fn of_rustls(error: &Error) -> HandshakeError {
 fn of_certificate(error: &CertificateError) -> HandshakeError {
     let (cause, text) = match error {
         CertificateError::ExpiredContext { not_after, .. } => (
-            Cause::Expired,
+            HandshakeFailureCause::Expired,
             format!("expired at {}", date(not_after.as_secs() * 1_000)),
         ),
-        CertificateError::Expired => (Cause::Expired, "has expired".to_owned()),
+        CertificateError::Expired => (HandshakeFailureCause::Expired, "has expired".to_owned()),
         CertificateError::NotValidYetContext { not_before, .. } => (
-            Cause::NotYetValid,
+            HandshakeFailureCause::NotYetValid,
             format!(
                 "is not valid before {}; check both clocks",
                 date(not_before.as_secs() * 1_000)
             ),
         ),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => (
-            Cause::UnknownCa,
+            HandshakeFailureCause::UnknownCa,
             "is self-signed or signed by an unknown CA".to_owned(),
         ),
-        CertificateError::Revoked => (Cause::Denied, "is denied by its serial number".to_owned()),
+        CertificateError::Revoked => (HandshakeFailureCause::Denied, "is denied by its serial number".to_owned()),
         CertificateError::ApplicationVerificationFailure => (
-            Cause::WrongName,
+            HandshakeFailureCause::WrongName,
             "has no node's name; only nodes may connect to the peer port".to_owned(),
         ),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => (
-            Cause::BadCertificate,
+            HandshakeFailureCause::BadCertificate,
             format!("has the wrong extended key usage: {error}"),
         ),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => (
-            Cause::BadCertificate,
+            HandshakeFailureCause::BadCertificate,
             "has an unsupported signature algorithm; allowed: RSA or ECDSA with SHA-256, SHA-384 or SHA-512, or Ed25519"
                 .to_owned(),
         ),
         CertificateError::Other(other) => match other.0.downcast_ref::<HandshakeError>() {
             Some(own) => return own.clone(),
-            None => (Cause::BadCertificate, format!("is invalid: {other}")),
+            None => (HandshakeFailureCause::BadCertificate, format!("is invalid: {other}")),
         },
-        error => (Cause::BadCertificate, format!("is invalid: {error}")),
+        error => (HandshakeFailureCause::BadCertificate, format!("is invalid: {error}")),
     };
     HandshakeError::new(cause, format!("{OTHER_CERTIFICATE} {text}"))
 }
@@ -230,41 +230,44 @@ fn of_certificate(error: &CertificateError) -> HandshakeError {
 fn of_alert(alert: AlertDescription) -> HandshakeError {
     let (cause, text) = match alert {
         AlertDescription::CertificateExpired => (
-            Cause::Expired,
+            HandshakeFailureCause::Expired,
             "says that our certificate has expired or is not valid yet",
         ),
         AlertDescription::UnknownCA => (
-            Cause::UnknownCa,
+            HandshakeFailureCause::UnknownCa,
             "says that our certificate is signed by an unknown CA",
         ),
-        AlertDescription::CertificateRevoked => (Cause::Denied, "has denied our certificate"),
-        AlertDescription::CertificateRequired => {
-            (Cause::NoCertificate, "requires a client certificate")
+        AlertDescription::CertificateRevoked => {
+            (HandshakeFailureCause::Denied, "has denied our certificate")
         }
+        AlertDescription::CertificateRequired => (
+            HandshakeFailureCause::NoCertificate,
+            "requires a client certificate",
+        ),
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::DecryptError => (
-            Cause::BadCertificate,
+            HandshakeFailureCause::BadCertificate,
             "does not accept our certificate; its log has the reason",
         ),
         AlertDescription::AccessDenied => (
-            Cause::BadCertificate,
+            HandshakeFailureCause::BadCertificate,
             "does not accept our certificate on this port; a node's peer port is only for other nodes",
         ),
         AlertDescription::HandshakeFailure => (
-            Cause::NoCommonCipher,
+            HandshakeFailureCause::NoCommonCipher,
             "has no common cipher with us, or requires a client certificate",
         ),
         AlertDescription::ProtocolVersion | AlertDescription::InsufficientSecurity => (
-            Cause::NoCommonCipher,
+            HandshakeFailureCause::NoCommonCipher,
             "has no common cipher or protocol version with us",
         ),
         AlertDescription::NoApplicationProtocol => (
-            Cause::NoCommonCipher,
+            HandshakeFailureCause::NoCommonCipher,
             "speaks another application protocol; check the port",
         ),
-        _ => (Cause::Other, "ended it"),
+        _ => (HandshakeFailureCause::Other, "ended it"),
     };
     HandshakeError::new(cause, format!("the other end {text} (alert {alert:?})"))
 }

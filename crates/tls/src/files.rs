@@ -1,7 +1,7 @@
 //! Reads and validates the PEM files of one end of a connection: certificate, private key and CAs.
 
 use crate::certificate::{Certificate, date};
-use crate::chain::{Chain, REVERSED};
+use crate::chain::{CertificateChain, REVERSED};
 use crate::error::LoadError;
 use crate::settings::Settings;
 use rustls::RootCertStore;
@@ -17,14 +17,14 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// The unparsed contents of the certificate, key and CA files, which are compared to detect changes.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Contents {
-    certificate: Option<File>,
-    key: Option<File>,
-    ca: Option<File>,
+pub(crate) struct PemContents {
+    certificate: Option<PemFile>,
+    key: Option<PemFile>,
+    ca: Option<PemFile>,
 }
 
 /// The parsed and validated contents of the certificate, key and CA files.
-pub(crate) struct Material {
+pub(crate) struct TlsMaterial {
     /// This end's chain and private key in the form for rustls, and its parsed leaf certificate. `None` if this end has
     /// no certificate.
     pub(crate) own: Option<(Arc<CertifiedKey>, Certificate)>,
@@ -33,7 +33,7 @@ pub(crate) struct Material {
 }
 
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct File {
+pub(crate) struct PemFile {
     setting: &'static str,
     path: PathBuf,
     pub(crate) text: String,
@@ -53,7 +53,7 @@ impl Certificate {
     /// # Errors
     /// The file cannot be read, or has no valid certificate.
     pub fn read(path: &Path) -> Result<Vec<Self>, LoadError> {
-        let found = File::read("certificate", path)?.certificates()?;
+        let found = PemFile::read("certificate", path)?.certificates()?;
         Ok(found.into_iter().map(|(_, parsed)| parsed).collect())
     }
 
@@ -63,8 +63,8 @@ impl Certificate {
     /// # Errors
     /// The file cannot be read, or has no valid certificate.
     pub fn inspect(path: &Path) -> Result<Vec<(Self, Vec<String>)>, LoadError> {
-        let found = File::read("certificate", path)?.certificates()?;
-        let warnings = Chain::parse(found.iter().map(|(der, _)| &**der)).warnings();
+        let found = PemFile::read("certificate", path)?.certificates()?;
+        let warnings = CertificateChain::parse(found.iter().map(|(der, _)| &**der)).warnings();
         Ok(found
             .into_iter()
             .map(|(_, parsed)| parsed)
@@ -73,11 +73,11 @@ impl Certificate {
     }
 }
 
-impl Contents {
+impl PemContents {
     pub(crate) fn read(settings: &Settings) -> Result<Self, LoadError> {
         let read = |setting, path: &Option<PathBuf>| {
             let path = path.as_deref();
-            path.map(|path| File::read(setting, path)).transpose()
+            path.map(|path| PemFile::read(setting, path)).transpose()
         };
         Ok(Self {
             certificate: read("certificate", &settings.certificate)?,
@@ -86,7 +86,7 @@ impl Contents {
         })
     }
 
-    pub(crate) fn parse(&self) -> Result<Material, LoadError> {
+    pub(crate) fn parse(&self) -> Result<TlsMaterial, LoadError> {
         let own = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => Some(certified(certificate, key)?),
             (Some(_), None) => return Err(LoadError::new("key", "a certificate needs its key")),
@@ -96,7 +96,7 @@ impl Contents {
             (None, None) => None,
         };
         let (roots, ca_expires_at_ms) = self.ca.as_ref().map(roots).transpose()?.unzip();
-        Ok(Material {
+        Ok(TlsMaterial {
             own,
             roots,
             ca_expires_at_ms,
@@ -104,7 +104,7 @@ impl Contents {
     }
 }
 
-impl File {
+impl PemFile {
     pub(crate) fn read(setting: &'static str, path: &Path) -> Result<Self, LoadError> {
         let mut file = Self {
             setting,
@@ -155,15 +155,15 @@ impl File {
 }
 
 pub(crate) fn certified(
-    certificate: &File,
-    key: &File,
+    certificate: &PemFile,
+    key: &PemFile,
 ) -> Result<(Arc<CertifiedKey>, Certificate), LoadError> {
     let (chain, mut parsed): (Vec<_>, Vec<_>) = certificate.certificates()?.into_iter().unzip();
     let signer = provider().key_provider.load_private_key(key.key()?);
     let supported = "is not a supported key: RSA of 2,048 to 8,192 bits, ECDSA P-256, P-384 or P-521, or Ed25519";
     let signer = signer.map_err(|_| key.error(supported))?;
     // Match the key to the certificate here, because `CertifiedKey::keys_match` cannot parse X.509 v1.
-    let found = Chain::parse(chain.iter().map(|der| &**der));
+    let found = CertificateChain::parse(chain.iter().map(|der| &**der));
     let position = signer.public_key().and_then(|key| found.position_of(&key));
     if position.is_some_and(|position| position > 0) {
         return Err(certificate.error(REVERSED));
@@ -188,7 +188,7 @@ pub(crate) fn certified(
 
 /// Parses a CA file. Returns the trusted CAs, and the Unix time in milliseconds at which the first of them expires. CAs
 /// that have already expired are left out.
-fn roots(file: &File) -> Result<(Arc<RootCertStore>, u64), LoadError> {
+fn roots(file: &PemFile) -> Result<(Arc<RootCertStore>, u64), LoadError> {
     let mut roots = RootCertStore::empty();
     let mut expires_at_ms = u64::MAX;
     let now = now_ms();

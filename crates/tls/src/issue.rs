@@ -2,7 +2,7 @@
 
 use crate::certificate::{Certificate, TIME_MS_MAX};
 use crate::error::LoadError;
-use crate::files::{File, certified};
+use crate::files::{PemFile, certified};
 use crate::settings::{NODE_NAME_DEFAULT, is_host, node_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -37,7 +37,7 @@ pub enum IssueError {
 
 /// The subject for which a certificate is issued.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub struct CertificateSubject {
     /// The subject's common name.
     pub name: String,
     /// The subject's DNS names and IP addresses. If there are any, the certificate is valid for a server as well as for
@@ -45,7 +45,7 @@ pub struct Subject {
     pub hosts: Vec<String>,
 }
 
-impl Subject {
+impl CertificateSubject {
     /// Creates the subject for a client whose identity is `cert:NAME`.
     #[must_use]
     pub fn client(name: &str) -> Self {
@@ -78,7 +78,7 @@ pub fn valid_for(duration: Duration) -> Range<SystemTime> {
 }
 
 /// A newly issued certificate and its private key.
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The certificate, in PEM.
     pub certificate_pem: String,
     /// The certificate's private key, in PEM.
@@ -87,7 +87,7 @@ pub struct Issued {
     pub certificate: Certificate,
 }
 
-impl Issued {
+impl IssuedCertificate {
     fn new(certificate: &rcgen::Certificate, key: &KeyPair) -> Self {
         Self {
             certificate_pem: certificate.pem(),
@@ -100,7 +100,10 @@ impl Issued {
     ///
     /// # Errors
     /// A name or a host is invalid.
-    pub fn self_signed(subject: &Subject, validity: Range<SystemTime>) -> Result<Self, IssueError> {
+    pub fn self_signed(
+        subject: &CertificateSubject,
+        validity: Range<SystemTime>,
+    ) -> Result<Self, IssueError> {
         let key = KeyPair::generate()?;
         Ok(Self::new(
             &leaf(subject, validity)?.self_signed(&key)?,
@@ -148,7 +151,10 @@ impl Authority {
     ///
     /// # Errors
     /// The name is invalid.
-    pub fn create(name: &str, validity: Range<SystemTime>) -> Result<(Self, Issued), IssueError> {
+    pub fn create(
+        name: &str,
+        validity: Range<SystemTime>,
+    ) -> Result<(Self, IssuedCertificate), IssueError> {
         let key = KeyPair::generate()?;
         let mut params = params(name, Vec::new(), validity)?;
         let suffix = params.key_identifier(&key);
@@ -161,7 +167,7 @@ impl Authority {
         names.push(DnType::OrganizationalUnitName, suffix);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issued = Issued::new(&params.self_signed(&key)?, &key);
+        let issued = IssuedCertificate::new(&params.self_signed(&key)?, &key);
         let authority = Self {
             issuer: Issuer::new(params, key),
             certificate: issued.certificate.clone(),
@@ -174,8 +180,8 @@ impl Authority {
     /// # Errors
     /// A file cannot be used, or the certificate has expired or is not that of a CA.
     pub fn open(certificate: &Path, key: &Path) -> Result<Self, IssueError> {
-        let file = File::read("ca", certificate)?;
-        let key = File::read("key", key)?;
+        let file = PemFile::read("ca", certificate)?;
+        let key = PemFile::read("key", key)?;
         let (chain, certificate) = certified(&file, &key)?;
         if !certificate.is_ca {
             return Err(file.error("is not the certificate of a CA").into());
@@ -195,17 +201,23 @@ impl Authority {
     /// A name or a host is invalid.
     pub fn issue(
         &self,
-        subject: &Subject,
+        subject: &CertificateSubject,
         validity: Range<SystemTime>,
-    ) -> Result<Issued, IssueError> {
+    ) -> Result<IssuedCertificate, IssueError> {
         let key = KeyPair::generate()?;
         let mut params = leaf(subject, validity)?;
         params.use_authority_key_identifier_extension = true;
-        Ok(Issued::new(&params.signed_by(&key, &self.issuer)?, &key))
+        Ok(IssuedCertificate::new(
+            &params.signed_by(&key, &self.issuer)?,
+            &key,
+        ))
     }
 }
 
-fn leaf(subject: &Subject, validity: Range<SystemTime>) -> Result<CertificateParams, IssueError> {
+fn leaf(
+    subject: &CertificateSubject,
+    validity: Range<SystemTime>,
+) -> Result<CertificateParams, IssueError> {
     if let Some(host) = subject.hosts.iter().find(|host| !is_host(host)) {
         return Err(IssueError::Invalid(format!(
             "the host {host:?} is invalid; allowed: a DNS name or an IP address, without a port"

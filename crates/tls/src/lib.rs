@@ -18,10 +18,10 @@ pub mod resolver;
 mod settings;
 mod verifier;
 
-pub use acceptor::{Acceptor, NEEDS_TLS, Session};
+pub use acceptor::{AcceptedSecurity, Acceptor, NEEDS_TLS};
 pub use certificate::{Certificate, Fingerprint, Serial, date};
 pub use connector::{Connector, FilesOnDisk};
-pub use error::{Cause, HandshakeError, LoadError};
+pub use error::{HandshakeError, HandshakeFailureCause, LoadError};
 pub use reload::{FileStatus, RELOAD_EVERY, Reload, watch};
 pub use settings::{Mode, NODE_NAME_DEFAULT, Protocol, Settings, is_host, node_name};
 pub use verifier::with_presented_certificate;
@@ -30,7 +30,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Timeout for a TLS handshake.
-pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bidirectional byte stream. Callers must flush, because a TLS stream may buffer written bytes until then.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

@@ -9,10 +9,13 @@
 
 use crate::acceptor::server_config;
 use crate::certificate::Certificate;
-use crate::chain::{Chain, Finding, Flaw, ONLY_COMMON_NAME, Purpose, joined};
+use crate::chain::{
+    CertificateChain, CertificateFinding, CertificateFlaw, CertificatePurpose, ONLY_COMMON_NAME,
+    joined,
+};
 use crate::connector::client_config;
-use crate::error::{Cause, LoadError, OTHER_CERTIFICATE, of_rustls};
-use crate::files::{Material, provider};
+use crate::error::{HandshakeFailureCause, LoadError, OTHER_CERTIFICATE, of_rustls};
+use crate::files::{TlsMaterial, provider};
 use crate::settings::{Mode, Protocol, Settings};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -26,25 +29,25 @@ const FLIGHTS_MAX: usize = 8;
 
 /// This end's own certificate after validation, with the flaws that were tolerated.
 #[derive(Clone)]
-pub(crate) struct Checked {
+pub(crate) struct CheckedCertificate {
     /// The leaf certificate, with `not_after_ms` lowered to the earliest expiry in its chain.
     pub(crate) certificate: Certificate,
     chain: Vec<CertificateDer<'static>>,
     is_served: bool,
     /// The flaws for which some verifiers would refuse the certificate. A renewal may not add another kind of flaw.
-    doubts: Vec<Finding>,
+    tolerated_flaws: Vec<CertificateFinding>,
     /// Human-readable texts for the flaws that always deserve a warning. The other flaws matter only when a renewal is
     /// compared with this certificate.
     pub(crate) warnings: Vec<String>,
 }
 
-impl Checked {
+impl CheckedCertificate {
     /// Validates this end's own certificate. Returns `None` if this end has no certificate.
     pub(crate) fn new(
         settings: &Settings,
         protocol: Protocol,
-        purpose: Purpose,
-        material: &Material,
+        purpose: CertificatePurpose,
+        material: &TlsMaterial,
         now_ms: u64,
     ) -> Result<Option<Self>, LoadError> {
         let Some((key, certificate)) = &material.own else {
@@ -53,7 +56,7 @@ impl Checked {
         let chain = parse(&key.cert);
         let roots = material.roots.as_deref();
         let purposes = match &settings.own_name {
-            Some(_) => &[Purpose::Server, Purpose::Client][..],
+            Some(_) => &[CertificatePurpose::Server, CertificatePurpose::Client][..],
             None => &[purpose],
         };
         let mut doubts = chain.findings(purposes, roots, now_ms);
@@ -64,8 +67,8 @@ impl Checked {
                 ..certificate.clone()
             },
             chain: key.cert.clone(),
-            is_served: purpose == Purpose::Server,
-            doubts,
+            is_served: purpose == CertificatePurpose::Server,
+            tolerated_flaws: doubts,
             warnings,
         };
         if let Some(name) = &settings.own_name {
@@ -77,14 +80,15 @@ impl Checked {
                 return Err(error);
             }
             let warning = format!("no other node can work with this one: {}", error.text);
-            let doubt = Finding {
-                flaw: Flaw::RefusedByNodes,
+            let doubt = CertificateFinding {
+                flaw: CertificateFlaw::RefusedByNodes,
                 depth: 0,
                 text,
             };
             return Ok(Some(checked(vec![doubt], vec![warning])));
         }
-        if (protocol, purpose, settings.mode) == (Protocol::Grpc, Purpose::Server, Mode::Required)
+        if (protocol, purpose, settings.mode)
+            == (Protocol::Grpc, CertificatePurpose::Server, Mode::Required)
             && let Some(text) = refused_by_ordo(&doubts)
         {
             return Err(refusal(settings, &text));
@@ -93,14 +97,14 @@ impl Checked {
         // ignores its flaws.
         let is_pinned = protocol != Protocol::Grpc
             && (chain.is_self_signed() || !settings.fingerprints.is_empty());
-        let warning = |finding: &Finding| refusal(settings, &finding.text).text;
+        let warning = |finding: &CertificateFinding| refusal(settings, &finding.text).text;
         let mut warnings = if is_pinned {
             Vec::new()
         } else {
             doubts.iter().map(warning).collect()
         };
         let mut doubt = |flaw, text| {
-            doubts.push(Finding {
+            doubts.push(CertificateFinding {
                 flaw,
                 depth: 0,
                 text,
@@ -114,21 +118,24 @@ impl Checked {
             let names = certificate.names_shown();
             let text = format!("is for {names:?}, not for {host:?}, at which clients reach it");
             warnings.push(refusal(settings, &text).text);
-            doubt(Flaw::WrongHost, text);
+            doubt(CertificateFlaw::WrongHost, text);
         }
         if chain.is_self_signed() {
-            doubt(Flaw::SelfSigned, "is self-signed".to_owned());
+            doubt(CertificateFlaw::SelfSigned, "is self-signed".to_owned());
         }
         // For an MLLP or HTTP client, `ca` verifies the partner's server, and says nothing about which client
         // certificates that partner accepts.
-        let is_own_ca = purpose == Purpose::Server || protocol == Protocol::Grpc;
+        let is_own_ca = purpose == CertificatePurpose::Server || protocol == Protocol::Grpc;
         let roots_of_own = if is_own_ca {
             material.roots.as_ref()
         } else {
             None
         };
         if !roots_of_own.is_some_and(|roots| is_trusted(&key.cert, roots, purpose)) {
-            doubt(Flaw::Untrusted, untrusted(settings, &chain, now_ms));
+            doubt(
+                CertificateFlaw::Untrusted,
+                untrusted(settings, &chain, now_ms),
+            );
         }
         Ok(Some(checked(doubts, warnings)))
     }
@@ -145,14 +152,18 @@ impl Checked {
         if self.chain == previous.chain || has_expired {
             return Ok(());
         }
-        let is_new =
-            |finding: &&Finding| previous.doubts.iter().all(|old| old.flaw != finding.flaw);
+        let is_new = |finding: &&CertificateFinding| {
+            previous
+                .tolerated_flaws
+                .iter()
+                .all(|old| old.flaw != finding.flaw)
+        };
         let chain = parse(&self.chain);
         let names = previous.certificate.names_shown();
-        let text = if let Some(text) = joined(self.doubts.iter().filter(is_new)) {
+        let text = if let Some(text) = joined(self.tolerated_flaws.iter().filter(is_new)) {
             text
         } else if chain.has_lost_issuer(&parse(&previous.chain), now_ms)
-            && self.has(Flaw::Untrusted)
+            && self.has(CertificateFlaw::Untrusted)
         {
             format!("lacks the intermediate CA {}", chain.last_issuer(now_ms))
         } else if self.has_lost_all_names(previous) {
@@ -163,7 +174,7 @@ impl Checked {
         } else {
             return Ok(());
         };
-        let advice = if self.has(Flaw::RefusedByNodes) {
+        let advice = if self.has(CertificateFlaw::RefusedByNodes) {
             "a restart would use it, but no other node could then work with this one"
         } else {
             "the certificate in use differs in this; if the change is intended, restart to use the new one"
@@ -171,8 +182,10 @@ impl Checked {
         Err(refusal(settings, &format!("{text}; {advice}")))
     }
 
-    fn has(&self, flaw: Flaw) -> bool {
-        self.doubts.iter().any(|finding| finding.flaw == flaw)
+    fn has(&self, flaw: CertificateFlaw) -> bool {
+        self.tolerated_flaws
+            .iter()
+            .any(|finding| finding.flaw == flaw)
     }
 
     fn has_lost_all_names(&self, previous: &Self) -> bool {
@@ -185,8 +198,8 @@ impl Checked {
     }
 }
 
-fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> Chain<'a> {
-    Chain::parse(chain.iter().map(|der| &**der))
+fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> CertificateChain<'a> {
+    CertificateChain::parse(chain.iter().map(|der| &**der))
 }
 
 fn refusal(settings: &Settings, text: &str) -> LoadError {
@@ -196,10 +209,12 @@ fn refusal(settings: &Settings, text: &str) -> LoadError {
 
 /// Describes the findings for which Ordo's nodes and commands would refuse a certificate, worded to follow "the
 /// certificate". Returns `None` if there are no such findings.
-fn refused_by_ordo(findings: &[Finding]) -> Option<String> {
+fn refused_by_ordo(findings: &[CertificateFinding]) -> Option<String> {
     // Ignore certificates beyond the direct issuer, which may be cross-signed copies of a CA that the other end trusts
     // directly.
-    let is_refused = |finding: &&Finding| finding.depth <= 1 && finding.flaw != Flaw::MayNotSign;
+    let is_refused = |finding: &&CertificateFinding| {
+        finding.depth <= 1 && finding.flaw != CertificateFlaw::MayNotSign
+    };
     joined(findings.iter().filter(is_refused))
 }
 
@@ -213,17 +228,21 @@ fn is_valid_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
     }
 }
 
-fn is_trusted(chain: &[CertificateDer<'_>], roots: &Arc<RootCertStore>, purpose: Purpose) -> bool {
+fn is_trusted(
+    chain: &[CertificateDer<'_>],
+    roots: &Arc<RootCertStore>,
+    purpose: CertificatePurpose,
+) -> bool {
     let first = &chain[0];
     let others = &chain[1..];
     let now = UnixTime::now();
     match purpose {
-        Purpose::Server => ParsedCertificate::try_from(first).is_ok_and(|parsed| {
+        CertificatePurpose::Server => ParsedCertificate::try_from(first).is_ok_and(|parsed| {
             let algorithms = provider().signature_verification_algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, roots, others, now, algorithms)
                 .is_ok()
         }),
-        Purpose::Client => {
+        CertificatePurpose::Client => {
             WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
                 .build()
                 .is_ok_and(|verifier| verifier.verify_client_cert(first, others, now).is_ok())
@@ -231,7 +250,7 @@ fn is_trusted(chain: &[CertificateDer<'_>], roots: &Arc<RootCertStore>, purpose:
     }
 }
 
-fn untrusted(settings: &Settings, chain: &Chain<'_>, now_ms: u64) -> String {
+fn untrusted(settings: &Settings, chain: &CertificateChain<'_>, now_ms: u64) -> String {
     format!(
         "does not lead to a CA in {:?}: add its issuer {} to that file, or an intermediate CA to its own",
         settings.ca.clone().unwrap_or_default(),
@@ -244,10 +263,10 @@ fn untrusted(settings: &Settings, chain: &Chain<'_>, now_ms: u64) -> String {
 /// Fails if the certificate lacks the node's `name`.
 fn check_as_peer(
     settings: &Settings,
-    material: &Material,
+    material: &TlsMaterial,
     certificate: &Certificate,
     name: &str,
-    findings: &[Finding],
+    findings: &[CertificateFinding],
 ) -> Result<Option<String>, LoadError> {
     if !certificate.has_name(name) {
         let text = match certificate.names_shown() {
@@ -267,7 +286,7 @@ fn check_as_peer(
     let shake_hands = || {
         let name = ServerName::try_from(name.to_owned())
             .map_err(|error| Error::General(error.to_string()))?;
-        complete([
+        complete_handshake([
             ClientConnection::new(client, name)?.into(),
             ServerConnection::new(server)?.into(),
         ])
@@ -278,7 +297,7 @@ fn check_as_peer(
     let error = of_rustls(&error);
     let text = match (refused_by_ordo(findings), error.cause, &material.own) {
         (Some(text), ..) => text,
-        (None, Cause::UnknownCa, Some((key, _))) if !certificate.is_ca => {
+        (None, HandshakeFailureCause::UnknownCa, Some((key, _))) if !certificate.is_ca => {
             let chain = parse(&key.cert);
             if chain.is_self_signed() {
                 "is self-signed, so other nodes would refuse it".to_owned()
@@ -286,7 +305,7 @@ fn check_as_peer(
                 untrusted(settings, &chain, crate::files::now_ms())
             }
         }
-        (None, Cause::UnknownCa, _) => {
+        (None, HandshakeFailureCause::UnknownCa, _) => {
             "is marked as a CA (CA:TRUE), so other nodes would refuse it".to_owned()
         }
         (None, ..) => format!(
@@ -298,7 +317,7 @@ fn check_as_peer(
 }
 
 /// Runs a TLS handshake in memory, by passing records between the two ends until both have finished.
-fn complete(mut ends: [Connection; 2]) -> Result<(), Error> {
+fn complete_handshake(mut ends: [Connection; 2]) -> Result<(), Error> {
     let failed = |error: std::io::Error| Error::General(error.to_string());
     for _ in 0..2 * FLIGHTS_MAX {
         let [from, to] = &mut ends;

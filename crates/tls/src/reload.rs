@@ -2,10 +2,10 @@
 //! symbolic links and for files with old timestamps.
 
 use crate::certificate::Certificate;
-use crate::chain::Purpose;
+use crate::chain::CertificatePurpose;
 use crate::error::LoadError;
-use crate::files::{Contents, Material, now_ms};
-use crate::own::Checked;
+use crate::files::{PemContents, TlsMaterial, now_ms};
+use crate::own::CheckedCertificate;
 use crate::settings::{Protocol, Settings};
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::Arc;
@@ -54,34 +54,34 @@ pub async fn watch(all: Vec<Arc<dyn Reload>>) {
     }
 }
 
-type Build<T> = fn(&Settings, Protocol, &Material) -> Result<T, LoadError>;
+type Build<T> = fn(&Settings, Protocol, &TlsMaterial) -> Result<T, LoadError>;
 
 /// A rustls configuration that is rebuilt when the files behind it change.
-pub(crate) struct Reloading<T> {
+pub(crate) struct ReloadableConfig<T> {
     pub(crate) settings: Settings,
     pub(crate) protocol: Protocol,
-    purpose: Purpose,
+    purpose: CertificatePurpose,
     build: Build<T>,
-    loaded: Mutex<Loaded<T>>,
+    loaded: Mutex<LoadedTlsConfig<T>>,
 }
 
-struct Loaded<T> {
-    contents: Contents,
+struct LoadedTlsConfig<T> {
+    contents: PemContents,
     config: Arc<T>,
-    own: Option<Checked>,
+    own: Option<CheckedCertificate>,
     at_ms: u64,
     status: FileStatus,
 }
 
-impl<T> Reloading<T> {
+impl<T> ReloadableConfig<T> {
     pub(crate) fn new(
         settings: Settings,
         protocol: Protocol,
-        purpose: Purpose,
+        purpose: CertificatePurpose,
         build: Build<T>,
     ) -> Result<Self, LoadError> {
         Self::of(
-            Contents::read(&settings)?,
+            PemContents::read(&settings)?,
             settings,
             protocol,
             purpose,
@@ -90,16 +90,16 @@ impl<T> Reloading<T> {
     }
 
     fn of(
-        contents: Contents,
+        contents: PemContents,
         settings: Settings,
         protocol: Protocol,
-        purpose: Purpose,
+        purpose: CertificatePurpose,
         build: Build<T>,
     ) -> Result<Self, LoadError> {
         let material = contents.parse()?;
         let at_ms = now_ms();
-        let own = Checked::new(&settings, protocol, purpose, &material, at_ms)?;
-        let loaded = Loaded {
+        let own = CheckedCertificate::new(&settings, protocol, purpose, &material, at_ms)?;
+        let loaded = LoadedTlsConfig {
             contents,
             config: Arc::new(build(&settings, protocol, &material)?),
             status: FileStatus {
@@ -130,7 +130,7 @@ impl<T> Reloading<T> {
 
     /// Builds a replacement for `self` from `contents`, and checks that the new certificate may replace the current
     /// one. Returns `None` if the current configuration is up to date.
-    pub(crate) fn renewed(&self, contents: &Contents) -> Result<Option<Self>, LoadError> {
+    pub(crate) fn renewed(&self, contents: &PemContents) -> Result<Option<Self>, LoadError> {
         if !self.loaded().is_outdated(contents) {
             return Ok(None);
         }
@@ -151,12 +151,12 @@ impl<T> Reloading<T> {
     }
 
     pub(crate) fn reload(&self) -> bool {
-        self.load(Contents::read(&self.settings).as_ref())
+        self.load(PemContents::read(&self.settings).as_ref())
     }
 
     /// Switches to the files in `read` if they have changed and are valid, and returns true in that case. An error is
     /// logged once and kept in the status, and the previous files stay in use.
-    pub(crate) fn load(&self, read: Result<&Contents, &LoadError>) -> bool {
+    pub(crate) fn load(&self, read: Result<&PemContents, &LoadError>) -> bool {
         let changed = read
             .map_err(LoadError::clone)
             .and_then(|contents| self.renewed(contents));
@@ -179,16 +179,16 @@ impl<T> Reloading<T> {
         false
     }
 
-    fn loaded(&self) -> MutexGuard<'_, Loaded<T>> {
+    fn loaded(&self) -> MutexGuard<'_, LoadedTlsConfig<T>> {
         self.loaded.lock()
     }
 }
 
-impl<T> Loaded<T> {
+impl<T> LoadedTlsConfig<T> {
     /// Returns true if the configuration must be rebuilt. That is the case if the files have changed, or if a trusted
     /// CA has expired, because webpki does not check the dates of trust anchors. It is also the case after the clock
     /// was set back, because a CA that was left out as expired may be valid again.
-    fn is_outdated(&self, contents: &Contents) -> bool {
+    fn is_outdated(&self, contents: &PemContents) -> bool {
         let valid = self.at_ms..=self.status.ca_expires_at_ms.unwrap_or(u64::MAX);
         *contents != self.contents || !valid.contains(&now_ms())
     }

@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// How long connections wait for a DNS lookup, counted from its start, if the name has no cached addresses.
-pub const RESOLVE_WITHIN: Duration = Duration::from_millis(1_500);
+pub const RESOLVE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long connections wait for a DNS lookup before they fall back to cached addresses. This is short, because workers
 /// have only 200 ms to reach a new leader.
-const REFRESH_WITHIN: Duration = Duration::from_millis(50);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(50);
 const NAMES_MAX: usize = 64;
 
 type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
@@ -25,15 +25,15 @@ type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 /// A DNS resolver that caches the last addresses of each name, as a fallback.
 pub struct Resolver {
     look_up: Arc<LookUp>,
-    hosts: Mutex<BTreeMap<String, watch::Sender<Host>>>,
+    hosts: Mutex<BTreeMap<String, watch::Sender<HostLookupState>>>,
 }
 
 #[derive(Default)]
-struct Host {
+struct HostLookupState {
     /// The addresses from the last successful lookup, with port 0.
     addresses: Vec<SocketAddr>,
     /// When the lookup in flight started. `None` if no lookup is in flight.
-    asked_at: Option<Instant>,
+    lookup_started_at: Option<Instant>,
     /// The error of the last lookup, if that lookup failed.
     error: Option<io::Error>,
 }
@@ -55,7 +55,11 @@ impl Resolver {
         let mut host = self.refresh(name).subscribe();
         let deadline = host.borrow().deadline();
         if let Some(deadline) = deadline {
-            let _ = timeout_at(deadline, host.wait_for(|state| state.asked_at.is_none())).await;
+            let _ = timeout_at(
+                deadline,
+                host.wait_for(|state| state.lookup_started_at.is_none()),
+            )
+            .await;
         }
         let addresses = host.borrow().addresses.clone();
         if addresses.is_empty() {
@@ -70,12 +74,12 @@ impl Resolver {
     }
 
     /// Returns a human-readable explanation if the last lookup of `name` has failed, or the current one is overdue.
-    pub fn trouble(&self, name: &str) -> Option<String> {
+    pub fn describe_problem(&self, name: &str) -> Option<String> {
         let hosts = self.hosts();
         let host = hosts.get(name)?.borrow();
         let is_late = host
-            .asked_at
-            .is_some_and(|at| at.elapsed() >= REFRESH_WITHIN);
+            .lookup_started_at
+            .is_some_and(|at| at.elapsed() >= REFRESH_TIMEOUT);
         match &host.error {
             Some(error) => Some(format!("DNS cannot resolve {name}: {error}")),
             None => is_late.then(|| format!("DNS has not answered for {name}")),
@@ -83,17 +87,17 @@ impl Resolver {
     }
 
     /// Starts a lookup of `name` unless one is in flight. Returns the channel that holds the name's state.
-    fn refresh(&self, name: &str) -> watch::Sender<Host> {
+    fn refresh(&self, name: &str) -> watch::Sender<HostLookupState> {
         let mut hosts = self.hosts();
         if hosts.len() >= NAMES_MAX && !hosts.contains_key(name) {
             tracing::warn!("forgetting an address: the nodes have more than {NAMES_MAX} names");
             hosts.pop_first();
         }
         let host = hosts.entry(name.to_owned()).or_default().clone();
-        if host.borrow().asked_at.is_some() {
+        if host.borrow().lookup_started_at.is_some() {
             return host;
         }
-        host.send_modify(|state| state.asked_at = Some(Instant::now()));
+        host.send_modify(|state| state.lookup_started_at = Some(Instant::now()));
         let look_up = Arc::clone(&self.look_up);
         let name = name.to_owned();
         let asked = host.clone();
@@ -107,28 +111,28 @@ impl Resolver {
                     "DNS cannot resolve {name}, so its last addresses are used: {error}"
                 );
             }
-            asked.send_modify(|state| state.answered(answer));
+            asked.send_modify(|state| state.finish_lookup(answer));
         });
         if let Err(error) = started {
-            host.send_modify(|state| state.answered(Err(error)));
+            host.send_modify(|state| state.finish_lookup(Err(error)));
         }
         host
     }
 
-    fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Host>>> {
+    fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<HostLookupState>>> {
         self.hosts.lock()
     }
 }
 
-impl Host {
+impl HostLookupState {
     /// Returns the time until which connections wait for the lookup in flight, or `None` if there is no such lookup.
     fn deadline(&self) -> Option<Instant> {
         let limit = if self.addresses.is_empty() {
-            RESOLVE_WITHIN
+            RESOLVE_TIMEOUT
         } else {
-            REFRESH_WITHIN
+            REFRESH_TIMEOUT
         };
-        Some(self.asked_at? + limit)
+        Some(self.lookup_started_at? + limit)
     }
 
     /// Returns true if the last lookup succeeded.
@@ -136,8 +140,8 @@ impl Host {
         self.error.is_none() && !self.addresses.is_empty()
     }
 
-    fn answered(&mut self, answer: io::Result<Vec<SocketAddr>>) {
-        self.asked_at = None;
+    fn finish_lookup(&mut self, answer: io::Result<Vec<SocketAddr>>) {
+        self.lookup_started_at = None;
         self.error = answer.map(|addresses| self.addresses = addresses).err();
     }
 }
@@ -155,12 +159,14 @@ mod tests {
         let answer = async |answer| {
             let mut host = resolver.refresh("n1").subscribe();
             answers.send(answer).unwrap();
-            host.wait_for(|it| it.asked_at.is_none()).await.unwrap();
+            host.wait_for(|it| it.lookup_started_at.is_none())
+                .await
+                .unwrap();
         };
         let at = |n| vec![SocketAddr::from(([127, 0, 0, n], 0))];
         resolver.resolve("n1").await.unwrap_err();
         assert_eq!(
-            resolver.trouble("n1").unwrap(),
+            resolver.describe_problem("n1").unwrap(),
             "DNS has not answered for n1"
         );
 
@@ -169,17 +175,17 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(resolver.resolve("n1").await.unwrap(), at(1));
         }
-        assert_eq!(began.elapsed(), REFRESH_WITHIN);
+        assert_eq!(began.elapsed(), REFRESH_TIMEOUT);
 
         answer(Err(io::Error::other("down"))).await;
         assert_eq!(resolver.resolve("n1").await.unwrap(), at(1));
         assert_eq!(
-            resolver.trouble("n1").unwrap(),
+            resolver.describe_problem("n1").unwrap(),
             "DNS cannot resolve n1: down"
         );
 
         answer(Ok(at(2))).await;
-        assert_eq!(resolver.trouble("n1"), None);
+        assert_eq!(resolver.describe_problem("n1"), None);
         assert_eq!(resolver.resolve("n1").await.unwrap(), at(2));
     }
 }

@@ -1,9 +1,14 @@
 //! Verifies the other end's certificate, either against the CAs with webpki or against pinned fingerprints.
 
 use crate::certificate::Certificate;
-use crate::chain::{Chain, Finding, Flaw, ONLY_COMMON_NAME, Purpose, REVERSED, joined};
-use crate::error::{Cause, HandshakeError, LoadError, OTHER_CERTIFICATE, of_rustls};
-use crate::files::{Material, provider};
+use crate::chain::{
+    CertificateChain, CertificateFinding, CertificateFlaw, CertificatePurpose, ONLY_COMMON_NAME,
+    REVERSED, joined,
+};
+use crate::error::{
+    HandshakeError, HandshakeFailureCause, LoadError, OTHER_CERTIFICATE, of_rustls,
+};
+use crate::files::{TlsMaterial, provider};
 use crate::settings::{Mode, Settings, is_node_name};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -42,7 +47,7 @@ pub async fn with_presented_certificate<T>(
 
 /// A rustls verifier for both server and client certificates.
 #[derive(Debug)]
-pub(crate) struct Verifier {
+pub(crate) struct CertificateVerifier {
     settings: Settings,
     /// The trusted CAs, and webpki's verifier for client certificates signed by them. `None` if certificates are pinned
     /// instead.
@@ -50,8 +55,8 @@ pub(crate) struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Verifier {
-    pub(crate) fn new(settings: &Settings, material: &Material) -> Result<Arc<Self>, LoadError> {
+impl CertificateVerifier {
+    pub(crate) fn new(settings: &Settings, material: &TlsMaterial) -> Result<Arc<Self>, LoadError> {
         let cas = match (&material.roots, settings.fingerprints.is_empty()) {
             (_, false) => None,
             (Some(roots), true) => {
@@ -98,7 +103,7 @@ impl Verifier {
                 "the other end's certificate has the fingerprint {}, which is not pinned",
                 certificate.fingerprint
             );
-            return Err(HandshakeError::new(Cause::NotPinned, text).into_rustls());
+            return Err(HandshakeError::new(HandshakeFailureCause::NotPinned, text).into_rustls());
         }
         let at = |ms| UnixTime::since_unix_epoch(Duration::from_millis(ms));
         let not_before = at(certificate.not_before_ms);
@@ -135,7 +140,7 @@ impl Verifier {
                 names => format!("is for {names:?}, not for {name:?}"),
             };
             let text = format!("wrong name: {OTHER_CERTIFICATE} {text}");
-            HandshakeError::new(Cause::WrongName, text).into_rustls()
+            HandshakeError::new(HandshakeFailureCause::WrongName, text).into_rustls()
         })
     }
 
@@ -165,22 +170,28 @@ impl Verifier {
         error: Error,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        purpose: Purpose,
+        purpose: CertificatePurpose,
         now: UnixTime,
     ) -> Error {
         let intermediates = intermediates.iter().take(EXPLAINED_MAX).map(|der| &**der);
-        let chain = Chain::parse(std::iter::once(&**end_entity).chain(intermediates));
+        let chain = CertificateChain::parse(std::iter::once(&**end_entity).chain(intermediates));
         let cause = of_rustls(&error).cause;
-        let is_cause = |finding: &&Finding| match finding.flaw {
-            Flaw::Expired => cause == Cause::Expired && finding.depth > 0,
-            Flaw::NotYetValid => cause == Cause::NotYetValid && finding.depth > 0,
-            Flaw::MayNotSign => false,
-            _ => cause == Cause::BadCertificate,
+        let is_cause = |finding: &&CertificateFinding| match finding.flaw {
+            CertificateFlaw::Expired => {
+                cause == HandshakeFailureCause::Expired && finding.depth > 0
+            }
+            CertificateFlaw::NotYetValid => {
+                cause == HandshakeFailureCause::NotYetValid && finding.depth > 0
+            }
+            CertificateFlaw::MayNotSign => false,
+            _ => cause == HandshakeFailureCause::BadCertificate,
         };
         let roots = self.cas.as_ref().map(|(roots, _)| &**roots);
         let findings = chain.findings(&[purpose], roots, now.as_secs() * 1_000);
         let (cause, text) = match joined(findings.iter().filter(is_cause)) {
-            _ if chain.is_reversed() => (Cause::BadCertificate, REVERSED.to_owned()),
+            _ if chain.is_reversed() => {
+                (HandshakeFailureCause::BadCertificate, REVERSED.to_owned())
+            }
             Some(text) => (cause, text),
             None => return error,
         };
@@ -218,11 +229,11 @@ impl Verifier {
             }
         };
         checked.map_err(|error| {
-            let findings = Chain::parse([&**der]).findings(&[], None, 0);
+            let findings = CertificateChain::parse([&**der]).findings(&[], None, 0);
             let text = match joined(
                 findings
                     .iter()
-                    .filter(|finding| finding.flaw == Flaw::ShortKey),
+                    .filter(|finding| finding.flaw == CertificateFlaw::ShortKey),
             ) {
                 Some(text) => text,
                 None if error == CertificateError::BadSignature.into() => {
@@ -230,8 +241,11 @@ impl Verifier {
                 }
                 None => return error,
             };
-            HandshakeError::new(Cause::BadCertificate, format!("{OTHER_CERTIFICATE} {text}"))
-                .into_rustls()
+            HandshakeError::new(
+                HandshakeFailureCause::BadCertificate,
+                format!("{OTHER_CERTIFICATE} {text}"),
+            )
+            .into_rustls()
         })
     }
 
@@ -260,7 +274,7 @@ impl Verifier {
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for CertificateVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -271,7 +285,13 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         match self.check_server(end_entity, intermediates, name, now) {
             Ok(()) => Ok(ServerCertVerified::assertion()),
-            Err(error) => Err(self.explain(error, end_entity, intermediates, Purpose::Server, now)),
+            Err(error) => Err(self.explain(
+                error,
+                end_entity,
+                intermediates,
+                CertificatePurpose::Server,
+                now,
+            )),
         }
     }
 
@@ -298,7 +318,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-impl ClientCertVerifier for Verifier {
+impl ClientCertVerifier for CertificateVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.settings.client_certificate == Mode::Required
     }
@@ -318,7 +338,13 @@ impl ClientCertVerifier for Verifier {
         let _ = PRESENTED.try_with(|presented| presented.set(Certificate::parse(end_entity)));
         match self.check_client(end_entity, intermediates, now) {
             Ok(()) => Ok(ClientCertVerified::assertion()),
-            Err(error) => Err(self.explain(error, end_entity, intermediates, Purpose::Client, now)),
+            Err(error) => Err(self.explain(
+                error,
+                end_entity,
+                intermediates,
+                CertificatePurpose::Client,
+                now,
+            )),
         }
     }
 

@@ -60,7 +60,7 @@ use crate::app::App;
 use crate::problem::Problem;
 
 /// The result of an API handler: a JSON body, or an RFC 9457 error.
-type Answer<T> = Result<extract::Json<T>, Problem>;
+type ApiResult<T> = Result<extract::Json<T>, Problem>;
 
 /// Returns the OpenAPI document of the HTTP API, as JSON.
 #[must_use]
@@ -80,8 +80,8 @@ pub(crate) fn routes() -> Router<App> {
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, text)
         })
         .route_layer(from_fn_with_state(
-            unread::Operations::of(&operations),
-            unread::refuse,
+            unread::InputsByOperation::of(&operations),
+            unread::refuse_unread_inputs,
         ))
         .route("/api", any(unknown))
         .route("/api/", any(unknown))

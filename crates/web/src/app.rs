@@ -13,9 +13,9 @@ use crate::session::Sessions;
 
 /// The state that the router passes to every handler. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct App(Arc<Shared>);
+pub(crate) struct App(Arc<WebServerState>);
 
-pub(crate) struct Shared {
+pub(crate) struct WebServerState {
     pub(crate) config: Config,
     /// The URL at which browsers reach the server: `public_url`, or else the bound address. The path is always `/`.
     pub(crate) url: Url,
@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     /// The OpenID Connect provider, if the configuration has an `[oidc]` table.
     pub(crate) provider: Option<Arc<Provider>>,
     /// Cancelled when the server stops, which ends event streams and background tasks.
-    pub(crate) closing: CancellationToken,
+    pub(crate) shutdown: CancellationToken,
 }
 
 impl App {
@@ -36,12 +36,12 @@ impl App {
         cluster: Cluster,
         provider: Option<Provider>,
     ) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(WebServerState {
             url,
             cluster,
             sessions: Sessions::new(config.session_idle),
             provider: provider.map(Arc::new),
-            closing: CancellationToken::new(),
+            shutdown: CancellationToken::new(),
             config,
         }))
     }
@@ -58,9 +58,9 @@ impl App {
 }
 
 impl Deref for App {
-    type Target = Shared;
+    type Target = WebServerState;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &WebServerState {
         &self.0
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::problem::Problem;
 
 /// Timeout for receiving a whole request body.
-const BODY_WITHIN: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The first bytes of each body are exempt from [`BUDGET`], up to this many, so that large uploads cannot lock out
 /// forms and small calls.
 const FREE_BYTES: usize = 64 << 10;
@@ -24,12 +24,12 @@ static BUDGET: Semaphore = Semaphore::const_new(256 << 20);
 
 /// A buffered request body, with the permits that the body holds from the memory budget.
 #[derive(Default)]
-struct Buffer {
+struct BodyBuffer {
     bytes: Vec<u8>,
     permit: Option<SemaphorePermit<'static>>,
 }
 
-impl Buffer {
+impl BodyBuffer {
     fn push(&mut self, chunk: &[u8], budget: &'static Semaphore) -> Result<(), Problem> {
         let beyond = (self.bytes.len() + chunk.len()).saturating_sub(FREE_BYTES);
         let cost = u32::try_from(beyond.min(chunk.len())).unwrap_or(u32::MAX);
@@ -46,7 +46,7 @@ impl Buffer {
     }
 }
 
-impl AsRef<[u8]> for Buffer {
+impl AsRef<[u8]> for BodyBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -56,7 +56,7 @@ impl AsRef<[u8]> for Buffer {
 /// are dropped.
 pub(crate) async fn read(mut body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let collect = async {
-        let mut buffer = Buffer::default();
+        let mut buffer = BodyBuffer::default();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             let frame = frame.map_err(|_| Problem::invalid("body", "the body is incomplete"))?;
             if frame
@@ -77,8 +77,11 @@ pub(crate) async fn read(mut body: Body, bytes_max: usize) -> Result<Bytes, Prob
         }
         Ok(Bytes::from_owner(buffer))
     };
-    timeout(BODY_WITHIN, collect).await.unwrap_or_else(|_| {
-        let text = format!("the body did not arrive within {} s", BODY_WITHIN.as_secs());
+    timeout(BODY_TIMEOUT, collect).await.unwrap_or_else(|_| {
+        let text = format!(
+            "the body did not arrive within {} s",
+            BODY_TIMEOUT.as_secs()
+        );
         Err(Problem::new(StatusCode::REQUEST_TIMEOUT, text))
     })
 }
@@ -103,14 +106,14 @@ mod tests {
     #[test]
     fn large_bodies_share_a_budget_that_small_ones_do_not_need() {
         static SMALL: Semaphore = Semaphore::const_new(10);
-        let mut first = Buffer::default();
+        let mut first = BodyBuffer::default();
         let large = vec![0; FREE_BYTES + 10];
         first.push(&large, &SMALL).unwrap();
-        assert!(Buffer::default().push(&large, &SMALL).is_err());
-        Buffer::default()
+        assert!(BodyBuffer::default().push(&large, &SMALL).is_err());
+        BodyBuffer::default()
             .push(&large[..FREE_BYTES], &SMALL)
             .unwrap();
         drop(first);
-        Buffer::default().push(&large, &SMALL).unwrap();
+        BodyBuffer::default().push(&large, &SMALL).unwrap();
     }
 }

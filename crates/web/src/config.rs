@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ordo_client::{Cluster, ConnectError, Credentials};
 pub use ordo_server::config::ConfigErrors;
-use ordo_server::config::{Layer, Problem};
+use ordo_server::config::{InvalidSetting, Layer};
 use ordo_server::oidc::is_loopback;
 use ordo_tls::{Mode, Settings};
 pub use url::Url;
@@ -135,7 +135,7 @@ impl Config {
         if !(self.listen.ip().is_loopback() || is_encrypted || self.allow_plaintext) {
             let allowed = "a loopback address, unless there is [tls], an https public_url (a proxy), or \
                            allow_plaintext = true, which sends tokens and messages unencrypted";
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "listen",
                 format!("\"{}\"", self.listen),
                 allowed,
@@ -143,18 +143,26 @@ impl Config {
         }
         if let Some(url) = &self.public_url {
             if !is_origin(url) {
-                problems.push(Problem::new("public_url", "not such a URL", URL_ALLOWED));
+                problems.push(InvalidSetting::new(
+                    "public_url",
+                    "not such a URL",
+                    URL_ALLOWED,
+                ));
             } else if !(is_proxied || is_loopback(url) || self.allow_plaintext) {
                 let allowed = "an https URL, unless allow_plaintext = true";
-                problems.push(Problem::new("public_url", format!("\"{url}\""), allowed));
+                problems.push(InvalidSetting::new(
+                    "public_url",
+                    format!("\"{url}\""),
+                    allowed,
+                ));
             }
         } else if self.oidc.is_some() && !self.listen.ip().is_loopback() {
             let allowed = "the console's URL, to which the provider of [oidc] redirects";
-            problems.push(Problem::new("public_url", "missing", allowed));
+            problems.push(InvalidSetting::new("public_url", "missing", allowed));
         }
         if self.anonymous == Some(true) && self.credentials.certificate.is_some() {
             let allowed = "false with a client certificate, whose roles every visitor would get";
-            problems.push(Problem::new("anonymous", "true", allowed));
+            problems.push(InvalidSetting::new("anonymous", "true", allowed));
         }
         if problems.is_empty() {
             Ok(())
@@ -180,12 +188,12 @@ impl Config {
         let builder = builder.min_incarnation(self.min_incarnation);
         builder.credentials(credentials).build().map_err(|error| {
             ConfigErrors(vec![match error {
-                ConnectError::Credentials { setting, text } => Problem::new(
+                ConnectError::Credentials { setting, text } => InvalidSetting::new(
                     format!("credentials.{setting}"),
                     format!("unusable: {text}"),
                     "the CA of the nodes, and optionally a client certificate with its key",
                 ),
-                error => Problem::new(
+                error => InvalidSetting::new(
                     "cluster",
                     format!("unusable: {error}"),
                     "a list of \"host:port\"",

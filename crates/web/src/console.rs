@@ -42,9 +42,10 @@ use axum::Router;
 use axum::routing::{get, post};
 
 use common::{
-    EXACT_REASONS_MAX, dead_letters_of, expired, masked, message_link, redirect, require,
+    EXACT_REASONS_MAX, admin_without_contents, dead_letters_of, expired_error, message_link,
+    redirect, require_role,
 };
-pub(crate) use failure::Failure;
+pub(crate) use failure::PageFailure;
 pub(crate) use filters::{counted, link, number};
 pub(crate) use page::{Page, parse_query, respond};
 pub(crate) use typed_time::typed_time;
@@ -74,5 +75,5 @@ pub(crate) fn routes() -> Router<App> {
         .merge(actions::routes())
         .merge(browse::routes())
         .route("/assets/{name}", get(assets::serve))
-        .fallback(async || Failure::not_found("There is no page at this address."))
+        .fallback(async || PageFailure::not_found("There is no page at this address."))
 }

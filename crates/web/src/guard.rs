@@ -11,7 +11,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ordo_server::http_content::{Indirect, check_plain, is_utf_8_form};
+use ordo_server::http_content::{UnsupportedBody, check_plain, is_utf_8_form};
 use ordo_tls::Mode;
 use tokio::time::Instant;
 use url::Host;
@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::problem::Problem;
 
 /// Security headers that are added to every response, unless the handler has already set them.
-const HEADERS: [(&str, &str); 7] = [
+const SECURITY_HEADERS: [(&str, &str); 7] = [
     (
         "content-security-policy",
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -37,7 +37,7 @@ const HEADERS: [(&str, &str); 7] = [
 
 /// Request headers that would make a change conditional or override its method. A change with one of these headers is
 /// refused, because ignoring the header would execute something that the client did not intend.
-const UNSUPPORTED: [&str; 4] = [
+const UNSUPPORTED_HEADERS: [&str; 4] = [
     "If-Match",
     "If-None-Match",
     "If-Unmodified-Since",
@@ -49,7 +49,7 @@ pub(crate) async fn guard(State(app): State<App>, request: Request, next: Next) 
     let method = request.method().clone();
     let route = request.extensions().get::<MatchedPath>().cloned();
     let checked =
-        check(&app.config, &method, request.headers()).and_then(|()| check_meaning(&request));
+        check(&app.config, &method, request.headers()).and_then(|()| check_unambiguous(&request));
     let mut response = match checked {
         Ok(()) => next.run(request).await,
         // `Accept-Encoding` on a 415 response tells the client that the content coding was refused, not the media type
@@ -59,7 +59,7 @@ pub(crate) async fn guard(State(app): State<App>, request: Request, next: Next) 
         }
         Err(problem) => problem.into_response(),
     };
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         let entry = response.headers_mut().entry(name);
         entry.or_insert(HeaderValue::from_static(value));
     }
@@ -105,10 +105,10 @@ fn check(config: &Config, method: &Method, headers: &HeaderMap) -> Result<(), Pr
 
 /// Refuses a request that a handler would misinterpret, such as one with a compressed body, a query string that is not
 /// UTF-8, or a precondition header on a change.
-fn check_meaning(request: &Request) -> Result<(), Problem> {
+fn check_unambiguous(request: &Request) -> Result<(), Problem> {
     check_plain(request.headers()).map_err(|error| {
         let status = match error {
-            Indirect::Coded("Content-Encoding") => StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            UnsupportedBody::Coded("Content-Encoding") => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             _ => StatusCode::BAD_REQUEST,
         };
         Problem::new(status, error.to_string())
@@ -119,7 +119,7 @@ fn check_meaning(request: &Request) -> Result<(), Problem> {
             "expected UTF-8 behind the percent signs",
         ));
     }
-    let unsupported = UNSUPPORTED
+    let unsupported = UNSUPPORTED_HEADERS
         .into_iter()
         .find(|name| request.headers().contains_key(*name));
     if let Some(name) = unsupported

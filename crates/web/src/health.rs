@@ -21,13 +21,13 @@ use crate::app::App;
 /// The timeout for connecting to a node, and also the time for which the result of a readiness probe is cached.
 const PROBE_TIME: Duration = Duration::from_secs(1);
 
-struct Probe {
+struct ReadinessProbe {
     addresses: Vec<String>,
     last: Mutex<Option<(Instant, bool)>>,
 }
 
 pub(crate) fn routes(app: &App) -> Router<App> {
-    let probe = Arc::new(Probe {
+    let probe = Arc::new(ReadinessProbe {
         addresses: app.config.cluster.clone(),
         last: Mutex::default(),
     });
@@ -46,7 +46,7 @@ pub(crate) fn routes(app: &App) -> Router<App> {
         .route("/readyz", get(ready))
 }
 
-impl Probe {
+impl ReadinessProbe {
     async fn is_ready(self: Arc<Self>) -> bool {
         let mut last = self.last.lock().await;
         if let Some((_, is_ready)) = last.filter(|(at, _)| at.elapsed() < PROBE_TIME) {

@@ -21,11 +21,11 @@ use serde::de::DeserializeOwned;
 use url::Url;
 
 use crate::app::App;
-use crate::session::cookies::Purpose;
+use crate::session::cookies::CookieKind;
 use crate::session::{Session, ask_caller, digest, random_id, read_form};
 use page::{LoginPage, Notice};
 pub(crate) use provider::Provider;
-use provider::{Callback, Finished};
+use provider::{Callback, CodeExchangeResult};
 pub(crate) use tokens::{Tokens, current_token};
 
 const LOGIN: &str = "/login";
@@ -47,7 +47,7 @@ pub(crate) fn routes() -> Router<App> {
 /// The parameters of the login page, both in the query string and in the posted form.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Fields {
+struct LoginFields {
     next: String,
     notice: String,
     token: String,
@@ -73,7 +73,7 @@ pub(crate) fn redirect(request: &Parts, has_ended: bool) -> Response {
 }
 
 async fn show(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
-    let fields: Fields = parse(query);
+    let fields: LoginFields = parse(query);
     let notice = match fields.notice.as_str() {
         "ended" => Some(Notice::info(
             "Your session has ended. Log in again to continue.",
@@ -81,12 +81,12 @@ async fn show(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQu
         "logged-out" => Some(Notice::info("You have logged out.")),
         _ => None,
     };
-    Attempt::new(&app, &headers, &fields.next).page(notice)
+    LoginAttempt::new(&app, &headers, &fields.next).page(notice)
 }
 
 async fn with_token(State(app): State<App>, headers: HeaderMap, body: Body) -> Response {
-    let mut attempt = Attempt::new(&app, &headers, "");
-    let fields: Fields = match read_form(body, FORM_BYTES_MAX, &attempt.csrf()).await {
+    let mut attempt = LoginAttempt::new(&app, &headers, "");
+    let fields: LoginFields = match read_form(body, FORM_BYTES_MAX, &attempt.csrf()).await {
         Ok(fields) => fields,
         Err(problem) if problem.status == StatusCode::FORBIDDEN => {
             let text = "the form has expired, or the browser does not accept cookies; try again";
@@ -108,7 +108,7 @@ async fn to_provider(
     headers: HeaderMap,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let attempt = Attempt::new(&app, &headers, &parse::<Fields>(query).next);
+    let attempt = LoginAttempt::new(&app, &headers, &parse::<LoginFields>(query).next);
     let Some(provider) = &app.provider else {
         return attempt.without_provider();
     };
@@ -120,12 +120,12 @@ async fn from_provider(
     headers: HeaderMap,
     RawQuery(query): RawQuery,
 ) -> Response {
-    let mut attempt = Attempt::new(&app, &headers, "");
+    let mut attempt = LoginAttempt::new(&app, &headers, "");
     let callback = parse::<Callback>(query);
     let Some(provider) = &app.provider else {
         return attempt.without_provider();
     };
-    let Some(login) = provider.take(&attempt.browser, &callback.state) else {
+    let Some(login) = provider.take(&attempt.browser_id, &callback.state) else {
         let text = format!(
             "this login has expired, was already used, or did not begin in this browser at {}; try again",
             app.url
@@ -137,59 +137,59 @@ async fn from_provider(
         .finish(&login, &callback, &callback_url(&app))
         .await
     {
-        Ok(Finished::Tokens(tokens)) => attempt.log_in(tokens).await,
-        Ok(Finished::NeedsConsent) => attempt.begin_at(provider, true).await,
+        Ok(CodeExchangeResult::Tokens(tokens)) => attempt.log_in(tokens).await,
+        Ok(CodeExchangeResult::NeedsConsent) => attempt.begin_at(provider, true).await,
         Err(error) => attempt.fail(StatusCode::FORBIDDEN, &error),
     }
 }
 
 /// Ends the session and removes its cookie. Logging out calls no node, so it also works during an outage.
 async fn log_out(State(app): State<App>, headers: HeaderMap, body: Body) -> Response {
-    let id = Purpose::Session
+    let id = CookieKind::Session
         .read(&app.url, &headers)
         .unwrap_or_default();
     if let Some(session) = app.sessions.find(&id, true) {
-        if let Err(problem) = read_form::<Fields>(body, FORM_BYTES_MAX, &session.csrf).await {
+        if let Err(problem) = read_form::<LoginFields>(body, FORM_BYTES_MAX, &session.csrf).await {
             return page::problem(problem);
         }
         app.sessions.remove(&id);
         tracing::info!(identity = session.identity, "logged out");
     }
-    let cookie = [(SET_COOKIE, Purpose::Session.set(&app.url, None))];
+    let cookie = [(SET_COOKIE, CookieKind::Session.set(&app.url, None))];
     (cookie, Redirect::to(&format!("{LOGIN}?notice=logged-out"))).into_response()
 }
 
 /// The context of one request that is part of logging in.
-struct Attempt<'a> {
+struct LoginAttempt<'a> {
     app: &'a App,
     /// The random id that identifies the browser: the value of the login cookie, or a new id if there is no such
     /// cookie.
-    browser: String,
+    browser_id: String,
     /// The id of the browser's current session, which a successful login replaces.
     session: Option<String>,
     next: String,
 }
 
-impl<'a> Attempt<'a> {
+impl<'a> LoginAttempt<'a> {
     fn new(app: &'a App, headers: &HeaderMap, next: &str) -> Self {
         Self {
             app,
-            browser: (Purpose::Login.read(&app.url, headers)).unwrap_or_else(random_id),
-            session: Purpose::Session.read(&app.url, headers),
+            browser_id: (CookieKind::Login.read(&app.url, headers)).unwrap_or_else(random_id),
+            session: CookieKind::Session.read(&app.url, headers),
             next: local_path(next).to_owned(),
         }
     }
 
     /// Returns the CSRF token of the login form, which keeps other sites from logging this browser in as someone else.
     fn csrf(&self) -> String {
-        digest(&self.browser)
+        digest(&self.browser_id)
     }
 
     /// Redirects the browser to the identity provider's login page.
     async fn begin_at(&self, provider: &Provider, asks_consent: bool) -> Response {
         let redirect = callback_url(self.app);
         match provider
-            .begin(&self.browser, &redirect, &self.next, asks_consent)
+            .begin(&self.browser_id, &redirect, &self.next, asks_consent)
             .await
         {
             Ok(url) => self.with_cookie(Redirect::to(url.as_str()).into_response()),
@@ -231,7 +231,7 @@ impl<'a> Attempt<'a> {
             app.sessions.remove(replaced);
         }
         let id = app.sessions.insert(Session::new(caller, Some(tokens)));
-        let cookie = [(SET_COOKIE, Purpose::Session.set(&app.url, Some(&id)))];
+        let cookie = [(SET_COOKIE, CookieKind::Session.set(&app.url, Some(&id)))];
         (cookie, Redirect::to(&self.next)).into_response()
     }
 
@@ -256,7 +256,7 @@ impl<'a> Attempt<'a> {
     }
 
     fn with_cookie(&self, mut response: Response) -> Response {
-        let cookie = Purpose::Login.set(&self.app.url, Some(&self.browser));
+        let cookie = CookieKind::Login.set(&self.app.url, Some(&self.browser_id));
         response.headers_mut().append(SET_COOKIE, cookie);
         response
     }

@@ -9,7 +9,7 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use futures_util::StreamExt;
 use ordo_client::Cluster;
 use ordo_server::config::{ConfigErrors, file_problem};
-use ordo_server::http::{Shutdown, accept, serve};
+use ordo_server::http::{HttpShutdown, accept, serve};
 use ordo_server::tls::TlsPort;
 use ordo_tls::{Acceptor, Mode, Protocol, Reload, Settings};
 use tokio::net::TcpListener;
@@ -27,7 +27,7 @@ use crate::{api, console, guard, health, login};
 /// Maximum number of concurrent connections. Further connections wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;
 /// How long a graceful shutdown waits for the requests in flight.
-const SHUTDOWN_WITHIN: Duration = Duration::from_secs(15);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A handle to the running web server. Dropping the handle stops the server.
 pub struct Server {
@@ -41,7 +41,7 @@ pub struct Server {
 /// # Errors
 /// Fails if the configuration is invalid, or if the server cannot bind to the configured address.
 pub async fn start(config: Config) -> Result<Server, StartError> {
-    let Loaded {
+    let ServerComponents {
         cluster,
         acceptor,
         provider,
@@ -56,12 +56,17 @@ pub async fn start(config: Config) -> Result<Server, StartError> {
     let app = App::new(config, url, cluster, provider);
     let tls = acceptor.map(|acceptor| {
         let reload = ordo_tls::watch(vec![Arc::<Acceptor>::clone(&acceptor)]);
-        tokio::spawn(app.closing.clone().run_until_cancelled_owned(reload));
+        tokio::spawn(app.shutdown.clone().run_until_cancelled_owned(reload));
         TlsPort::new("tls", acceptor, |_| {})
     });
     let incoming = accept(listener, CONNECTIONS_MAX, tls).boxed();
-    let closing = app.closing.clone().cancelled_owned();
-    let task = tokio::spawn(serve(incoming, router(&app), closing, Shutdown::Graceful));
+    let closing = app.shutdown.clone().cancelled_owned();
+    let task = tokio::spawn(serve(
+        incoming,
+        router(&app),
+        closing,
+        HttpShutdown::Graceful,
+    ));
     tracing::info!(%address, url = %app.url, "serving the console and the HTTP API");
     Ok(Server { app, address, task })
 }
@@ -75,13 +80,13 @@ pub fn check(config: &Config) -> Result<(), ConfigErrors> {
 }
 
 /// The parts of the server that are built from the configuration and from the TLS and secret files that it names.
-struct Loaded {
+struct ServerComponents {
     cluster: Cluster,
     acceptor: Option<Arc<Acceptor>>,
     provider: Option<Provider>,
 }
 
-fn load(config: &Config) -> Result<Loaded, ConfigErrors> {
+fn load(config: &Config) -> Result<ServerComponents, ConfigErrors> {
     config.check()?;
     let acceptor = match config.tls.mode {
         Mode::Off => None,
@@ -101,7 +106,7 @@ fn load(config: &Config) -> Result<Loaded, ConfigErrors> {
         }
     };
     let provider = config.oidc.as_ref().map(Provider::new).transpose();
-    Ok(Loaded {
+    Ok(ServerComponents {
         cluster: config.connect()?,
         acceptor: acceptor.map(Arc::new),
         provider: provider.map_err(|problem| ConfigErrors(vec![problem]))?,
@@ -134,8 +139,8 @@ impl Server {
 
     /// Stops the server gracefully, waiting up to 15 seconds for the requests in flight.
     pub async fn shutdown(mut self) {
-        self.app.closing.cancel();
-        if timeout(SHUTDOWN_WITHIN, &mut self.task).await.is_err() {
+        self.app.shutdown.cancel();
+        if timeout(SHUTDOWN_TIMEOUT, &mut self.task).await.is_err() {
             tracing::warn!("stopping with requests still in flight");
         }
     }
@@ -143,6 +148,6 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        self.app.closing.cancel();
+        self.app.shutdown.cancel();
     }
 }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 
 use crate::login::Tokens;
-pub(crate) use posted::{Posted, read_form};
+pub(crate) use posted::{PostedForm, read_form};
 pub(crate) use table::Sessions;
 pub(crate) use visitor::{REFRESH, Visitor, ask_caller};
 
@@ -56,7 +56,7 @@ impl Session {
         self.tokens.is_some()
     }
 
-    fn keep<T: Any + Send + Sync>(&self, value: T) -> String {
+    fn store<T: Any + Send + Sync>(&self, value: T) -> String {
         let id = random_id();
         let mut values = self.values.lock();
         if values.len() == VALUES_MAX {
@@ -66,7 +66,7 @@ impl Session {
         id
     }
 
-    fn limit<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
+    fn limit_stored<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
         let mut values = self.values.lock();
         let mut counted = 0;
         for at in (0..values.len()).rev() {
@@ -79,7 +79,7 @@ impl Session {
         }
     }
 
-    fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
+    fn get_stored<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
         let mut values = self.values.lock();
         let at = values.iter().position(|(kept, _)| kept == id)?;
         let (id, value) = values.remove(at)?;
@@ -106,23 +106,23 @@ mod tests {
     #[test]
     fn a_session_keeps_its_most_recently_used_values_for_itself() {
         let [session, other] = [(); 2].map(|()| Session::new(GetCallerResponse::default(), None));
-        let ids: Vec<_> = (0..VALUES_MAX).map(|value| session.keep(value)).collect();
-        assert_eq!(session.kept::<usize>(&ids[0]), Some(Arc::new(0)));
-        session.keep("one more");
-        assert_eq!(session.kept::<usize>(&ids[1]), None);
-        assert_eq!(session.kept::<usize>(&ids[0]), Some(Arc::new(0)));
-        assert_eq!(session.kept::<String>(&ids[0]), None);
-        assert_eq!(other.kept::<usize>(&ids[0]), None);
+        let ids: Vec<_> = (0..VALUES_MAX).map(|value| session.store(value)).collect();
+        assert_eq!(session.get_stored::<usize>(&ids[0]), Some(Arc::new(0)));
+        session.store("one more");
+        assert_eq!(session.get_stored::<usize>(&ids[1]), None);
+        assert_eq!(session.get_stored::<usize>(&ids[0]), Some(Arc::new(0)));
+        assert_eq!(session.get_stored::<String>(&ids[0]), None);
+        assert_eq!(other.get_stored::<usize>(&ids[0]), None);
     }
 
     #[test]
     fn a_limit_drops_only_the_oldest_values_of_its_kind() {
         let session = Session::new(GetCallerResponse::default(), None);
-        let text = session.keep("text");
-        let ids = [1, 2, 3, 5].map(|value: usize| session.keep(value));
-        session.limit(2, |value: &usize| *value != 2);
-        let left = ids.map(|id| session.kept::<usize>(&id).is_some());
+        let text = session.store("text");
+        let ids = [1, 2, 3, 5].map(|value: usize| session.store(value));
+        session.limit_stored(2, |value: &usize| *value != 2);
+        let left = ids.map(|id| session.get_stored::<usize>(&id).is_some());
         assert_eq!(left, [false, true, true, true]);
-        assert!(session.kept::<&str>(&text).is_some());
+        assert!(session.get_stored::<&str>(&text).is_some());
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::v1;
 use ordo_core::{
-    AwaitedReplies, DependencyId, FeatureLevel, Habits, ReplyChanges, ReplyChangesExtension,
+    AwaitedReplies, DependencyId, FeatureLevel, ReplyChanges, ReplyChangesExtension, ReplyHabits,
     ReplyKey, Sequence,
 };
 
@@ -96,7 +96,11 @@ pub fn merged_habits(one: v1::ReceiverHabits, other: v1::ReceiverHabits) -> v1::
 /// reported. `awaits` means that the destination is about to await a reply, which must be attributed to the right
 /// receiver even if that receiver has no habits.
 #[must_use]
-pub fn are_untold(known: v1::ReceiverHabits, stored: v1::ReceiverHabits, awaits: bool) -> bool {
+pub fn habits_need_reporting(
+    known: v1::ReceiverHabits,
+    stored: v1::ReceiverHabits,
+    awaits: bool,
+) -> bool {
     let values = |habits: v1::ReceiverHabits| {
         [
             habits.answers_unasked(),
@@ -123,7 +127,7 @@ pub fn changes_from_proto(changes: v1::ReplyChanges, level: FeatureLevel) -> Rep
     let habits = changes.habits.unwrap_or_default();
     let extension = ReplyChangesExtension {
         receiver_hash: habits.receiver_hash,
-        habits: Habits {
+        habits: ReplyHabits {
             is_answering_set: habits.is_answering_set,
             is_replying_set: habits.is_replying_set,
             replies_at_listener: habits.replies_at_listener,

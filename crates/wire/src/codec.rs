@@ -6,7 +6,7 @@
 //! The messages that dominate busy streams have a fast path, which reads the fields in the order in which nodes and
 //! clients write them. prost is slower, since it must expect any field at any position.
 
-use crate::fields::Fields;
+use crate::fields::FieldReader;
 use crate::tags::v1 as tags;
 use crate::v1::{self, work_chained_outcome, work_report};
 use bytes::{Buf, Bytes};
@@ -75,7 +75,7 @@ impl<U: Message + Default + 'static> Decoder for FrameDecoder<U> {
 /// If `frame` is not a valid encoding of `M`.
 pub fn decode<M: Message + Default + 'static>(mut frame: Bytes) -> Result<M, DecodeError> {
     let mut message = M::default();
-    let read = begin(&mut message, &frame);
+    let read = decode_fast_prefix(&mut message, &frame);
     frame.advance(read);
     message.merge(frame)?;
     Ok(message)
@@ -83,8 +83,8 @@ pub fn decode<M: Message + Default + 'static>(mut frame: Bytes) -> Result<M, Dec
 
 /// Decodes the leading assignments, reports or ingest batches of a frame on the fast path, if `message` has a type that
 /// contains them. Returns the number of bytes consumed; prost decodes the rest.
-fn begin(message: &mut dyn Any, frame: &Bytes) -> usize {
-    let mut fields = Fields(frame);
+fn decode_fast_prefix(message: &mut dyn Any, frame: &Bytes) -> usize {
+    let mut fields = FieldReader(frame);
     if let Some(response) = message.downcast_mut::<v1::WorkResponse>() {
         response.assignments =
             fields.messages(tags::work_response::ASSIGNMENTS, |of| assignment(of, frame));
@@ -96,7 +96,7 @@ fn begin(message: &mut dyn Any, frame: &Bytes) -> usize {
     frame.len() - fields.0.len()
 }
 
-fn assignment(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkAssignment> {
+fn assignment(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::WorkAssignment> {
     use tags::work_assignment as tag;
     Some(v1::WorkAssignment {
         interface_id: of.slice(tag::INTERFACE_ID, frame),
@@ -121,7 +121,7 @@ fn assignment(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkAssignment> 
     })
 }
 
-fn chained_stage(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChainedStage> {
+fn chained_stage(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::WorkChainedStage> {
     use tags::work_chained_stage as tag;
     Some(v1::WorkChainedStage {
         stage: of.text(tag::STAGE).to_owned(),
@@ -131,7 +131,7 @@ fn chained_stage(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChainedSt
 }
 
 /// Decodes a report whose outcome is `Complete` or `Filter`. Other outcomes are left to prost.
-fn report(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkReport> {
+fn report(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::WorkReport> {
     use tags::work_report as tag;
     Some(v1::WorkReport {
         interface_id: of.slice(tag::INTERFACE_ID, frame),
@@ -148,7 +148,7 @@ fn report(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkReport> {
     })
 }
 
-fn chained_outcome(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChainedOutcome> {
+fn chained_outcome(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::WorkChainedOutcome> {
     use tags::work_chained_outcome as tag;
     Some(v1::WorkChainedOutcome {
         took_ms: of.number(tag::TOOK_MS).try_into().ok()?,
@@ -162,7 +162,7 @@ fn chained_outcome(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChained
     })
 }
 
-fn complete(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkComplete> {
+fn complete(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::WorkComplete> {
     use tags::work_complete as tag;
     Some(v1::WorkComplete {
         payload: of
@@ -176,14 +176,14 @@ fn complete(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkComplete> {
     })
 }
 
-fn filter(of: &mut Fields<'_>) -> Option<v1::WorkFilter> {
+fn filter(of: &mut FieldReader<'_>) -> Option<v1::WorkFilter> {
     use tags::work_filter as tag;
     Some(v1::WorkFilter {
         reason: of.text(tag::REASON).to_owned(),
     })
 }
 
-fn batch(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestBatch> {
+fn batch(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::IngestBatch> {
     use tags::ingest_batch as tag;
     Some(v1::IngestBatch {
         interface: of.text(tag::INTERFACE).to_owned(),
@@ -195,7 +195,7 @@ fn batch(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestBatch> {
     })
 }
 
-fn ingested(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestMessage> {
+fn ingested(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::IngestMessage> {
     use tags::ingest_message as tag;
     Some(v1::IngestMessage {
         message_id: of.slice(tag::MESSAGE_ID, frame),
@@ -208,7 +208,7 @@ fn ingested(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestMessage> {
     })
 }
 
-fn header(of: &mut Fields<'_>) -> Option<v1::Header> {
+fn header(of: &mut FieldReader<'_>) -> Option<v1::Header> {
     use tags::header as tag;
     Some(v1::Header {
         name: of.text(tag::NAME).to_owned(),
@@ -225,7 +225,7 @@ mod tests {
     fn is_read_here<M: Message + Default + PartialEq + Debug + 'static>(message: &M) {
         let frame = Bytes::from(message.encode_to_vec());
         let mut read = M::default();
-        assert_eq!(begin(&mut read, &frame), frame.len());
+        assert_eq!(decode_fast_prefix(&mut read, &frame), frame.len());
         assert_eq!(read, *message);
     }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// One invalid value in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct InvalidSetting {
     /// The setting's key as written in the file, such as `raft.heartbeat_ms`.
     pub key: String,
     /// The invalid value.
@@ -16,7 +16,7 @@ pub struct Problem {
     pub place: Option<String>,
 }
 
-impl Problem {
+impl InvalidSetting {
     /// Creates an error for a value whose source is unknown, so that `place` is `None`.
     #[must_use]
     pub fn new(
@@ -33,7 +33,7 @@ impl Problem {
     }
 }
 
-impl fmt::Display for Problem {
+impl fmt::Display for InvalidSetting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} is {}", self.key, self.value)?;
         if let Some(place) = &self.place {
@@ -45,7 +45,7 @@ impl fmt::Display for Problem {
 
 /// All invalid values of a configuration, displayed one per line. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub struct ConfigErrors(pub Vec<Problem>);
+pub struct ConfigErrors(pub Vec<InvalidSetting>);
 
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

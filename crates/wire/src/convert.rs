@@ -73,14 +73,14 @@ pub fn headers_to_proto(headers: &[Header]) -> Vec<v1::Header> {
 
 /// How to interpret 0 in a numeric configuration field.
 #[derive(Clone, Copy)]
-enum Zero {
+enum ZeroMeaning {
     /// 0 means that the field was omitted, so the default applies. Used for configurations from clients.
     Default,
     /// 0 is a literal value. Used for configurations from the log, which are complete.
     Zero,
 }
 
-impl Zero {
+impl ZeroMeaning {
     fn or<T: PartialEq + Default>(self, given: T, default: T) -> T {
         match self {
             Self::Default if given == T::default() => default,
@@ -122,7 +122,7 @@ pub fn interface_config_from_proto(
             allowed: "a value of OnReject".to_owned(),
         });
     }
-    let mut filled = config_from_proto(config, Zero::Default);
+    let mut filled = config_from_proto(config, ZeroMeaning::Default);
     if filled.destinations.is_empty() {
         filled
             .destinations
@@ -136,7 +136,7 @@ pub fn interface_config_from_proto(
 /// level 2 is enough.
 #[must_use]
 pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(FeatureLevel, &'static str)> {
-    config_from_proto(config.clone(), Zero::Zero)
+    config_from_proto(config.clone(), ZeroMeaning::Zero)
         .needed_levels()
         .last()
 }
@@ -155,7 +155,7 @@ fn on_reject_to_proto(on_reject: OnReject) -> Option<i32> {
     (on_reject == OnReject::Final).then_some(v1::OnReject::Final.into())
 }
 
-fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig {
+fn config_from_proto(config: v1::InterfaceConfig, zero: ZeroMeaning) -> InterfaceConfig {
     let stages = config.stages.into_iter().map(|stage| {
         let backoff_ms = zero.or(stage.backoff_ms, limits::BACKOFF_MS_DEFAULT);
         StageConfig {
@@ -169,8 +169,8 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
                 limits::BACKOFF_MS_MAX_DEFAULT.max(backoff_ms),
             ),
             work_ms_max: stage.work_ms_max,
-            deadline_ms: or(stage.deadline_ms, limits::DEADLINE_MS_DEFAULT),
-            pause_ms_max: or(stage.pause_ms_max, limits::PAUSE_MS_MAX_DEFAULT),
+            deadline_ms: nonzero_or(stage.deadline_ms, limits::DEADLINE_MS_DEFAULT),
+            pause_ms_max: nonzero_or(stage.pause_ms_max, limits::PAUSE_MS_MAX_DEFAULT),
             chained: stage.chained.unwrap_or(false),
             on_reject: on_reject_from_proto(stage.on_reject),
         }
@@ -205,14 +205,14 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         halt_after_failures: config.halt_after_failures,
         hold_key: config.hold_key,
         keep_payload_hours: config.keep_payload_hours,
-        keep_record_hours: or(config.keep_record_hours, limits::RECORD_HOURS_DEFAULT),
+        keep_record_hours: nonzero_or(config.keep_record_hours, limits::RECORD_HOURS_DEFAULT),
         indexed_headers: config.indexed_headers,
         index_message_ids: config.index_message_ids,
         silence_ms: config.silence_ms.unwrap_or(0),
         kept_headers: config.kept_headers.unwrap_or_default().names,
         keep_original: config.keep_original.unwrap_or(false),
         breaker_failures: config.breaker_failures.unwrap_or(0),
-        keep_id_hours: or(
+        keep_id_hours: nonzero_or(
             config.keep_id_hours.unwrap_or(0),
             limits::DEDUP_HOURS as u32,
         ),
@@ -223,7 +223,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
 
 /// Replaces 0 with `default`, for fields in which 0 is never valid. This also applies to log entries: one written
 /// before the field existed means the default of that time.
-fn or<T: PartialEq + Default>(given: T, default: T) -> T {
+fn nonzero_or<T: PartialEq + Default>(given: T, default: T) -> T {
     if given == T::default() {
         default
     } else {
@@ -263,7 +263,7 @@ fn on_failure_to_proto(on_failure: OnFailure) -> Option<v1::FailurePolicy> {
 /// Returns `None` for a configuration without destinations, which no leader proposes.
 #[must_use]
 pub fn interface_config_from_entry(config: v1::InterfaceConfig) -> Option<InterfaceConfig> {
-    let config = config_from_proto(config, Zero::Zero);
+    let config = config_from_proto(config, ZeroMeaning::Zero);
     (!config.destinations.is_empty()).then_some(config)
 }
 

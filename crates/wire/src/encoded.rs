@@ -18,9 +18,9 @@ use tonic::codec::{Codec, EncodeBuf, Encoder};
 /// A buffer into which a protobuf message is encoded field by field. Fields are identified by their numbers, and
 /// omitted when they have the default value.
 #[derive(Default)]
-pub struct Encoded(pub Vec<u8>);
+pub struct EncodedMessage(pub Vec<u8>);
 
-impl Encoded {
+impl EncodedMessage {
     /// Appends a varint field, unless the value is 0.
     #[inline]
     pub fn number(&mut self, field: u32, value: impl Into<u64>) {
@@ -43,13 +43,13 @@ impl Encoded {
     #[inline]
     pub fn bytes(&mut self, field: u32, value: &[u8]) {
         if !value.is_empty() {
-            self.bytes_or_none(field, value);
+            self.optional_bytes(field, value);
         }
     }
 
     /// Appends a `bytes` field even if the value is empty, for optional fields in which empty differs from absent.
     #[inline]
-    pub fn bytes_or_none(&mut self, field: u32, value: &[u8]) {
+    pub fn optional_bytes(&mut self, field: u32, value: &[u8]) {
         self.varint(u64::from(field << 3 | 2));
         self.varint(value.len() as u64);
         self.0.extend_from_slice(value);
@@ -118,13 +118,13 @@ impl<Q> Default for EncodedCodec<Q> {
 }
 
 impl<Q: Message + Default + 'static> Codec for EncodedCodec<Q> {
-    type Encode = Encoded;
+    type Encode = EncodedMessage;
     type Decode = Q;
-    type Encoder = Copier;
+    type Encoder = CopyingEncoder;
     type Decoder = FrameDecoder<Q>;
 
-    fn encoder(&mut self) -> Copier {
-        Copier
+    fn encoder(&mut self) -> CopyingEncoder {
+        CopyingEncoder
     }
 
     fn decoder(&mut self) -> FrameDecoder<Q> {
@@ -133,13 +133,17 @@ impl<Q: Message + Default + 'static> Codec for EncodedCodec<Q> {
 }
 
 /// The encoder of [`EncodedCodec`], which copies the already encoded bytes into the frame.
-pub struct Copier;
+pub struct CopyingEncoder;
 
-impl Encoder for Copier {
-    type Item = Encoded;
+impl Encoder for CopyingEncoder {
+    type Item = EncodedMessage;
     type Error = Status;
 
-    fn encode(&mut self, message: Encoded, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+    fn encode(
+        &mut self,
+        message: EncodedMessage,
+        buffer: &mut EncodeBuf<'_>,
+    ) -> Result<(), Status> {
         buffer.put_slice(&message.0);
         Ok(())
     }
@@ -159,7 +163,7 @@ mod tests {
                 value: "lab".to_owned(),
             };
             let payload = vec![7; payload_bytes];
-            let mut encoded = Encoded::default();
+            let mut encoded = EncodedMessage::default();
             encoded.message(2, payload_bytes, |to| {
                 to.bytes(2, b"orders");
                 to.number(3, 0_u32);

@@ -9,9 +9,9 @@ use std::iter;
 
 /// A cursor over the unread fields of a protobuf message, which must be requested in order of field number. An
 /// unexpected field is never consumed, so it blocks all later fields and makes `end` fail.
-pub struct Fields<'a>(pub &'a [u8]);
+pub struct FieldReader<'a>(pub &'a [u8]);
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     /// Consumes the next field and returns its value, if the field has this tag and wire type and `read` succeeds.
     #[inline]
     fn field<T>(
@@ -74,8 +74,12 @@ impl<'a> Fields<'a> {
     /// Reads the consecutive elements of a repeated message field, stopping before the first that `read` does not
     /// consume completely.
     #[inline]
-    pub fn messages<M>(&mut self, tag: u32, read: impl Fn(&mut Fields<'a>) -> Option<M>) -> Vec<M> {
-        let mut messages = Vec::with_capacity(Fields(self.0).count(tag));
+    pub fn messages<M>(
+        &mut self,
+        tag: u32,
+        read: impl Fn(&mut FieldReader<'a>) -> Option<M>,
+    ) -> Vec<M> {
+        let mut messages = Vec::with_capacity(FieldReader(self.0).count(tag));
         messages.extend(iter::from_fn(|| self.message(tag, &read)));
         messages
     }
@@ -85,10 +89,10 @@ impl<'a> Fields<'a> {
     pub fn message<M>(
         &mut self,
         tag: u32,
-        read: impl FnOnce(&mut Fields<'a>) -> Option<M>,
+        read: impl FnOnce(&mut FieldReader<'a>) -> Option<M>,
     ) -> Option<M> {
         self.field(tag, WireType::LengthDelimited, |rest| {
-            let mut fields = Fields(delimited(rest)?);
+            let mut fields = FieldReader(delimited(rest)?);
             let message = read(&mut fields)?;
             fields.end()?;
             Some(message)

@@ -28,11 +28,11 @@ pub struct CheckedIngest {
     /// The failure to return if the message is too large. Such a message is accepted only as a duplicate of a known id.
     pub too_large: Option<Box<Failure>>,
     /// True if the message exceeds a hard limit of the state machine, and so is refused even if its id is known.
-    pub impossible: bool,
+    pub exceeds_hard_limit: bool,
 }
 
 /// A consumer's validated subscription to one destination.
-pub struct Subscription {
+pub struct CheckedSubscription {
     /// The interface's name.
     pub interface: String,
     /// The destination's name.
@@ -218,7 +218,7 @@ pub fn ingest_of(
     Ok(CheckedIngest {
         ingest,
         too_large,
-        impossible,
+        exceeds_hard_limit: impossible,
     })
 }
 
@@ -351,7 +351,7 @@ pub fn report_of(
         let text = format!("interface {name:?} has no stage {}", quoted(&report.stage));
         return Err(Failure::new(Reason::UnknownStage, text));
     };
-    cut_large_chain(report);
+    truncate_large_chain(report);
     let outcome = outcome_of(name, config, report.outcome.take(), &mut jitter)?;
     let chain = if outcome.is_complete() {
         chain_of(name, config, stage, take(&mut report.chain), jitter)
@@ -371,7 +371,7 @@ pub fn report_of(
 
 /// Truncates a chain once its payloads exceed `CHAIN_BYTES_TARGET`, where a current client library would have stopped.
 /// Outcomes are dropped only from the end, because apply may stop after any stage and then needs that stage's payload.
-fn cut_large_chain(report: &mut v1::WorkReport) {
+fn truncate_large_chain(report: &mut v1::WorkReport) {
     let mut bytes = match &report.outcome {
         Some(work_report::Outcome::Complete(complete)) => {
             complete.payload.as_ref().map_or(0, |payload| payload.len())
@@ -511,13 +511,13 @@ fn complete_of(
 ///
 /// # Errors
 /// If an id is invalid, or a name is too long.
-pub fn subscription_of(subscribe: v1::Subscribe) -> Result<Subscription, Failure> {
+pub fn subscription_of(subscribe: v1::Subscribe) -> Result<CheckedSubscription, Failure> {
     let consumer = ConsumerId(uuid_of("consumer_id", &subscribe.consumer_id)?);
     let interface = name_of("interface", subscribe.interface)?;
     let destination = name_of("destination", subscribe.destination)?;
     let destination = destination_or_default(&destination).to_owned();
     let name = name_of("name", subscribe.name)?;
-    Ok(Subscription {
+    Ok(CheckedSubscription {
         receiver: name_of("receiver", subscribe.receiver)?,
         interface,
         destination,

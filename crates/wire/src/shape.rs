@@ -21,14 +21,14 @@ const _: () = assert!(
 
 /// Describes the repeated fields of a protobuf message type. Each entry of `parts` is (field number, kind of element,
 /// shape of the element).
-pub struct Shape {
-    parts: &'static [(u32, Part, &'static Shape)],
+pub struct MessageShape {
+    parts: &'static [(u32, ElementKind, &'static MessageShape)],
     /// True if only the first [`HEADERS_DECODED`] headers of such a message are decoded.
     caps_headers: bool,
 }
 
-impl Shape {
-    const fn of(parts: &'static [(u32, Part, &'static Shape)]) -> Self {
+impl MessageShape {
+    const fn of(parts: &'static [(u32, ElementKind, &'static MessageShape)]) -> Self {
         Self {
             parts,
             caps_headers: false,
@@ -38,7 +38,7 @@ impl Shape {
 
 /// The kind of a field's element, which determines how much it adds to the estimated decoded size.
 #[derive(Clone, Copy)]
-enum Part {
+enum ElementKind {
     Item,
     Lease,
     Header,
@@ -50,110 +50,142 @@ enum Part {
 }
 
 /// The shape of a small message that has no repeated field worth counting.
-pub const FLAT: Shape = Shape::of(&[]);
+pub const FLAT: MessageShape = MessageShape::of(&[]);
 
 /// The shape of `IngestRequest`: batches, which contain messages, which contain headers.
-pub const INGEST: Shape = Shape::of(&[(tags::ingest_request::BATCHES, Part::Item, &BATCH)]);
-const BATCH: Shape = Shape::of(&[(tags::ingest_batch::MESSAGES, Part::Item, &MESSAGE)]);
-const MESSAGE: Shape = Shape {
-    parts: &[(tags::ingest_message::HEADERS, Part::Header, &FLAT)],
+pub const INGEST: MessageShape =
+    MessageShape::of(&[(tags::ingest_request::BATCHES, ElementKind::Item, &BATCH)]);
+const BATCH: MessageShape =
+    MessageShape::of(&[(tags::ingest_batch::MESSAGES, ElementKind::Item, &MESSAGE)]);
+const MESSAGE: MessageShape = MessageShape {
+    parts: &[(tags::ingest_message::HEADERS, ElementKind::Header, &FLAT)],
     caps_headers: true,
 };
 
 /// The shape of `WorkRequest`: the stages and held assignments in the hello, the reports, and the lease extensions.
-pub const WORK: Shape = Shape::of(&[
-    (tags::work_request::HELLO, Part::Nested, &HELLO),
-    (tags::work_request::REPORTS, Part::Item, &REPORT),
-    (tags::work_request::EXTENDS, Part::Lease, &FLAT),
+pub const WORK: MessageShape = MessageShape::of(&[
+    (tags::work_request::HELLO, ElementKind::Nested, &HELLO),
+    (tags::work_request::REPORTS, ElementKind::Item, &REPORT),
+    (tags::work_request::EXTENDS, ElementKind::Lease, &FLAT),
 ]);
-const HELLO: Shape = Shape::of(&[
-    (tags::work_hello::STAGES, Part::Lease, &FLAT),
-    (tags::work_hello::HOLDS, Part::Lease, &FLAT),
+const HELLO: MessageShape = MessageShape::of(&[
+    (tags::work_hello::STAGES, ElementKind::Lease, &FLAT),
+    (tags::work_hello::HOLDS, ElementKind::Lease, &FLAT),
 ]);
-const REPORT: Shape = Shape::of(&[
-    (tags::work_report::COMPLETE, Part::Nested, &COMPLETE),
-    (tags::work_report::CHAIN, Part::Header, &CHAINED),
+const REPORT: MessageShape = MessageShape::of(&[
+    (tags::work_report::COMPLETE, ElementKind::Nested, &COMPLETE),
+    (tags::work_report::CHAIN, ElementKind::Header, &CHAINED),
 ]);
-const CHAINED: Shape = Shape::of(&[(
+const CHAINED: MessageShape = MessageShape::of(&[(
     tags::work_chained_outcome::COMPLETE,
-    Part::Included,
+    ElementKind::Included,
     &COMPLETE,
 )]);
-const COMPLETE: Shape = Shape::of(&[
-    (tags::work_complete::HEADERS, Part::Header, &FLAT),
-    (tags::work_complete::DESTINATIONS, Part::Header, &FLAT),
+const COMPLETE: MessageShape = MessageShape::of(&[
+    (tags::work_complete::HEADERS, ElementKind::Header, &FLAT),
+    (
+        tags::work_complete::DESTINATIONS,
+        ElementKind::Header,
+        &FLAT,
+    ),
 ]);
 
 /// The shape of `DeliverRequest`: subscriptions, answers, reports and yields.
-pub const DELIVER: Shape = Shape::of(&[
-    (tags::deliver_request::SUBSCRIBE, Part::Item, &FLAT),
-    (tags::deliver_request::ANSWERS, Part::Item, &FLAT),
-    (tags::deliver_request::REPORTS, Part::Item, &FLAT),
-    (tags::deliver_request::YIELDS, Part::Item, &FLAT),
+pub const DELIVER: MessageShape = MessageShape::of(&[
+    (tags::deliver_request::SUBSCRIBE, ElementKind::Item, &FLAT),
+    (tags::deliver_request::ANSWERS, ElementKind::Item, &FLAT),
+    (tags::deliver_request::REPORTS, ElementKind::Item, &FLAT),
+    (tags::deliver_request::YIELDS, ElementKind::Item, &FLAT),
 ]);
 
 /// The shape of `ResolveMessageRequest`, which counts the headers of an edit.
-pub const RESOLVE_MESSAGE: Shape =
-    Shape::of(&[(tags::resolve_message_request::EDIT, Part::Nested, &EDIT)]);
+pub const RESOLVE_MESSAGE: MessageShape = MessageShape::of(&[(
+    tags::resolve_message_request::EDIT,
+    ElementKind::Nested,
+    &EDIT,
+)]);
 /// The shape of `ResolveKeyRequest`, which counts the headers of an edit.
-pub const RESOLVE_KEY: Shape = Shape::of(&[(tags::resolve_key_request::EDIT, Part::Nested, &EDIT)]);
+pub const RESOLVE_KEY: MessageShape =
+    MessageShape::of(&[(tags::resolve_key_request::EDIT, ElementKind::Nested, &EDIT)]);
 /// The shape of `RedriveDeadLetterRequest`, which counts the headers of an edit.
-pub const REDRIVE: Shape =
-    Shape::of(&[(tags::redrive_dead_letter_request::EDIT, Part::Nested, &EDIT)]);
+pub const REDRIVE: MessageShape = MessageShape::of(&[(
+    tags::redrive_dead_letter_request::EDIT,
+    ElementKind::Nested,
+    &EDIT,
+)]);
 /// The shape of `RepairMessagesRequest`, which counts the destinations and the headers of an edit.
-pub const REPAIR: Shape = Shape::of(&[
+pub const REPAIR: MessageShape = MessageShape::of(&[
     (
         tags::repair_messages_request::DESTINATIONS,
-        Part::Header,
+        ElementKind::Header,
         &FLAT,
     ),
-    (tags::repair_messages_request::HEADERS, Part::Header, &FLAT),
+    (
+        tags::repair_messages_request::HEADERS,
+        ElementKind::Header,
+        &FLAT,
+    ),
 ]);
-const EDIT: Shape = Shape::of(&[(tags::message_edit::HEADERS, Part::Header, &FLAT)]);
+const EDIT: MessageShape =
+    MessageShape::of(&[(tags::message_edit::HEADERS, ElementKind::Header, &FLAT)]);
 
 /// The shape of `ChangeInterfacesRequest`, which counts the changes and the lists in their configurations.
-pub const CHANGE_INTERFACES: Shape = Shape::of(&[(
+pub const CHANGE_INTERFACES: MessageShape = MessageShape::of(&[(
     tags::change_interfaces_request::CHANGES,
-    Part::Item,
+    ElementKind::Item,
     &CHANGE,
 )]);
-const CHANGE: Shape = Shape::of(&[
-    (tags::interface_change::CREATE, Part::Nested, &CREATE),
-    (tags::interface_change::UPDATE, Part::Nested, &UPDATE),
+const CHANGE: MessageShape = MessageShape::of(&[
+    (tags::interface_change::CREATE, ElementKind::Nested, &CREATE),
+    (tags::interface_change::UPDATE, ElementKind::Nested, &UPDATE),
 ]);
-const CREATE: Shape = Shape::of(&[(
+const CREATE: MessageShape = MessageShape::of(&[(
     tags::create_interface_request::CONFIG,
-    Part::Nested,
+    ElementKind::Nested,
     &CONFIG,
 )]);
-const UPDATE: Shape = Shape::of(&[
+const UPDATE: MessageShape = MessageShape::of(&[
     (
         tags::update_interface_request::CONFIG,
-        Part::Nested,
+        ElementKind::Nested,
         &CONFIG,
     ),
     (
         tags::update_interface_request::UPDATE_MASK,
-        Part::Nested,
+        ElementKind::Nested,
         &MASK,
     ),
 ]);
 /// The shape of `google.protobuf.FieldMask`, whose field 1 is the list of paths.
-const MASK: Shape = Shape::of(&[(1, Part::Header, &FLAT)]);
-const CONFIG: Shape = Shape::of(&[
-    (tags::interface_config::STAGES, Part::Lease, &FLAT),
-    (tags::interface_config::DESTINATIONS, Part::Lease, &FLAT),
-    (tags::interface_config::INDEXED_HEADERS, Part::Header, &FLAT),
-    (tags::interface_config::KEPT_HEADERS, Part::Nested, &KEPT),
+const MASK: MessageShape = MessageShape::of(&[(1, ElementKind::Header, &FLAT)]);
+const CONFIG: MessageShape = MessageShape::of(&[
+    (tags::interface_config::STAGES, ElementKind::Lease, &FLAT),
+    (
+        tags::interface_config::DESTINATIONS,
+        ElementKind::Lease,
+        &FLAT,
+    ),
+    (
+        tags::interface_config::INDEXED_HEADERS,
+        ElementKind::Header,
+        &FLAT,
+    ),
+    (
+        tags::interface_config::KEPT_HEADERS,
+        ElementKind::Nested,
+        &KEPT,
+    ),
 ]);
-const KEPT: Shape = Shape::of(&[(tags::kept_headers::NAMES, Part::Header, &FLAT)]);
+const KEPT: MessageShape =
+    MessageShape::of(&[(tags::kept_headers::NAMES, ElementKind::Header, &FLAT)]);
 
 /// The shape of `AddItemsRequest`, which counts the items.
-pub const ADD_ITEMS: Shape = Shape::of(&[(tags::add_items_request::ITEMS, Part::Item, &FLAT)]);
+pub const ADD_ITEMS: MessageShape =
+    MessageShape::of(&[(tags::add_items_request::ITEMS, ElementKind::Item, &FLAT)]);
 
 /// The weight (estimated decoded size) of each kind of element, and the limits for one request.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct DecodeLimits {
     /// Weight (estimated decoded size) of a batch, a message, a report, a subscription, an answer or an order item.
     pub item_weight: u32,
     /// Weight of a lease, of a stage name in a hello, or of a stage or destination in a configuration.
@@ -167,14 +199,14 @@ pub struct Limits {
     pub excess_headers_max: u32,
 }
 
-impl Limits {
-    const fn weight(&self, part: Part) -> u32 {
+impl DecodeLimits {
+    const fn weight(&self, part: ElementKind) -> u32 {
         match part {
-            Part::Item => self.item_weight,
-            Part::Lease => self.lease_weight,
-            Part::Header => self.header_weight,
-            Part::Nested => 1,
-            Part::Included => 0,
+            ElementKind::Item => self.item_weight,
+            ElementKind::Lease => self.lease_weight,
+            ElementKind::Header => self.header_weight,
+            ElementKind::Nested => 1,
+            ElementKind::Included => 0,
         }
     }
 }
@@ -193,11 +225,15 @@ pub enum ScanError {
 ///
 /// # Errors
 /// If the request exceeds the limits or is malformed.
-pub fn check(message: &[u8], shape: &Shape, limits: &Limits) -> Result<bool, ScanError> {
+pub fn check(
+    message: &[u8],
+    shape: &MessageShape,
+    limits: &DecodeLimits,
+) -> Result<bool, ScanError> {
     if shape.parts.is_empty() {
         return Ok(false);
     }
-    let mut left = Left {
+    let mut left = ScanBudget {
         decoded_bytes: limits.weight_max,
         excess: limits.excess_headers_max,
     };
@@ -206,14 +242,14 @@ pub fn check(message: &[u8], shape: &Shape, limits: &Limits) -> Result<bool, Sca
 }
 
 /// The budget that remains while a frame is scanned: weight, and number of excess headers.
-struct Left {
+struct ScanBudget {
     decoded_bytes: u32,
     excess: u32,
 }
 
 /// Rewrites the excess headers of an ingest frame in place as unknown fields, which the decoder skips. The frame must
 /// have passed [`check`].
-pub fn void_excess(frame: &mut [u8]) {
+pub fn hide_excess_headers(frame: &mut [u8]) {
     each_field(frame, tags::ingest_request::BATCHES, &mut |batch| {
         each_field(batch, tags::ingest_batch::MESSAGES, &mut |message| {
             let mut headers = 0_u32;
@@ -241,10 +277,10 @@ fn each_field(bytes: &mut [u8], number: u32, each: &mut dyn FnMut(&mut [u8])) {
 
 /// A callback for each field. The arguments are the enclosing message's bytes, the offset of the field's key, and the
 /// range of the field's content.
-type Each<'a> = dyn FnMut(&mut [u8], usize, Range<usize>) + 'a;
+type FieldVisitor<'a> = dyn FnMut(&mut [u8], usize, Range<usize>) + 'a;
 
 /// Visits every field of an encoded message, stopping at the first malformed field.
-fn walk(bytes: &mut [u8], each: &mut Each<'_>) {
+fn walk(bytes: &mut [u8], each: &mut FieldVisitor<'_>) {
     let mut at = 0;
     while at < bytes.len() {
         let mut rest = &bytes[at..];
@@ -278,9 +314,9 @@ fn length_of(bytes: &mut &[u8]) -> Result<usize, ScanError> {
 
 fn estimate(
     mut bytes: &[u8],
-    shape: &Shape,
-    limits: &Limits,
-    left: &mut Left,
+    shape: &MessageShape,
+    limits: &DecodeLimits,
+    left: &mut ScanBudget,
 ) -> Result<(), ScanError> {
     let mut headers = 0_u32;
     while !bytes.is_empty() {

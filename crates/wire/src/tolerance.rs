@@ -19,12 +19,12 @@ const SILENT_MS_MAX: u64 = 10_000;
 
 /// Each node's own status by node id, or the reason why the node did not answer, as a phrase that follows "node N". A
 /// node without an entry is judged by the leader's status alone.
-pub type Answers<'a> = BTreeMap<u64, Result<&'a Status, String>>;
+pub type NodeStatusResults<'a> = BTreeMap<u64, Result<&'a Status, String>>;
 
 /// The evidence of liveness that a voter must have given since a check began. An assessment without this requirement
 /// detects only faults that have lasted for some seconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Proof {
+pub struct LivenessProof {
     /// The voter must have stored and applied the log entry at this index.
     pub index: u64,
     /// The voter must have completed a disk write, and responded to the other voters, within this many milliseconds.
@@ -33,7 +33,7 @@ pub struct Proof {
 
 /// A planned change to one cluster member, identified by its node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum PlannedMemberChange {
     /// The member stops temporarily, as for a restart or a rebuild. The quorum size stays the same.
     Stop(u64),
     /// The member leaves the cluster, or is replaced by a learner.
@@ -57,13 +57,13 @@ pub enum Obstacle {
 
 /// The result of [`assess`]: which voters are healthy, and whether a planned change is safe.
 #[derive(Clone, Debug, Default)]
-pub struct Assessment {
+pub struct QuorumAssessment {
     /// The number of voters, healthy or not.
     pub voters: usize,
     /// The node ids of the voters that are healthy, have caught up and can reach each other.
     pub healthy: Vec<u64>,
     /// What is wrong with each unhealthy member, including learners.
-    pub flaws: Vec<Flaw>,
+    pub flaws: Vec<MemberFlaw>,
     /// The number of failures that the cluster is set up to tolerate.
     pub expected: usize,
     /// Why the planned change must not be made; `None` if the change is safe, or if no change was given.
@@ -72,18 +72,18 @@ pub struct Assessment {
 
 /// The reason why a member does not count as healthy.
 #[derive(Clone, Debug)]
-pub struct Flaw {
+pub struct MemberFlaw {
     /// The member's node id.
     pub node_id: u64,
     /// The kind of flaw.
-    pub cause: Cause,
+    pub cause: FlawCause,
     /// A human-readable sentence that describes the flaw.
     pub text: String,
 }
 
 /// The kind of a [`MemberFlaw`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum FlawCause {
     /// The node did not answer the caller's status request.
     Absent,
     /// The node has a problem of this kind.
@@ -94,7 +94,7 @@ pub enum Cause {
     Link,
 }
 
-impl Assessment {
+impl QuorumAssessment {
     /// The number of voters in a quorum.
     #[must_use]
     pub const fn quorum(&self) -> usize {
@@ -112,10 +112,10 @@ impl Assessment {
 #[must_use]
 pub fn assess(
     leader: &Status,
-    answers: &Answers<'_>,
-    change: Option<Change>,
-    proof: Option<Proof>,
-) -> Assessment {
+    answers: &NodeStatusResults<'_>,
+    change: Option<PlannedMemberChange>,
+    proof: Option<LivenessProof>,
+) -> QuorumAssessment {
     let mut after = examine(leader, answers, change, proof);
     after.obstacle = change.and_then(|change| obstacle(leader, change, proof, &after));
     after
@@ -128,13 +128,15 @@ pub fn assess(
 /// space could not replace any of them.
 fn obstacle(
     leader: &Status,
-    change: Change,
-    proof: Option<Proof>,
-    after: &Assessment,
+    change: PlannedMemberChange,
+    proof: Option<LivenessProof>,
+    after: &QuorumAssessment,
 ) -> Option<Obstacle> {
-    let (Change::Stop(node_id) | Change::Remove(node_id) | Change::Promote(node_id)) = change;
+    let (PlannedMemberChange::Stop(node_id)
+    | PlannedMemberChange::Remove(node_id)
+    | PlannedMemberChange::Promote(node_id)) = change;
     let voters = |change| leader.nodes.iter().filter(move |node| votes(node, change));
-    let member = |node, proof| Member {
+    let member = |node, proof| MemberEvidence {
         node,
         own: None,
         proof,
@@ -150,19 +152,19 @@ fn obstacle(
     }
     let is_healthy = after.healthy.len() >= after.quorum();
     let restores_health = match (change, entry(leader, node_id)) {
-        (Change::Stop(_), _) | (_, None) => {
+        (PlannedMemberChange::Stop(_), _) | (_, None) => {
             return (!is_healthy).then_some(Obstacle::TooFewHealthy);
         }
-        (Change::Remove(_), Some(node)) if !votes(node, None) => return None,
+        (PlannedMemberChange::Remove(_), Some(node)) if !votes(node, None) => return None,
         // Judge the voter being removed without the liveness proof: a healthy voter may merely be the slowest to
         // provide it.
-        (Change::Remove(_), Some(node)) => {
+        (PlannedMemberChange::Remove(_), Some(node)) => {
             member(node, None).fault().is_some() || !stores(node, None)
         }
-        (Change::Promote(_), Some(node)) if !stores(node, proof) => {
+        (PlannedMemberChange::Promote(_), Some(node)) if !stores(node, proof) => {
             return Some(Obstacle::LearnerBehind);
         }
-        (Change::Promote(_), Some(_)) => after.healthy.contains(&node_id),
+        (PlannedMemberChange::Promote(_), Some(_)) => after.healthy.contains(&node_id),
     };
     if !(commits(Some(change)) && (is_healthy || restores_health)) {
         return Some(Obstacle::TooFewHealthy);
@@ -175,25 +177,25 @@ const fn quorum_of(voters: usize) -> usize {
 }
 
 /// Returns true if a member is a voter after the change.
-fn votes(node: &Node, change: Option<Change>) -> bool {
+fn votes(node: &Node, change: Option<PlannedMemberChange>) -> bool {
     match change {
-        Some(Change::Remove(node_id)) if node_id == node.node_id => false,
-        Some(Change::Promote(node_id)) if node_id == node.node_id => true,
+        Some(PlannedMemberChange::Remove(node_id)) if node_id == node.node_id => false,
+        Some(PlannedMemberChange::Promote(node_id)) if node_id == node.node_id => true,
         _ => node.role() != NodeRole::Learner,
     }
 }
 
 /// Returns true if a member is neither stopped nor removed by the change.
-fn stays(node: &Node, change: Option<Change>) -> bool {
-    !matches!(change, Some(Change::Stop(id) | Change::Remove(id)) if id == node.node_id)
+fn stays(node: &Node, change: Option<PlannedMemberChange>) -> bool {
+    !matches!(change, Some(PlannedMemberChange::Stop(id) | PlannedMemberChange::Remove(id)) if id == node.node_id)
 }
 
 fn examine(
     leader: &Status,
-    answers: &Answers<'_>,
-    change: Option<Change>,
-    proof: Option<Proof>,
-) -> Assessment {
+    answers: &NodeStatusResults<'_>,
+    change: Option<PlannedMemberChange>,
+    proof: Option<LivenessProof>,
+) -> QuorumAssessment {
     let voters = leader
         .nodes
         .iter()
@@ -204,11 +206,11 @@ fn examine(
     for node in leader.nodes.iter().filter(|node| stays(node, change)) {
         let node_id = node.node_id;
         let own = answers.get(&node_id).cloned().transpose();
-        let member = own.map(|own| Member { node, own, proof });
-        let member = member.map_err(|why| (Cause::Absent, why));
+        let member = own.map(|own| MemberEvidence { node, own, proof });
+        let member = member.map_err(|why| (FlawCause::Absent, why));
         match member.and_then(|member| member.check(leader).map(|()| member)) {
             Ok(member) => healthy.extend(votes(node, change).then_some(member)),
-            Err((cause, why)) => flaws.push(Flaw {
+            Err((cause, why)) => flaws.push(MemberFlaw {
                 node_id,
                 cause,
                 text: format!("node {node_id} {why}"),
@@ -221,11 +223,11 @@ fn examine(
         healthy.retain(|member| member.node.node_id != flaw.node_id);
         flaws.push(flaw);
     }
-    Assessment {
+    QuorumAssessment {
         voters,
         healthy: healthy.iter().map(|member| member.node.node_id).collect(),
         flaws,
-        expected: expected(leader, voters),
+        expected: expected_tolerance(leader, voters),
         obstacle: None,
     }
 }
@@ -235,7 +237,7 @@ fn examine(
 /// The intended size is the number of voters, or the configured number if that is higher. An even size is rounded up if
 /// it is 2, which tolerates nothing, or if there is a learner, which is assumed to await promotion. Three or more
 /// members are always meant to tolerate one failure.
-fn expected(leader: &Status, voters: usize) -> usize {
+fn expected_tolerance(leader: &Status, voters: usize) -> usize {
     let members = leader.nodes.len();
     let mut size = voters.max(leader.configured_voters as usize);
     if size.is_multiple_of(2) && (size == 2 || members > voters) {
@@ -245,23 +247,23 @@ fn expected(leader: &Status, voters: usize) -> usize {
 }
 
 /// The evidence about one member: the leader's view of it (`node`), and the member's own status (`own`), if available.
-struct Member<'a> {
+struct MemberEvidence<'a> {
     node: &'a Node,
     own: Option<&'a Status>,
-    proof: Option<Proof>,
+    proof: Option<LivenessProof>,
 }
 
-impl Member<'_> {
+impl MemberEvidence<'_> {
     /// Returns the node's description of itself, or the leader's description if the node's own is unavailable.
-    fn itself(&self) -> &Node {
+    fn self_report(&self) -> &Node {
         let own = self.own.and_then(|status| entry(status, self.node.node_id));
         own.unwrap_or(self.node)
     }
 
     /// Checks that the member is healthy. The error's text is a phrase that follows "node N".
-    fn check(&self, leader: &Status) -> Result<(), (Cause, String)> {
+    fn check(&self, leader: &Status) -> Result<(), (FlawCause, String)> {
         if let Some((kind, why)) = self.fault() {
-            return Err((Cause::Fault(kind), why));
+            return Err((FlawCause::Fault(kind), why));
         }
         self.check_progress(leader)
     }
@@ -270,7 +272,7 @@ impl Member<'_> {
     /// does.
     fn stores_entries(&self, leader: &Status) -> bool {
         let is_stalled = self
-            .itself()
+            .self_report()
             .faults()
             .any(|fault| fault == Kind::StorageStalled);
         !is_stalled && !self.is_unreached(leader) && self.check_progress(leader).is_ok()
@@ -281,9 +283,9 @@ impl Member<'_> {
         leader.is_some_and(|node| node.unreached_node_ids.contains(&self.node.node_id))
     }
 
-    fn check_progress(&self, leader: &Status) -> Result<(), (Cause, String)> {
+    fn check_progress(&self, leader: &Status) -> Result<(), (FlawCause, String)> {
         let node = self.node;
-        let behind = |why| Err((Cause::Behind, why));
+        let behind = |why| Err((FlawCause::Behind, why));
         let is_silent = match self.proof {
             Some(proof) => is_silent(leader, node.node_id, proof),
             None => node.silent_ms > Some(SILENT_MS_MAX),
@@ -292,7 +294,7 @@ impl Member<'_> {
         // `worst_connected`.
         let is_unreached = self.is_unreached(leader);
         if node.node_id != leader.node_id && is_silent && (self.proof.is_some() || !is_unreached) {
-            return Err((Cause::Link, "does not respond to the leader".to_owned()));
+            return Err((FlawCause::Link, "does not respond to the leader".to_owned()));
         }
         // A `matched_index` of 0 may only mean that a new leader does not know the node's log yet, so the lag limit
         // does not apply then.
@@ -344,7 +346,7 @@ impl Member<'_> {
     }
 
     fn fault(&self) -> Option<(Kind, String)> {
-        let itself = self.itself();
+        let itself = self.self_report();
         let problems = self.own.map_or(&[][..], |status| &status.typed_problems);
         let room = itself.room.or(self.node.room).unwrap_or_default();
         let known = [
@@ -384,7 +386,7 @@ impl Member<'_> {
             // means a broken link.
             entry(own, to).is_none_or(|node| node.room.is_none()) || is_silent(own, to, proof)
         });
-        let is_broken = is_unproven || self.itself().unreached_node_ids.contains(&to);
+        let is_broken = is_unproven || self.self_report().unreached_node_ids.contains(&to);
         let text = || format!("node {} gets no response from node {to}", self.node.node_id);
         reported
             .map(|problem| problem.text.clone())
@@ -394,7 +396,7 @@ impl Member<'_> {
 
 /// Returns the flaw of the voter with the most broken links to the other voters; `None` if all links work. In a tie, a
 /// follower is blamed and not the leader.
-fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
+fn worst_connected(voters: &[MemberEvidence<'_>]) -> Option<MemberFlaw> {
     let failures = voters.iter().map(|one| {
         let others = voters
             .iter()
@@ -407,16 +409,16 @@ fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
     });
     let worst = failures.max_by_key(|(node, all)| (all.len(), node.role() != NodeRole::Leader));
     let (node, mut failures) = worst?;
-    Some(Flaw {
+    Some(MemberFlaw {
         node_id: node.node_id,
-        cause: Cause::Link,
+        cause: FlawCause::Link,
         text: failures.pop()?,
     })
 }
 
 /// Returns true if node `from` has had no response from node `to` since the check began. Always false if `from` runs a
 /// version before 0.3, which does not report this.
-fn is_silent(from: &Status, to: u64, proof: Proof) -> bool {
+fn is_silent(from: &Status, to: u64, proof: LivenessProof) -> bool {
     let silent_ms = entry(from, to).and_then(|node| node.silent_ms);
     from.feature_level_max >= FeatureLevel::PEER_SILENCE.0
         && silent_ms.is_none_or(|ms| ms > proof.age_ms)

@@ -181,7 +181,7 @@ fn check<M>(message: &M, damage: &Damage) -> Result<(), TestCaseError>
 where
     M: Message + Default + PartialEq + Debug + 'static,
 {
-    for bytes in damage.of(message.encode_to_vec()) {
+    for bytes in damage.apply_to(message.encode_to_vec()) {
         let bytes = Bytes::from(bytes);
         prop_assert_eq!(decode::<M>(bytes.clone()), M::decode(bytes));
     }

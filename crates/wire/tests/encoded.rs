@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use ordo_core::{Epoch, Header};
 use ordo_wire::convert::header_from_proto;
-use ordo_wire::encoded::Encoded;
-use ordo_wire::encoded::delivery::{Content, Delivery, write_deliveries};
-use ordo_wire::encoded::work::{Assignment, ChainedOutcome, ChainedStage, Report};
+use ordo_wire::encoded::EncodedMessage;
+use ordo_wire::encoded::delivery::{BorrowedContent, BorrowedDelivery, write_deliveries};
+use ordo_wire::encoded::work::{BorrowedAssignment, BorrowedReport, ChainedOutcome, ChainedStage};
 use ordo_wire::v1;
 use ordo_wire::v1::work_chained_outcome::Outcome as Chained;
 use ordo_wire::v1::work_report::Outcome;
@@ -194,13 +194,13 @@ fn delivery() -> impl Strategy<Value = v1::Delivery> {
         )
 }
 
-fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
+fn write_assignment(of: &v1::WorkAssignment, to: &mut EncodedMessage) {
     let chain = of.chain.iter().map(|next| ChainedStage {
         stage: &next.stage,
         idempotency_key: uuid(&next.idempotency_key),
         stage_generation: next.stage_generation,
     });
-    Assignment {
+    BorrowedAssignment {
         interface_id: uuid(&of.interface_id),
         interface: &of.interface,
         incarnation: of.incarnation,
@@ -223,12 +223,12 @@ fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
     .write(to, chain);
 }
 
-fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
+fn write_delivery(of: &v1::Delivery, to: &mut EncodedMessage) {
     let headers;
     let content = match of.content.as_ref().expect("deliveries have content") {
         v1::delivery::Content::Message(message) => {
             headers = core_headers(&message.headers);
-            Content::Message {
+            BorrowedContent::Message {
                 message_id: uuid(&message.message_id),
                 headers: &headers,
                 payload: &message.payload,
@@ -241,13 +241,13 @@ fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
                 key: &message.key,
             }
         }
-        v1::delivery::Content::Skip(skip) => Content::Skip {
+        v1::delivery::Content::Skip(skip) => BorrowedContent::Skip {
             reason: skip.reason(),
             message_id: uuid(&skip.message_id),
             dead_letter: skip.dead_letter,
         },
     };
-    Delivery {
+    BorrowedDelivery {
         sequence: of.sequence,
         attempts: of.attempts,
         content,
@@ -262,7 +262,7 @@ fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
 proptest! {
     #[test]
     fn assignments_are_written_as_by_prost(assignments in vec(assignment(), 1..3)) {
-        let mut encoded = Encoded::default();
+        let mut encoded = EncodedMessage::default();
         for assignment in &assignments {
             write_assignment(assignment, &mut encoded);
         }
@@ -277,8 +277,8 @@ proptest! {
         stage_generation in small(),
         chain in vec((small(), text(), proptest::option::of(outcome()), small()), 0..3),
     ) {
-        let mut encoded = Encoded::default();
-        let report = Report {
+        let mut encoded = EncodedMessage::default();
+        let report = BorrowedReport {
             interface_id: uuid(&interface_id),
             sequence,
             stage: &stage,
@@ -309,7 +309,7 @@ proptest! {
         epoch in number(),
         deliveries in vec(delivery(), 0..3),
     ) {
-        let mut encoded = Encoded::default();
+        let mut encoded = EncodedMessage::default();
         write_deliveries(&mut encoded, subscription, Epoch(epoch), |to| {
             for delivery in &deliveries {
                 write_delivery(delivery, to);

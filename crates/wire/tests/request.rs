@@ -117,10 +117,13 @@ fn a_message_has_a_key_of_allowed_length_or_none() {
     };
     let accepted = ingest(&long);
     assert_eq!(accepted.ingest.key, MessageKey::new(&long));
-    assert!(accepted.too_large.is_none() && !accepted.impossible);
+    assert!(accepted.too_large.is_none() && !accepted.exceeds_hard_limit);
     let refused = ingest(&too_long);
     assert_eq!(refused.too_large.unwrap().text, error.text);
-    assert!(refused.impossible, "the state machine has no such key");
+    assert!(
+        refused.exceeds_hard_limit,
+        "the state machine has no such key"
+    );
     let complete = v1::WorkComplete {
         key: too_long.into(),
         ..v1::WorkComplete::default()

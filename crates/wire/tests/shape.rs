@@ -1,7 +1,7 @@
 //! Each shape finds the repeated fields of its request, as prost encodes them.
 
 use ordo_wire::request::HEADERS_MAX;
-use ordo_wire::shape::{self, Limits, ScanError, Shape};
+use ordo_wire::shape::{self, DecodeLimits, MessageShape, ScanError};
 use ordo_wire::v1;
 use prost::Message;
 
@@ -9,8 +9,8 @@ const ITEM: u32 = 1_000;
 const LEASE: u32 = 100;
 const HEADER: u32 = 10;
 
-const fn limits(weight_max: u32) -> Limits {
-    Limits {
+const fn limits(weight_max: u32) -> DecodeLimits {
+    DecodeLimits {
         item_weight: ITEM,
         lease_weight: LEASE,
         header_weight: HEADER,
@@ -20,7 +20,7 @@ const fn limits(weight_max: u32) -> Limits {
 }
 
 #[track_caller]
-fn assert_weight(request: &impl Message, shape: &Shape, weight: u32) {
+fn assert_weight(request: &impl Message, shape: &MessageShape, weight: u32) {
     let check = |weight_max| shape::check(&request.encode_to_vec(), shape, &limits(weight_max));
     assert_eq!(check(weight), Ok(false));
     assert_eq!(check(weight - 1), Err(ScanError::TooLarge));
@@ -61,7 +61,7 @@ fn excess_headers_are_limited_and_hidden_from_prost() {
     );
     let mut frame = ingest(decoded + 2).encode_to_vec();
     assert_eq!(check(&frame), Ok(true));
-    shape::void_excess(&mut frame);
+    shape::hide_excess_headers(&mut frame);
     assert_eq!(v1::IngestRequest::decode(&frame[..]), Ok(ingest(decoded)));
 }
 

@@ -7,7 +7,7 @@ use super::{CANCELS, HOLDS, Hospital, Phase, WARDS, interface_of, until};
 use ordo_client::proto::{CancelMessageRequest, DestinationConfig, InterfaceConfig};
 use ordo_client::{Admin, CallError, Cluster, Message};
 use ordo_operations::hold_confirmation;
-use ordo_operations::names::Names;
+use ordo_operations::names::InterfaceNameSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -63,7 +63,7 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
 async fn hold(hospital: &Hospital, admin: &Admin, ward: usize) -> Result<(), CallError> {
     let name = interface_of(ward);
     admin.hold_delivery(&name, DESTINATION, "").await?;
-    let open = hold_confirmation::wait(admin, Names([name.clone()].into())).await?;
+    let open = hold_confirmation::wait(admin, InterfaceNameSet([name.clone()].into())).await?;
     hospital
         .notes
         .line(format_args!("clerk: {name} is held: {open:?}"));

@@ -4,7 +4,7 @@
 
 use super::lab::FILING_MS_MAX;
 use super::link::SLOW_BYTES_PER_MS;
-use super::plan::{ACK_MS_MAX, Change, Manner, SILENCE_MS, UNASKED};
+use super::plan::{ACK_MS_MAX, HospitalChange, LabReplyStyle, SILENCE_MS, UNASKED};
 use super::{Hospital, Order, WARDS, interface_of, until};
 use ordo_client::proto::ProblemKind;
 use ordo_client::{Admin, CallError, Cluster, Message, Producer};
@@ -43,7 +43,7 @@ pub(super) async fn check_flow(hospital: &Hospital, cluster: &Cluster) -> turmoi
     let mut allowed = problems(&admin).await?;
     let mut extra_ms = 0;
     match change {
-        Change::Resend => {
+        HospitalChange::Resend => {
             hospital.lab.loses.set(Some(LOST));
             flow.send(LOST).await?;
             sleep(Duration::from_millis(ACK_MS_MAX + 2_000)).await;
@@ -56,17 +56,17 @@ pub(super) async fn check_flow(hospital: &Hospital, cluster: &Cluster) -> turmoi
                 timeout(Duration::from_millis(FILING_MS_MAX + OVERHEAD_MS), is_filed).await;
             hospital.check("a_resend_does_not_wait", waited.is_ok(), LOST);
         }
-        Change::DeadConnections => {
+        HospitalChange::DeadConnections => {
             flow.carry_backlogs(1_600, 0).await?;
             hospital.lab.dead_through.set(hospital.lab.accepted.get());
             // Allow for one reply timeout, because a sender cannot tell the first dead connection from a slow
             // laboratory.
             extra_ms = ACK_MS_MAX;
         }
-        Change::Move { .. } | Change::Archive | Change::SlowLink => {
+        HospitalChange::Move { .. } | HospitalChange::Archive | HospitalChange::SlowLink => {
             hospital.is_changed.set(true);
             flow.restart_gateways().await;
-            extra_ms = if matches!(change, Change::SlowLink) {
+            extra_ms = if matches!(change, HospitalChange::SlowLink) {
                 LARGE_MS
             } else {
                 0
@@ -85,7 +85,7 @@ pub(super) async fn check_flow(hospital: &Hospital, cluster: &Cluster) -> turmoi
         found.iter().all(is_old),
         (&allowed, &found),
     );
-    if matches!(change, Change::Archive) {
+    if matches!(change, HospitalChange::Archive) {
         let archived = hospital.lab.archived.borrow();
         let is_whole = |ward: usize| {
             let filed = &hospital.lab.filed.borrow()[ward];
@@ -121,8 +121,8 @@ impl Flow<'_> {
         let plan = &self.hospital.plan;
         let change = self.hospital.change();
         let mut text = match change {
-            Some(Change::Move { wards, to }) if order.0 < wards => plan.text_in(
-                if to.manner == Manner::AsRequested {
+            Some(HospitalChange::Move { wards, to }) if order.0 < wards => plan.text_in(
+                if to.manner == LabReplyStyle::AsRequested {
                     UNASKED
                 } else {
                     "AL|AL"
@@ -131,7 +131,7 @@ impl Flow<'_> {
             ),
             _ => plan.text(order),
         };
-        if matches!(change, Some(Change::SlowLink)) && order == (0, 2_000) {
+        if matches!(change, Some(HospitalChange::SlowLink)) && order == (0, 2_000) {
             text += "\rOBX|";
             text += &"A".repeat(LARGE_MS as usize * SLOW_BYTES_PER_MS);
         }

@@ -1,13 +1,13 @@
 //! Runs the real HL7 gateway on the simulated network.
 
 use super::link;
-use super::plan::Change;
+use super::plan::HospitalChange;
 use super::{GATEWAYS, Hospital, Phase, until};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use ordo_gateway::config::GatewayConfig;
 use ordo_gateway::gateway::Gateway;
-use ordo_gateway::seams::{Dialed, Incoming, Io, Sockets, TcpControl, Transmission};
+use ordo_gateway::seams::{DialedConnection, Incoming, Io, Sockets, TcpControl, Transmission};
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ pub(super) async fn run(hospital: Rc<Hospital>, at: usize) -> turmoil::Result {
         let config = GatewayConfig::parse(&hospital.plan.configuration(hospital.change()))?;
         let sockets = Arc::new(SimSockets {
             descriptors: hospital.plan.descriptors,
-            is_slow: matches!(hospital.change(), Some(Change::SlowLink)),
+            is_slow: matches!(hospital.change(), Some(HospitalChange::SlowLink)),
         });
         hospital.starts[at].update(|count| count + 1);
         let gateway = Gateway::start_with(config, &hospital.cluster(), sockets).await?;
@@ -59,10 +59,10 @@ impl Sockets for SimSockets {
         &'a self,
         address: &'a str,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Dialed, String>> {
+    ) -> BoxFuture<'a, Result<DialedConnection, String>> {
         Box::pin(async move {
             match tokio::time::timeout(limit, TcpStream::connect(address)).await {
-                Ok(Ok(stream)) => Ok(Dialed {
+                Ok(Ok(stream)) => Ok(DialedConnection {
                     stream: link::wrap(stream, self.is_slow),
                     control: Box::new(SimTcp),
                 }),

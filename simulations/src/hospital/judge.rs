@@ -1,7 +1,7 @@
 //! Compares the cluster's record of each lab order with what the wards sent and what the laboratory filed.
 
 use super::clerk::COPY;
-use super::plan::{ACK_MS_MAX, IGNORED, Manner, Route, order_in};
+use super::plan::{ACK_MS_MAX, IGNORED, LabReplyRoute, LabReplyStyle, order_in};
 use super::{Hospital, LATE_REJECTIONS, Order, REPEATS, WARDS, interface_of};
 use ordo_client::proto::{DeliveryResult, DeliveryState, DestinationState, ReplyKind};
 use ordo_client::{Cluster, MessageSelector, SubscribeTo};
@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result {
     let admin = cluster.admin();
     let consumer = cluster.consumer().start()?;
-    if matches!(hospital.plan.lab.manner, Manner::CommitsFirst(_)) {
+    if matches!(hospital.plan.lab.manner, LabReplyStyle::CommitsFirst(_)) {
         // Wait until every missing reply is overdue.
         tokio::time::sleep(Duration::from_millis(ACK_MS_MAX)).await;
     }
@@ -65,7 +65,7 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             }
             let is_reported = if hospital.plan.is_ambiguous() {
                 states.iter().any(is_flagged)
-            } else if hospital.plan.lab.manner == Manner::CommitsFirst(Route::Own) {
+            } else if hospital.plan.lab.manner == LabReplyStyle::CommitsFirst(LabReplyRoute::Own) {
                 // A reply that a gateway's listener has committed cannot be lost. But a resent reply that names no ward
                 // counts as unmatched.
                 !hospital.plan.addresses_replies && states[ward].unmatched_rejections > 0

@@ -2,7 +2,9 @@
 //! the guarantees list as beyond any sender's control: it drops unread data of an abandoned connection, and files
 //! committed orders within `affinity_ms`.
 
-use super::plan::{Filing, Habits, IGNORED, Manner, Route, UNASKED, mode_in, order_in};
+use super::plan::{
+    FilingDiscipline, Habits, IGNORED, LabReplyRoute, LabReplyStyle, UNASKED, mode_in, order_in,
+};
 use super::wards::send_until_accepted;
 use super::{
     ARCHIVE_PORT, Hospital, ORDERS_PORT, OUTAGES, Order, Phase, RESULTS_PORT, SECOND_PORT, WARDS,
@@ -51,7 +53,7 @@ pub struct Lab {
     /// The orders that arrived on each connection, as (connection number, order number).
     carried: RefCell<BTreeSet<(u64, u64)>>,
     /// The connections that have carried a reply which was recognizably for another connection's order.
-    tangled: RefCell<BTreeSet<u64>>,
+    saw_stray_reply: RefCell<BTreeSet<u64>>,
     /// The order numbers whose replies no gateway can attribute to the right ward.
     pub(super) confusable: RefCell<BTreeSet<u64>>,
     pub(super) unfiled: Cell<usize>,
@@ -87,8 +89,8 @@ impl Lab {
     /// warned the gateway.
     fn note_stray_reply(&self, link: u64, number: u64) {
         if !self.carried.borrow().contains(&(link, number)) {
-            self.tangled.borrow_mut().insert(link);
-        } else if !self.tangled.borrow().contains(&link) {
+            self.saw_stray_reply.borrow_mut().insert(link);
+        } else if !self.saw_stray_reply.borrow().contains(&link) {
             self.confusable.borrow_mut().insert(number);
         }
     }
@@ -199,7 +201,7 @@ async fn serve(
         if habits.answers_everything() && !lab.links.borrow().contains_key(&link) {
             break;
         }
-        let commits = matches!(habits.manner, Manner::CommitsFirst(_));
+        let commits = matches!(habits.manner, LabReplyStyle::CommitsFirst(_));
         if order.1 == IGNORED {
             continue;
         } else if lab.loses.get() == Some(order) {
@@ -214,9 +216,9 @@ async fn serve(
         } else {
             lab.unfiled.update(|count| count + 1);
             let queue = match habits.filing {
-                Filing::Concurrently => Rc::default(),
-                Filing::ByConnection => Rc::clone(&queue),
-                Filing::InCommitOrder => Rc::clone(&lab.queue),
+                FilingDiscipline::Concurrently => Rc::default(),
+                FilingDiscipline::ByConnection => Rc::clone(&queue),
+                FilingDiscipline::InCommitOrder => Rc::clone(&lab.queue),
             };
             let filing = spawn_local(file(
                 Rc::clone(&hospital),
@@ -256,8 +258,8 @@ async fn file(
         "AR"
     } else {
         lab.filed.borrow_mut()[ward].push(number);
-        if habits.manner == Manner::CommitsOnly
-            || (habits.manner == Manner::AsRequested && mode == "AL|NE")
+        if habits.manner == LabReplyStyle::CommitsOnly
+            || (habits.manner == LabReplyStyle::AsRequested && mode == "AL|NE")
         {
             "CA"
         } else {
@@ -270,7 +272,7 @@ async fn file(
     lab.unfiled.update(|count| count - 1);
     match habits.manner {
         _ if is_silent => {}
-        Manner::CommitsFirst(Route::Own) => {
+        LabReplyStyle::CommitsFirst(LabReplyRoute::Own) => {
             lab.uncommitted.update(|count| count + 1);
             tokio::time::sleep(Duration::from_millis(habits.reply_delay_ms)).await;
             send_until_accepted(
@@ -281,7 +283,7 @@ async fn file(
             .await;
             lab.uncommitted.update(|count| count - 1);
         }
-        Manner::CommitsFirst(Route::Newest) => {
+        LabReplyStyle::CommitsFirst(LabReplyRoute::Newest) => {
             let newest = || {
                 lab.links
                     .borrow()

@@ -16,12 +16,12 @@ pub(super) const ACK_MS_MAX: u64 = 20_000;
 
 /// When and how a receiver replies to a lab order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum LabReplyStyle {
     Always,
     AsRequested,
     Never,
     /// The receiver commits (CA) at once. It files the order and sends the application reply later.
-    CommitsFirst(Route),
+    CommitsFirst(LabReplyRoute),
     /// The receiver files the order and commits (CA), but never sends an application reply.
     CommitsOnly,
 }
@@ -29,8 +29,8 @@ pub(super) enum Manner {
 /// How one receiver behaves.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Habits {
-    pub(super) manner: Manner,
-    pub(super) filing: Filing,
+    pub(super) manner: LabReplyStyle,
+    pub(super) filing: FilingDiscipline,
     pub(super) closes_after_each: bool,
     /// Whether the receiver serves only two connections at a time, and closes idle ones.
     pub(super) serves_few: bool,
@@ -42,7 +42,7 @@ pub(super) struct Habits {
 
 /// The order in which a receiver files the lab orders that have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Filing {
+pub(super) enum FilingDiscipline {
     Concurrently,
     /// The orders of each connection are filed one at a time.
     ByConnection,
@@ -51,7 +51,7 @@ pub(super) enum Filing {
 
 /// A planned change to the hospital, made after the faults have ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Change {
+pub(super) enum HospitalChange {
     /// The first `wards` wards move to the second laboratory. If all wards move, the second laboratory replaces the
     /// first.
     Move { wards: usize, to: Habits },
@@ -67,8 +67,8 @@ pub(super) enum Change {
 
 impl Habits {
     const ARCHIVE: Self = Self {
-        manner: Manner::CommitsOnly,
-        filing: Filing::InCommitOrder,
+        manner: LabReplyStyle::CommitsOnly,
+        filing: FilingDiscipline::InCommitOrder,
         closes_after_each: false,
         serves_few: false,
         reply_delay_ms: 0,
@@ -76,15 +76,15 @@ impl Habits {
     };
 
     fn of_second(rng: &mut StdRng) -> Self {
-        use Manner::{Always, AsRequested, CommitsFirst, CommitsOnly};
-        let own = CommitsFirst(Route::Own);
+        use LabReplyStyle::{Always, AsRequested, CommitsFirst, CommitsOnly};
+        let own = CommitsFirst(LabReplyRoute::Own);
         let manner = one_of(
             rng,
             &[
                 Always,
                 AsRequested,
                 CommitsOnly,
-                CommitsFirst(Route::Same),
+                CommitsFirst(LabReplyRoute::Same),
                 own,
                 own,
             ],
@@ -99,26 +99,29 @@ impl Habits {
     }
 
     pub(super) fn answers_everything(self) -> bool {
-        !matches!(self.manner, Manner::AsRequested | Manner::Never)
+        !matches!(
+            self.manner,
+            LabReplyStyle::AsRequested | LabReplyStyle::Never
+        )
     }
 
     fn settings(self) -> &'static str {
         match self.manner {
             _ if bugs::has(Bug::SilenceIsDelivery) => "replies = 'never'",
-            Manner::CommitsFirst(_) if self.filing == Filing::Concurrently => {
+            LabReplyStyle::CommitsFirst(_) if self.filing == FilingDiscipline::Concurrently => {
                 "await = 'application'"
             }
             _ if !self.is_declared => "",
-            Manner::Always => "replies = 'always'",
-            Manner::AsRequested => "replies = 'as_requested'",
-            Manner::Never => "replies = 'never'",
+            LabReplyStyle::Always => "replies = 'always'",
+            LabReplyStyle::AsRequested => "replies = 'as_requested'",
+            LabReplyStyle::Never => "replies = 'never'",
             // Declare the filing order too. Until the first delayed reply arrives, a newly started gateway has no other
             // way to know that no reply was lost with a connection.
-            Manner::CommitsFirst(Route::Own) if self.reply_delay_ms > 0 => {
+            LabReplyStyle::CommitsFirst(LabReplyRoute::Own) if self.reply_delay_ms > 0 => {
                 "application_replies = true\nfiles_in_commit_order = true"
             }
-            Manner::CommitsFirst(_) => "application_replies = true",
-            Manner::CommitsOnly => "application_replies = false",
+            LabReplyStyle::CommitsFirst(_) => "application_replies = true",
+            LabReplyStyle::CommitsOnly => "application_replies = false",
         }
     }
 }
@@ -126,7 +129,7 @@ impl Habits {
 /// The connection on which the laboratory sends an application reply: the order's connection, the newest one, or its
 /// own connection to a gateway's listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Route {
+pub(super) enum LabReplyRoute {
     Same,
     Newest,
     Own,
@@ -139,7 +142,7 @@ pub struct HospitalPlan {
     /// Whether links to the laboratory get cut, which leaves connections half open.
     pub loses_packets: bool,
     pub(super) lab: Habits,
-    pub(super) change: Change,
+    pub(super) change: HospitalChange,
     /// Whether the laboratory's replies name the ward in MSH-6.
     pub(super) addresses_replies: bool,
     /// Whether all wards number their orders alike, so that control ids collide between wards.
@@ -155,7 +158,7 @@ fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
 
 impl HospitalPlan {
     pub(super) fn draw(rng: &mut StdRng) -> Self {
-        use Manner::{Always, AsRequested, CommitsFirst, Never};
+        use LabReplyStyle::{Always, AsRequested, CommitsFirst, Never};
         let manner = one_of(
             rng,
             &[
@@ -164,22 +167,25 @@ impl HospitalPlan {
                 Always,
                 AsRequested,
                 Never,
-                CommitsFirst(Route::Same),
-                CommitsFirst(Route::Newest),
-                CommitsFirst(Route::Own),
+                CommitsFirst(LabReplyRoute::Same),
+                CommitsFirst(LabReplyRoute::Newest),
+                CommitsFirst(LabReplyRoute::Own),
             ],
         );
         let modes: &[&str] = match manner {
             Always | AsRequested => &["|", "AL|NE", "AL|AL", UNASKED],
             Never => &[UNASKED],
-            CommitsFirst(_) | Manner::CommitsOnly => &["AL|AL"],
+            CommitsFirst(_) | LabReplyStyle::CommitsOnly => &["AL|AL"],
         };
         let serves_few = manner == Always && rng.random_ratio(1, 4);
-        let keeps_connections = matches!(manner, CommitsFirst(Route::Same | Route::Newest));
+        let keeps_connections = matches!(
+            manner,
+            CommitsFirst(LabReplyRoute::Same | LabReplyRoute::Newest)
+        );
         let is_calm = rng.random_ratio(1, 8);
         let loses_packets = rng.random_ratio(1, 4);
         let is_concurrent =
-            matches!(manner, Always | CommitsFirst(Route::Same)) && rng.random_ratio(1, 3);
+            matches!(manner, Always | CommitsFirst(LabReplyRoute::Same)) && rng.random_ratio(1, 3);
         let closes_after_each = !keeps_connections && rng.random_ratio(1, 5);
         let mut plan = Self {
             is_calm,
@@ -191,9 +197,9 @@ impl HospitalPlan {
             lab: Habits {
                 manner,
                 filing: if is_concurrent {
-                    Filing::Concurrently
+                    FilingDiscipline::Concurrently
                 } else {
-                    Filing::ByConnection
+                    FilingDiscipline::ByConnection
                 },
                 closes_after_each,
                 serves_few,
@@ -202,13 +208,13 @@ impl HospitalPlan {
             },
             descriptors: one_of(rng, &[12, 1_024]),
             change: match rng.random_range(0..6) {
-                0 if matches!(manner, CommitsFirst(_)) && !is_concurrent => Change::Resend,
-                1 if manner == Always => Change::DeadConnections,
-                1 | 2 => Change::Archive,
+                0 if matches!(manner, CommitsFirst(_)) && !is_concurrent => HospitalChange::Resend,
+                1 if manner == Always => HospitalChange::DeadConnections,
+                1 | 2 => HospitalChange::Archive,
                 // The slow link does not propagate how a connection ended, so avoid receivers that close after each
                 // order.
-                3 if !closes_after_each => Change::SlowLink,
-                _ => Change::Move {
+                3 if !closes_after_each => HospitalChange::SlowLink,
+                _ => HospitalChange::Move {
                     wards: one_of(rng, &[1, WARDS]),
                     to: Habits::of_second(rng),
                 },
@@ -232,7 +238,7 @@ impl HospitalPlan {
     pub(super) fn habits_at(&self, port: u16) -> Habits {
         match (port, self.change) {
             (ARCHIVE_PORT, _) => Habits::ARCHIVE,
-            (SECOND_PORT, Change::Move { to, .. }) => to,
+            (SECOND_PORT, HospitalChange::Move { to, .. }) => to,
             _ => self.lab,
         }
     }
@@ -261,8 +267,8 @@ impl HospitalPlan {
         }
         // Without this setting, the gateway waits for such a laboratory only as long as replies are matched to orders
         // in time. Faults can prevent that, and so can two gateways that count ambiguous replies concurrently.
-        if habits.manner == Manner::CommitsFirst(Route::Own)
-            && habits.filing == Filing::ByConnection
+        if habits.manner == LabReplyStyle::CommitsFirst(LabReplyRoute::Own)
+            && habits.filing == FilingDiscipline::ByConnection
             && (!self.is_calm || self.is_ambiguous())
         {
             table += "files_in_commit_order = false\n";
@@ -273,10 +279,10 @@ impl HospitalPlan {
         table
     }
 
-    pub(super) fn configuration(&self, change: Option<Change>) -> String {
+    pub(super) fn configuration(&self, change: Option<HospitalChange>) -> String {
         let tables = match change {
-            Some(Change::Move { wards: WARDS, .. }) => self.table("in/*", SECOND_PORT),
-            Some(Change::Move { wards, .. }) => (0..WARDS)
+            Some(HospitalChange::Move { wards: WARDS, .. }) => self.table("in/*", SECOND_PORT),
+            Some(HospitalChange::Move { wards, .. }) => (0..WARDS)
                 .map(|ward| {
                     self.table(
                         &super::interface_of(ward),
@@ -288,7 +294,7 @@ impl HospitalPlan {
                     )
                 })
                 .collect(),
-            Some(Change::Archive) => {
+            Some(HospitalChange::Archive) => {
                 let archive = self.table("in/*", ARCHIVE_PORT);
                 format!(
                     "{}{archive}destination = '{COPY}'",

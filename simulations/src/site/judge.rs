@@ -3,9 +3,10 @@
 
 use super::Site;
 use super::plan::{
-    ATTEMPTS, BUSIEST, BYSTANDER, Batch, FAILURES, Incident, ONE_ATTEMPT, Plan, Symptom, Traffic,
+    ATTEMPTS, BUSIEST, BYSTANDER, Batch, FAILURES, Incident, ONE_ATTEMPT, Plan, SiteTraffic,
+    Symptom,
 };
-use super::record::{COMMIT_MS, Kind, Message, Record, Try};
+use super::record::{COMMIT_MS, SiteMessage, SiteMessageKind, SiteRecord, Try};
 use crate::run::Notes;
 use std::fmt::Debug;
 use std::ops::Range;
@@ -56,14 +57,14 @@ pub(crate) const COVERAGE: &[&str] = &[
 
 struct Judge<'a> {
     plan: &'a Plan,
-    record: &'a Record,
+    record: &'a SiteRecord,
     notes: &'a Notes,
 }
 
 /// The interval between a message's failed try and the next try.
 #[derive(Debug)]
 struct Wait<'a> {
-    message: &'a Message,
+    message: &'a SiteMessage,
     from_ms: u64,
     /// The end of the pause that the worker or consumer asked for.
     due_ms: u64,
@@ -90,24 +91,24 @@ pub fn judge(site: &Site) {
             judge.first_try(message);
         }
         judge.reruns(message);
-        if message.kind == Kind::LoneBad {
+        if message.kind == SiteMessageKind::LoneBad {
             judge.lone_bad(message);
         }
     }
 }
 
-fn done_ms(message: &Message) -> u64 {
+fn done_ms(message: &SiteMessage) -> u64 {
     message.done_ms.expect("the judge runs when all are done")
 }
 
-fn first_failure<'a>(message: &'a Message, outage: &Range<u64>) -> Option<&'a Try> {
+fn first_failure<'a>(message: &'a SiteMessage, outage: &Range<u64>) -> Option<&'a Try> {
     message
         .tries
         .iter()
         .find(|tried| tried.symptom.is_some() && outage.contains(&tried.at_ms))
 }
 
-fn failed_in(message: &Message, outage: &Range<u64>) -> bool {
+fn failed_in(message: &SiteMessage, outage: &Range<u64>) -> bool {
     message.failed_after.is_some()
         && message
             .tries
@@ -127,13 +128,13 @@ impl Judge<'_> {
     }
 
     /// Returns the messages that use the breaking dependency, which are all but the bystander's.
-    fn affected(&self) -> impl Iterator<Item = &Message> {
+    fn affected(&self) -> impl Iterator<Item = &SiteMessage> {
         self.record
             .messages()
             .filter(|message| message.interface != BYSTANDER)
     }
 
-    fn earlier(&self, message: &Message) -> &[Message] {
+    fn earlier(&self, message: &SiteMessage) -> &[SiteMessage] {
         &self.record.interfaces[message.interface][..message.sequence as usize - 1]
     }
 
@@ -157,7 +158,10 @@ impl Judge<'_> {
         for outage in &self.record.outages {
             self.casualties(outage);
         }
-        let bad = || self.affected().filter(|message| message.kind == Kind::Bad);
+        let bad = || {
+            self.affected()
+                .filter(|message| message.kind == SiteMessageKind::Bad)
+        };
         let tries: usize = bad().map(|message| message.tries.len()).sum();
         self.check(
             "a_burst_costs_few_tries",
@@ -183,8 +187,8 @@ impl Judge<'_> {
                     .all(|(earlier, _)| self.record.may_be_lost(earlier));
             self.check("a_final_rejection_is_final", is_final, message);
             match message.kind {
-                Kind::Invalid => self.notes.count(INVALID),
-                Kind::Valid | Kind::Cached if !message.is_filed => {
+                SiteMessageKind::Invalid => self.notes.count(INVALID),
+                SiteMessageKind::Valid | SiteMessageKind::Cached if !message.is_filed => {
                     self.notes.count(LISTED);
                     self.check(
                         "rejections_of_an_alarm_are_listed",
@@ -206,7 +210,7 @@ impl Judge<'_> {
         let protected = self
             .affected()
             .filter(|message| !message.is_bad() && message.interface != ONE_ATTEMPT);
-        let failed: Vec<&Message> = protected
+        let failed: Vec<&SiteMessage> = protected
             .filter(|message| failed_in(message, outage))
             .collect();
         let count = failed.len();
@@ -220,7 +224,7 @@ impl Judge<'_> {
             {
                 2 * FAILURES
             }
-            Symptom::Retry if plan.traffic == Traffic::Busy => 0,
+            Symptom::Retry if plan.traffic == SiteTraffic::Busy => 0,
             Symptom::Reject if is_partial => {
                 self.notes.count(REJECTING);
                 self.count("valid messages that partial outages rejected", count);
@@ -241,11 +245,11 @@ impl Judge<'_> {
     /// Returns true if `message` failed while the outage's failed first tries outnumbered the successful ones by fewer
     /// than five. Traffic is random, so far more than 30% can pass in the first seconds, and then neither of the
     /// breaker's rules has to trigger.
-    fn has_failed_early(&self, message: &Message, outage: &Range<u64>) -> bool {
+    fn has_failed_early(&self, message: &SiteMessage, outage: &Range<u64>) -> bool {
         let until_ms = message.tries.last().map_or(0, |last| last.at_ms);
         let first_tries = self
             .affected()
-            .filter(|other| other.kind != Kind::Unwanted)
+            .filter(|other| other.kind != SiteMessageKind::Unwanted)
             .filter_map(|other| other.tries.first());
         let (failing, passing): (Vec<&Try>, Vec<&Try>) = first_tries
             .filter(|first| (outage.start..until_ms).contains(&first.at_ms))
@@ -344,7 +348,7 @@ impl Judge<'_> {
     fn recovery(&self, ended_ms: u64) {
         let tries = self
             .affected()
-            .filter(|message| message.kind != Kind::Unwanted)
+            .filter(|message| message.kind != SiteMessageKind::Unwanted)
             .flat_map(|message| &message.tries);
         let passed = tries.filter(|tried| tried.symptom.is_none() && tried.at_ms >= ended_ms);
         let Some(passed_ms) = passed.map(|tried| tried.at_ms).min() else {
@@ -373,7 +377,10 @@ impl Judge<'_> {
     /// Checks that a burst of bad messages costs few tries, delays no other interface, and ends promptly once an
     /// operator bypasses the breaker.
     fn burst(&self) {
-        let burst = || self.affected().filter(|message| message.kind == Kind::Bad);
+        let burst = || {
+            self.affected()
+                .filter(|message| message.kind == SiteMessageKind::Bad)
+        };
         let messages = burst().count();
         let tries = burst()
             .flat_map(|message| &message.tries)
@@ -404,19 +411,27 @@ impl Judge<'_> {
         }
     }
 
-    fn ending(&self, message: &Message) {
+    fn ending(&self, message: &SiteMessage) {
         let is_right = match message.kind {
-            Kind::LoneBad | Kind::Bad => message.failed_after.is_some() && !message.is_filed,
-            Kind::Unwanted | Kind::Invalid => message.failed_after.is_none() && !message.is_filed,
-            Kind::Valid | Kind::Cached if self.plan.incident == Incident::FinalRejections => {
+            SiteMessageKind::LoneBad | SiteMessageKind::Bad => {
+                message.failed_after.is_some() && !message.is_filed
+            }
+            SiteMessageKind::Unwanted | SiteMessageKind::Invalid => {
+                message.failed_after.is_none() && !message.is_filed
+            }
+            SiteMessageKind::Valid | SiteMessageKind::Cached
+                if self.plan.incident == Incident::FinalRejections =>
+            {
                 message.is_filed
                     || message
                         .tries
                         .last()
                         .is_some_and(|last| last.symptom.is_some())
             }
-            Kind::Valid | Kind::Cached if message.failed_after.is_none() => message.is_filed,
-            Kind::Valid | Kind::Cached => self
+            SiteMessageKind::Valid | SiteMessageKind::Cached if message.failed_after.is_none() => {
+                message.is_filed
+            }
+            SiteMessageKind::Valid | SiteMessageKind::Cached => self
                 .record
                 .outages
                 .iter()
@@ -426,7 +441,7 @@ impl Judge<'_> {
     }
 
     /// Checks that a message is tried promptly once no earlier message of its interface is ahead of it.
-    fn first_try(&self, message: &Message) {
+    fn first_try(&self, message: &SiteMessage) {
         let free_ms = self
             .earlier(message)
             .last()
@@ -439,7 +454,7 @@ impl Judge<'_> {
         self.check("new_messages_are_tried", is_prompt, message);
     }
 
-    fn reruns(&self, message: &Message) {
+    fn reruns(&self, message: &SiteMessage) {
         let has_one_attempt = message.interface == ONE_ATTEMPT;
         self.count(
             SINGLE_ATTEMPTS,
@@ -469,7 +484,7 @@ impl Judge<'_> {
     }
 
     /// Checks that a lone bad message fails just as it would without a circuit breaker.
-    fn lone_bad(&self, message: &Message) {
+    fn lone_bad(&self, message: &SiteMessage) {
         if !self.record.is_calm(message.sent_ms, done_ms(message)) {
             return;
         }

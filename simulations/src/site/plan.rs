@@ -29,7 +29,7 @@ pub enum Dependency {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Traffic {
+pub enum SiteTraffic {
     /// Twelve messages a second over many interfaces.
     Busy,
     /// A message every few seconds over several interfaces.
@@ -56,7 +56,7 @@ pub enum Incident {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Batch {
     pub messages: usize,
-    pub layout: Layout,
+    pub layout: BadMessageLayout,
     /// Whether the batch arrives during an outage, and so becomes a backlog.
     pub is_backlog: bool,
     /// The number of assignments that each worker processes concurrently.
@@ -69,7 +69,7 @@ pub struct Batch {
 
 /// The placement of the bad messages within a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
+pub enum BadMessageLayout {
     /// Each message is bad with a probability of one in this many.
     Scattered(u32),
     /// The tenth of the batch with this index (0 to 9) is bad. Only used for stages, since a destination cannot try the
@@ -80,12 +80,14 @@ pub enum Layout {
 impl Batch {
     fn draw(rng: &mut StdRng, dependency: Dependency) -> Self {
         let (messages, layout) = match rng.random_range(0..4) {
-            0 if dependency.is_stage() => (1_000, Layout::Block(one_of(rng, &[0, 4, 8]))),
-            1 if dependency.is_stage() => (3_000, Layout::Scattered(one_of(rng, &[10, 100]))),
-            _ => (600, Layout::Scattered(one_of(rng, &[10, 10, 30]))),
+            0 if dependency.is_stage() => (1_000, BadMessageLayout::Block(one_of(rng, &[0, 4, 8]))),
+            1 if dependency.is_stage() => {
+                (3_000, BadMessageLayout::Scattered(one_of(rng, &[10, 100])))
+            }
+            _ => (600, BadMessageLayout::Scattered(one_of(rng, &[10, 10, 30]))),
         };
         let concurrency = one_of(rng, &[4, 64, 2_000]);
-        let is_scattered = matches!(layout, Layout::Scattered(_));
+        let is_scattered = matches!(layout, BadMessageLayout::Scattered(_));
         let (work_ms, fail_ms) = match rng.random_range(0..3) {
             _ if !dependency.is_stage() || concurrency == 4 => ((0, 20), 0),
             // Two timings that resemble an outage: slow failures that arrive after all successes, and quick failures
@@ -116,7 +118,7 @@ pub enum Symptom {
 #[derive(Debug)]
 pub struct Plan {
     pub dependency: Dependency,
-    pub traffic: Traffic,
+    pub traffic: SiteTraffic,
     pub incident: Incident,
     pub outage_symptom: Symptom,
     pub bad_symptom: Symptom,
@@ -151,14 +153,18 @@ impl Plan {
             rng,
             &[Stage, StageWithPrefix, NamedReceiver, UnnamedReceiver],
         );
-        let traffic = one_of(rng, &[Traffic::Busy, Traffic::Quiet, Traffic::Single]);
+        let traffic = one_of(
+            rng,
+            &[SiteTraffic::Busy, SiteTraffic::Quiet, SiteTraffic::Single],
+        );
         let (incident, traffic) = match rng.random_range(0..10) {
-            0 | 1 => (Incident::Partial, Traffic::Busy),
-            2 if dependency.is_stage() => {
-                (Incident::Burst(one_of(rng, &[30, 100, 500])), Traffic::Busy)
-            }
-            2 => (Incident::Burst(30), Traffic::Busy),
-            3 => (Incident::Burst(12), Traffic::Quiet),
+            0 | 1 => (Incident::Partial, SiteTraffic::Busy),
+            2 if dependency.is_stage() => (
+                Incident::Burst(one_of(rng, &[30, 100, 500])),
+                SiteTraffic::Busy,
+            ),
+            2 => (Incident::Burst(30), SiteTraffic::Busy),
+            3 => (Incident::Burst(12), SiteTraffic::Quiet),
             _ => (Incident::Whole, traffic),
         };
         let mut plan = Self {
@@ -178,13 +184,13 @@ impl Plan {
         match rng.random_range(0..10) {
             0..3 => {
                 plan.incident = Incident::Batch(Batch::draw(rng, dependency));
-                plan.traffic = one_of(rng, &[Traffic::Busy, Traffic::Single]);
+                plan.traffic = one_of(rng, &[SiteTraffic::Busy, SiteTraffic::Single]);
                 plan.after_ms = 1_000;
                 plan.has_stragglers = false;
             }
             3 => {
                 plan.incident = Incident::FinalRejections;
-                plan.traffic = Traffic::Busy;
+                plan.traffic = SiteTraffic::Busy;
                 plan.outage_symptom = Symptom::Reject;
                 plan.bad_symptom = Symptom::Retry;
                 plan.has_stragglers = false;
@@ -197,9 +203,9 @@ impl Plan {
     /// Returns the indexes of the ordinary interfaces, which exclude `BYSTANDER` and `ONE_ATTEMPT`.
     pub fn interfaces(&self) -> Range<usize> {
         let count = match self.traffic {
-            Traffic::Busy => 60,
-            Traffic::Quiet => 12,
-            Traffic::Single => 1,
+            SiteTraffic::Busy => 60,
+            SiteTraffic::Quiet => 12,
+            SiteTraffic::Single => 1,
         };
         BUSIEST..BUSIEST + count
     }
@@ -207,9 +213,9 @@ impl Plan {
     /// Returns the mean time between two ordinary messages.
     pub fn interval_ms(&self) -> u64 {
         match self.traffic {
-            Traffic::Busy => 83,
-            Traffic::Quiet => 2_500,
-            Traffic::Single => 500,
+            SiteTraffic::Busy => 83,
+            SiteTraffic::Quiet => 2_500,
+            SiteTraffic::Single => 500,
         }
     }
 

@@ -4,7 +4,7 @@ use super::Site;
 use super::plan::{
     BUSIEST, BYSTANDER, Dependency, Incident, Symptom, name_of, number_of, prefix_of,
 };
-use super::record::{Kind, Try};
+use super::record::{SiteMessageKind, Try};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use ordo_client::proto::ReceiverReply;
 use ordo_client::{
@@ -74,7 +74,7 @@ async fn work(site: Arc<Site>, worker: usize, assignment: Assignment) -> Outcome
     let tried = try_message(&site, interface, sequence, worker, false).await;
     let kind = site.record().message(interface, sequence).kind;
     match tried.symptom {
-        None if kind == Kind::Unwanted => Outcome::filter("not wanted"),
+        None if kind == SiteMessageKind::Unwanted => Outcome::filter("not wanted"),
         None => Outcome::complete(),
         Some(Symptom::Retry) => Outcome::retry(REASON),
         Some(Symptom::Reject) => Outcome::reject(REASON),
@@ -168,12 +168,12 @@ async fn try_message(
             .any(|outage| outage.contains(&at_ms));
     let kind = site.record().message(interface, sequence).kind;
     let symptom = match kind {
-        Kind::Unwanted => None,
-        Kind::Cached if plan.incident == Incident::Partial => None,
+        SiteMessageKind::Unwanted => None,
+        SiteMessageKind::Cached if plan.incident == Incident::Partial => None,
         _ if is_broken => Some(plan.outage_symptom),
-        Kind::LoneBad | Kind::Bad => Some(plan.bad_symptom),
-        Kind::Invalid => Some(Symptom::Reject),
-        Kind::Valid | Kind::Cached => None,
+        SiteMessageKind::LoneBad | SiteMessageKind::Bad => Some(plan.bad_symptom),
+        SiteMessageKind::Invalid => Some(Symptom::Reject),
+        SiteMessageKind::Valid | SiteMessageKind::Cached => None,
     };
     let after_ms = match symptom {
         None | Some(Symptom::Reject) => 0,
@@ -201,7 +201,7 @@ async fn try_message(
                 ))
                 .await
             }
-            Some(_) if kind == Kind::Bad && batch.fail_ms > 0 => {
+            Some(_) if kind == SiteMessageKind::Bad && batch.fail_ms > 0 => {
                 sleep(Duration::from_millis(batch.fail_ms)).await
             }
             Some(_) => {}

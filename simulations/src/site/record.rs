@@ -11,7 +11,7 @@ pub const DISTURBED_MS: u64 = 15_000;
 
 /// Determines how the dependency treats a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum SiteMessageKind {
     Valid,
     /// A valid message that passes even during a partial outage.
     Cached,
@@ -38,10 +38,10 @@ pub struct Try {
     pub is_marked: bool,
 }
 
-pub struct Message {
+pub struct SiteMessage {
     pub interface: usize,
     pub sequence: u64,
-    pub kind: Kind,
+    pub kind: SiteMessageKind,
     pub sent_ms: u64,
     pub tries: Vec<Try>,
     /// Whether the receiver has accepted the message.
@@ -54,8 +54,13 @@ pub struct Message {
     pub is_listed: bool,
 }
 
-impl Message {
-    pub(super) fn new(interface: usize, sequence: u64, kind: Kind, sent_ms: u64) -> Self {
+impl SiteMessage {
+    pub(super) fn new(
+        interface: usize,
+        sequence: u64,
+        kind: SiteMessageKind,
+        sent_ms: u64,
+    ) -> Self {
         Self {
             interface,
             sequence,
@@ -70,7 +75,7 @@ impl Message {
     }
 
     pub fn is_bad(&self) -> bool {
-        matches!(self.kind, Kind::LoneBad | Kind::Bad)
+        matches!(self.kind, SiteMessageKind::LoneBad | SiteMessageKind::Bad)
     }
 
     /// Returns each pair of consecutive tries.
@@ -79,7 +84,7 @@ impl Message {
     }
 }
 
-impl fmt::Debug for Message {
+impl fmt::Debug for SiteMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tries: Vec<u64> = self.tries.iter().map(|tried| tried.at_ms).collect();
         write!(
@@ -94,9 +99,9 @@ impl fmt::Debug for Message {
 }
 
 #[derive(Default)]
-pub struct Record {
+pub struct SiteRecord {
     /// The messages of each interface, indexed by interface and then by sequence − 1.
-    pub interfaces: Vec<Vec<Message>>,
+    pub interfaces: Vec<Vec<SiteMessage>>,
     pub has_interfaces: bool,
     /// The periods of outage. A try that begins in one of them finds the dependency broken.
     pub outages: Vec<Range<u64>>,
@@ -106,7 +111,7 @@ pub struct Record {
     pub bypassed_ms: Option<u64>,
 }
 
-impl Record {
+impl SiteRecord {
     pub(super) fn new(interfaces: usize) -> Self {
         Self {
             interfaces: (0..interfaces).map(|_| Vec::new()).collect(),
@@ -114,16 +119,16 @@ impl Record {
         }
     }
 
-    pub fn messages(&self) -> impl Iterator<Item = &Message> {
+    pub fn messages(&self) -> impl Iterator<Item = &SiteMessage> {
         self.interfaces.iter().flatten()
     }
 
-    pub(super) fn message(&mut self, interface: usize, sequence: u64) -> &mut Message {
+    pub(super) fn message(&mut self, interface: usize, sequence: u64) -> &mut SiteMessage {
         &mut self.interfaces[interface][sequence as usize - 1]
     }
 
     /// Returns any message that was sent at or before `sent_ms` and has not finished.
-    pub fn unfinished(&self, sent_ms: u64) -> Option<&Message> {
+    pub fn unfinished(&self, sent_ms: u64) -> Option<&SiteMessage> {
         self.messages()
             .find(|message| message.sent_ms <= sent_ms && message.done_ms.is_none())
     }

@@ -12,19 +12,19 @@ pub(crate) use script::COVERAGE;
 use super::{World, machines, network, timing};
 use crate::archive::{self, Archive};
 use crate::bucket::Bucket;
-use crate::checker::{RaftStatus, Watch};
-use crate::drill::{DrillHost, Step};
-use crate::faults::Mix;
-use crate::machine::Machine;
+use crate::checker::{ClusterChecker, RaftStatus};
+use crate::drill::{DrillHost, DrillInstruction};
+use crate::faults::FaultMix;
+use crate::machine::HostController;
 use crate::network::PUBLIC;
 use crate::node::NodeSetup;
-use crate::operator::{Job, Operator};
-use crate::points::Down;
+use crate::operator::{Job, SimOperator};
+use crate::points::NodeCrashKind;
 use crate::run::Notes;
 use ordo_backup::{ClusterDirectory, Inventory};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use script::{GAPS, OLD_NODES, Rescue, SECOND_DISASTERS, Script};
+use script::{GAPS, OLD_NODES, RescueMethod, SECOND_DISASTERS, Script};
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -37,25 +37,25 @@ pub(super) const WITHIN_MS: u64 = 150_000;
 /// The interval at which the bucket is listed while waiting for the archive.
 const LIST_MS: u64 = 250;
 
-pub(super) struct Disasters<'a> {
+pub(super) struct DisasterRun<'a> {
     pub(super) world: World<'a, DrillHost>,
     script: Script,
-    mix: Mix,
+    mix: FaultMix,
     bucket: Bucket,
     /// The controller of each of the world's hosts, by host index.
-    machines: Vec<Machine>,
+    machines: Vec<HostController>,
     /// The host index of the current cluster's learner, if there is one.
     learner: Option<usize>,
     /// The longest time that any of the run's clusters took to converge.
     healed_ms: u64,
 }
 
-impl Disasters<'_> {
+impl DisasterRun<'_> {
     pub(super) fn new(seed: u64, interfaces: Option<u32>, root: &Path, notes: &Notes) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let watch = Watch::new(notes.clone());
+        let watch = ClusterChecker::new(notes.clone());
         let timing = timing(&mut rng);
         let counts = (VOTERS as u64, OLD_NODES_MAX as u64);
         let hosts = machines(&mut rng, counts, &timing, root, notes);
@@ -68,18 +68,18 @@ impl Disasters<'_> {
                 backup: Some((script.backup.clone(), bucket.repository())),
                 ..NodeSetup::default()
             };
-            Machine::add(&mut sim, host, watch.clone(), setup)
+            HostController::add(&mut sim, host, watch.clone(), setup)
         });
         let machines = machines.collect();
         let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
-        let operator = Operator::new(&names, rng.random(), None, notes.clone());
+        let operator = SimOperator::new(&names, rng.random(), None, notes.clone());
         let op = operator.clone();
         sim.host("operator", move || op.clone().run());
         let nodes = names.iter().map(|name| format!("{name}:{PUBLIC}"));
         let load = script.load.clone();
         let drill = DrillHost::begin(&mut sim, nodes.collect(), load, watch.clone(), notes);
         Self {
-            mix: Mix::draw_for_disaster(&mut rng),
+            mix: FaultMix::draw_for_disaster(&mut rng),
             world: World::of((sim, latency_max), watch, rng, hosts, drill, operator),
             script,
             bucket,
@@ -90,15 +90,15 @@ impl Disasters<'_> {
     }
 
     /// Runs all phases; returns the longest time that a cluster took to converge, or `None` if a guarantee was broken.
-    pub(super) fn live(&mut self) -> Option<u64> {
+    pub(super) fn run_phases(&mut self) -> Option<u64> {
         for at in VOTERS..self.machines.len() {
-            self.retire(at, Down::PowerLost);
+            self.retire(at, NodeCrashKind::PowerLost);
         }
         self.world.operator.send(Job::Init);
         self.wait_for_drill()?;
         for (number, rescue) in self.script.rescues.clone().into_iter().enumerate() {
             let has_learner = self.world.rng.random_ratio(1, 3);
-            if has_learner || rescue == Rescue::RecoverLearner {
+            if has_learner || rescue == RescueMethod::RecoverLearner {
                 self.learner = Some(self.add_node(&[], Job::Learn));
             }
             let (directory, index) = self.settle()?;
@@ -110,7 +110,7 @@ impl Disasters<'_> {
             }
             self.inject_faults(2_000..10_000)?;
             if self.world.rng.random_ratio(1, 3) {
-                self.world.workload.send(Step::HoldWork);
+                self.world.workload.send(DrillInstruction::HoldWork);
                 self.inject_faults(100..800)?;
             }
             let old_nodes = self.replace_cluster(rescue, &directory, earliest_index)?;
@@ -119,7 +119,7 @@ impl Disasters<'_> {
                 self.world.notes.count(SECOND_DISASTERS);
             }
         }
-        self.world.workload.send(Step::Finish);
+        self.world.workload.send(DrillInstruction::Finish);
         self.wait_for_drill()?;
         let (directory, _) = self.settle()?;
         self.check_archive(&directory)?;
@@ -145,12 +145,12 @@ impl Disasters<'_> {
             self.wait(2_000)?;
             // The transfer and the restart both make clients search for a leader again, so they may meet the old nodes.
             self.world.operator.send(Job::Transfer);
-            self.world.workload.send(Step::RestartReceivers);
+            self.world.workload.send(DrillInstruction::RestartReceivers);
         }
-        self.world.workload.send(Step::GoOn);
+        self.world.workload.send(DrillInstruction::GoOn);
         self.wait_for_drill()?;
         for at in old_nodes {
-            self.world.switch_off(*at, Down::Killed);
+            self.world.switch_off(*at, NodeCrashKind::Killed);
         }
         Some(())
     }
@@ -175,7 +175,7 @@ impl Disasters<'_> {
         self.world.switch_on(at);
     }
 
-    fn retire(&mut self, at: usize, down: Down) {
+    fn retire(&mut self, at: usize, down: NodeCrashKind) {
         self.world.outside.insert(at);
         self.world.switch_off(at, down);
     }
@@ -194,7 +194,7 @@ impl Disasters<'_> {
             let world = &mut self.world;
             match world.rng.random_range(0..10) {
                 0 => self.bucket.go_down(world.rng.random_range(200..5_000)),
-                1 => world.workload.send(Step::RestartReceivers),
+                1 => world.workload.send(DrillInstruction::RestartReceivers),
                 _ => {
                     let fault = self.mix.next(&mut world.rng);
                     world.inject(fault);

@@ -2,15 +2,15 @@
 //! leader and the links.
 
 use super::{World, machines, network};
-use crate::checker::Watch;
-use crate::faults::{Fault, Way, Who};
+use crate::checker::ClusterChecker;
+use crate::faults::{CutDirection, Fault, FaultTarget};
 use crate::hospital::{GATEWAYS, Hospital, LAB, Phase};
-use crate::machine::Machine;
+use crate::machine::HostController;
 use crate::node::NodeSetup;
-use crate::operator::{Job, Operator};
-use crate::points::Down;
+use crate::operator::{Job, SimOperator};
+use crate::points::NodeCrashKind;
 use crate::run::Notes;
-use crate::workload::Clients;
+use crate::workload::ScenarioClients;
 use ordo_node::config::RaftTiming;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -21,7 +21,7 @@ use std::time::Duration;
 const FAULTS_MS: u64 = 30_000;
 const WITHIN_MS: u64 = 400_000;
 
-impl<C: Clients> World<'_, C> {
+impl<C: ScenarioClients> World<'_, C> {
     /// Creates a world of three nodes with default timing. `open` adds the clients, given the nodes' names and a seed.
     pub(super) fn with_clients(
         seed: u64,
@@ -33,13 +33,13 @@ impl<C: Clients> World<'_, C> {
         let mut rng = StdRng::seed_from_u64(seed);
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let watch = Watch::new(notes.clone());
+        let watch = ClusterChecker::new(notes.clone());
         let hosts = machines(&mut rng, (3, 0), &RaftTiming::default(), root, notes);
         for host in &hosts {
-            Machine::add(&mut sim, host, watch.clone(), setup.clone());
+            HostController::add(&mut sim, host, watch.clone(), setup.clone());
         }
         let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
-        let operator = Operator::new(&names, rng.random(), None, notes.clone());
+        let operator = SimOperator::new(&names, rng.random(), None, notes.clone());
         let hosted = operator.clone();
         sim.host("operator", move || hosted.clone().run());
         let clients = open(&mut sim, &names, rng.random(), notes);
@@ -54,7 +54,7 @@ impl World<'_, Rc<Hospital>> {
         self.operator.send(Job::Init);
         // Warm up without faults, because a gateway must first observe how the receiver replies.
         self.run_until("orders_arrive", WITHIN_MS, |_| hospital.has_warmed_up())?;
-        self.pass(2_000)?;
+        self.run_for(2_000)?;
         hospital.phase.set(Phase::Faults);
         let end_ms = self.now_ms() + FAULTS_MS;
         while self.now_ms() < end_ms {
@@ -62,7 +62,7 @@ impl World<'_, Rc<Hospital>> {
                 self.disturb(&hospital)?;
             }
             let pause_ms = self.rng.random_range(0..6_000);
-            self.pass(pause_ms)?;
+            self.run_for(pause_ms)?;
         }
         self.heal();
         hospital.phase.set(Phase::Draining);
@@ -73,9 +73,9 @@ impl World<'_, Rc<Hospital>> {
         self.step()?;
         if !hospital.plan.loses_packets {
             for at in 0..self.hosts.len() {
-                self.cut_off(at, Way::Both, true, WITHIN_MS);
+                self.cut_off(at, CutDirection::Both, true, WITHIN_MS);
             }
-            self.pass(6_000)?;
+            self.run_for(6_000)?;
             self.require(
                 "no_connection_without_a_grant",
                 hospital.lab.connections() == 0,
@@ -87,11 +87,11 @@ impl World<'_, Rc<Hospital>> {
     fn disturb(&mut self, hospital: &Hospital) -> Option<()> {
         let ms = self.rng.random_range(200..9_000);
         let at = self.rng.random_range(0..GATEWAYS.len());
-        let who = Who::Leader;
+        let who = FaultTarget::Leader;
         match self.rng.random_range(0..11) {
             0 => self.inject(Fault::Crash {
                 who,
-                down: Down::Killed,
+                down: NodeCrashKind::Killed,
                 down_ms: ms,
             }),
             1 => self.inject(Fault::Transfer),
@@ -99,7 +99,7 @@ impl World<'_, Rc<Hospital>> {
             3 => self.inject(Fault::ClientCut { ms }),
             4 => self.inject(Fault::Cut {
                 who,
-                way: Way::Both,
+                way: CutDirection::Both,
                 clients: true,
                 ms,
             }),
@@ -107,10 +107,10 @@ impl World<'_, Rc<Hospital>> {
                 // Crash the leader and then a gateway, so that both lose the gateway's last answers.
                 self.inject(Fault::Crash {
                     who,
-                    down: Down::PowerLost,
+                    down: NodeCrashKind::PowerLost,
                     down_ms: ms,
                 });
-                self.pass(ms / 8)?;
+                self.run_for(ms / 8)?;
                 self.inject(Fault::ClientCrash { down_ms: ms });
             }
             6 => hospital.restarts[at].notify_waiters(),
@@ -132,7 +132,7 @@ impl World<'_, Rc<Hospital>> {
             7 | 8 => {
                 self.notes.line("FAULT the laboratory hangs");
                 hospital.lab.is_hung.set(true);
-                self.pass(ms)?;
+                self.run_for(ms)?;
                 if self.rng.random() {
                     self.notes.line("FAULT the laboratory restarts");
                     hospital.lab.restart();

@@ -1,18 +1,18 @@
 //! Injects faults into a run, and ends each one when its duration has passed.
 
 use super::{HEAL_AT_MS, LATENCY_MIN, World};
-use crate::faults::{Fault, Way, Who};
+use crate::faults::{CutDirection, Fault, FaultTarget};
 use crate::operator::Job;
-use crate::points::Down;
+use crate::points::NodeCrashKind;
 use crate::sim_host::SimHost;
-use crate::workload::Clients;
+use crate::workload::ScenarioClients;
 use rand::RngExt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A scheduled action that ends a fault.
-pub(super) enum Action {
+pub(super) enum FaultEndAction {
     Up(String),
     Uncut(u64),
     Links(Vec<(String, String)>),
@@ -21,7 +21,7 @@ pub(super) enum Action {
     ProposalsRight(usize),
 }
 
-impl<C: Clients> World<'_, C> {
+impl<C: ScenarioClients> World<'_, C> {
     pub(super) fn inject(&mut self, fault: Fault) {
         self.notes.line(format_args!("FAULT {fault:?}"));
         self.workload.tell_fault(&fault);
@@ -47,7 +47,7 @@ impl<C: Clients> World<'_, C> {
                 for at in self.members() {
                     let host = Arc::clone(&self.hosts[at]);
                     let ms = down_ms + self.rng.random_range(0..1_500);
-                    self.take_down(&host, Down::PowerLost, ms);
+                    self.take_down(&host, NodeCrashKind::PowerLost, ms);
                 }
             }
             Fault::Cut {
@@ -60,8 +60,8 @@ impl<C: Clients> World<'_, C> {
                 self.cut_off(at, way, clients, ms);
             }
             Fault::CutPair { ms } => {
-                let a = self.pick(Who::Any);
-                let b = self.pick(Who::Any);
+                let a = self.pick(FaultTarget::Any);
+                let b = self.pick(FaultTarget::Any);
                 if a == b {
                     return false;
                 }
@@ -71,7 +71,7 @@ impl<C: Clients> World<'_, C> {
             }
             Fault::Loss { permille, ms } => {
                 self.sim.set_fail_rate(f64::from(permille) / 1_000.0);
-                self.later(ms, Action::Lossless);
+                self.later(ms, FaultEndAction::Lossless);
             }
             Fault::Slow {
                 who,
@@ -84,7 +84,7 @@ impl<C: Clients> World<'_, C> {
             Fault::DiskBusy { who, busy_ms, ms } => {
                 let at = self.pick(who);
                 self.hosts[at].set_disk_busy(busy_ms);
-                self.later(ms, Action::DiskQuick(at));
+                self.later(ms, FaultEndAction::DiskQuick(at));
             }
             Fault::Disk { who, fault } => {
                 let at = self.pick(who);
@@ -105,9 +105,9 @@ impl<C: Clients> World<'_, C> {
                 }
             }
             Fault::Proposals { ms } => {
-                let at = self.pick(Who::Leader);
+                let at = self.pick(FaultTarget::Leader);
                 self.hosts[at].set_wrong_proposals(true);
-                self.later(ms, Action::ProposalsRight(at));
+                self.later(ms, FaultEndAction::ProposalsRight(at));
             }
             Fault::Transfer => self.operator.send(Job::Transfer),
             Fault::Snapshot { who } => {
@@ -146,16 +146,16 @@ impl<C: Clients> World<'_, C> {
             let latency = Duration::from_millis(latency_ms);
             self.sim.set_link_latency(a.as_str(), b.as_str(), latency);
         }
-        self.later(ms, Action::Links(pairs));
+        self.later(ms, FaultEndAction::Links(pairs));
     }
 
-    pub(super) fn pick(&mut self, who: Who) -> usize {
+    pub(super) fn pick(&mut self, who: FaultTarget) -> usize {
         let members = self.members();
         let leader = self.leader();
         let any = members[self.rng.random_range(0..members.len())];
         match (who, leader) {
-            (Who::Leader, Some(leader)) => leader,
-            (Who::Follower, Some(leader)) if any == leader => {
+            (FaultTarget::Leader, Some(leader)) => leader,
+            (FaultTarget::Follower, Some(leader)) if any == leader => {
                 let others: Vec<usize> = members.into_iter().filter(|at| *at != leader).collect();
                 others[self.rng.random_range(0..others.len())]
             }
@@ -172,7 +172,7 @@ impl<C: Clients> World<'_, C> {
     }
 
     /// Takes down the nodes that a trap has crashed or that stopped by themselves, and schedules their restarts.
-    pub(super) fn look_at_nodes(&mut self) {
+    pub(super) fn take_down_dead_nodes(&mut self) {
         for host in self.hosts.clone() {
             if self.down.contains(&host.name) {
                 continue;
@@ -181,13 +181,13 @@ impl<C: Clients> World<'_, C> {
                 self.take_down(&host, trap.down, trap.down_ms);
             } else if host.why_stopped().is_some() {
                 let ms = self.rng.random_range(500..4_000);
-                self.take_down(&host, Down::PowerLost, ms);
+                self.take_down(&host, NodeCrashKind::PowerLost, ms);
             }
         }
     }
 
     /// Crashes a node, and schedules its restart in `ms` milliseconds. Returns false if the node was already down.
-    pub(super) fn take_down(&mut self, host: &Arc<SimHost>, down: Down, ms: u64) -> bool {
+    pub(super) fn take_down(&mut self, host: &Arc<SimHost>, down: NodeCrashKind, ms: u64) -> bool {
         if !self.down.insert(host.name.clone()) {
             return false;
         }
@@ -196,21 +196,21 @@ impl<C: Clients> World<'_, C> {
         }
         self.notes
             .line(format_args!("{} goes down: {down:?}, {ms} ms", host.name));
-        if down == Down::PowerLost {
-            self.dark.insert(host.name.clone());
+        if down == NodeCrashKind::PowerLost {
+            self.unpowered.insert(host.name.clone());
             self.connect();
         }
         host.crash(down);
         self.sim.crash(host.name.as_str());
-        self.later(ms, Action::Up(host.name.clone()));
+        self.later(ms, FaultEndAction::Up(host.name.clone()));
         true
     }
 
     /// Takes a machine down and off the network, until [`Self::switch_on`].
-    pub(super) fn switch_off(&mut self, at: usize, down: Down) {
+    pub(super) fn switch_off(&mut self, at: usize, down: NodeCrashKind) {
         let host = Arc::clone(&self.hosts[at]);
         self.off.insert(host.name.clone());
-        self.dark.insert(host.name.clone());
+        self.unpowered.insert(host.name.clone());
         self.connect();
         self.take_down(&host, down, 0);
     }
@@ -231,12 +231,12 @@ impl<C: Clients> World<'_, C> {
         {
             host.heal();
         }
-        self.dark.remove(name);
+        self.unpowered.remove(name);
         self.connect();
         self.sim.bounce(name);
     }
 
-    pub(super) fn cut_off(&mut self, at: usize, way: Way, clients: bool, ms: u64) {
+    pub(super) fn cut_off(&mut self, at: usize, way: CutDirection, clients: bool, ms: u64) {
         let name = self.hosts[at].name.clone();
         let others = if clients {
             self.everyone()
@@ -245,10 +245,10 @@ impl<C: Clients> World<'_, C> {
         };
         let mut pairs = Vec::new();
         for other in others.into_iter().filter(|other| *other != name) {
-            if way != Way::In {
+            if way != CutDirection::In {
                 pairs.push((name.clone(), other.clone()));
             }
-            if way != Way::Out {
+            if way != CutDirection::Out {
                 pairs.push((other, name.clone()));
             }
         }
@@ -260,14 +260,14 @@ impl<C: Clients> World<'_, C> {
         let cut = self.numbered;
         self.cuts.insert(cut, pairs);
         self.connect();
-        self.later(ms, Action::Uncut(cut));
+        self.later(ms, FaultEndAction::Uncut(cut));
     }
 
     /// Updates the simulated network's partitions to match the active cuts and the hosts without power.
     fn connect(&mut self) {
         let mut wanted: BTreeSet<(String, String)> =
             self.cuts.values().flatten().cloned().collect();
-        for dark in &self.dark {
+        for dark in &self.unpowered {
             for other in self.everyone() {
                 if other != *dark {
                     wanted.insert((dark.clone(), other.clone()));
@@ -323,13 +323,13 @@ impl<C: Clients> World<'_, C> {
         if !self.operator.is_done() {
             return false;
         }
-        let at = self.pick(Who::Any);
+        let at = self.pick(FaultTarget::Any);
         let host = Arc::clone(&self.hosts[at]);
         if self.down.contains(&host.name) {
             return false;
         }
         let ms = self.rng.random_range(100..3_000);
-        self.take_down(&host, Down::PowerLost, ms);
+        self.take_down(&host, NodeCrashKind::PowerLost, ms);
         host.wipe();
         self.watch.wiped(&host);
         self.operator.send(Job::Rejoin(host.id));
@@ -342,25 +342,25 @@ impl<C: Clients> World<'_, C> {
         let was_up = self.down.insert(host.clone());
         if was_up {
             self.sim.crash(host.as_str());
-            self.later(ms, Action::Up(host));
+            self.later(ms, FaultEndAction::Up(host));
         }
         was_up
     }
 
-    fn later(&mut self, after_ms: u64, action: Action) {
+    fn later(&mut self, after_ms: u64, action: FaultEndAction) {
         self.numbered += 1;
         let at = self.now_ms() + after_ms;
         self.actions.insert((at, self.numbered), action);
     }
 
-    pub(super) fn act(&mut self, action: Action) {
+    pub(super) fn act(&mut self, action: FaultEndAction) {
         match action {
-            Action::Up(name) => self.bring_up(&name),
-            Action::Uncut(cut) => {
+            FaultEndAction::Up(name) => self.bring_up(&name),
+            FaultEndAction::Uncut(cut) => {
                 self.cuts.remove(&cut);
                 self.connect();
             }
-            Action::Links(pairs) => {
+            FaultEndAction::Links(pairs) => {
                 for (a, b) in pairs {
                     let a = a.as_str();
                     let b = b.as_str();
@@ -369,9 +369,9 @@ impl<C: Clients> World<'_, C> {
                         .set_link_max_message_latency(a, b, self.latency_max);
                 }
             }
-            Action::Lossless => self.sim.set_fail_rate(0.0),
-            Action::ProposalsRight(at) => self.hosts[at].set_wrong_proposals(false),
-            Action::DiskQuick(at) => self.hosts[at].set_disk_busy(2),
+            FaultEndAction::Lossless => self.sim.set_fail_rate(0.0),
+            FaultEndAction::ProposalsRight(at) => self.hosts[at].set_wrong_proposals(false),
+            FaultEndAction::DiskQuick(at) => self.hosts[at].set_disk_busy(2),
         }
     }
 

@@ -10,14 +10,14 @@ use super::{World, machines, network};
 use crate::archive;
 use crate::bucket::Bucket;
 use crate::canary::NAME;
-use crate::checker::{RaftStatus, Watch};
-use crate::faults::{Mix, Way, Who};
+use crate::checker::{ClusterChecker, RaftStatus};
+use crate::faults::{CutDirection, FaultMix, FaultTarget};
 use crate::ledger::Ledger;
-use crate::machine::{Machine, Offline};
+use crate::machine::{HostController, OfflineCommand};
 use crate::network::PUBLIC;
 use crate::node::NodeSetup;
-use crate::operator::{Job, Operator};
-use crate::points::Down;
+use crate::operator::{Job, SimOperator};
+use crate::points::NodeCrashKind;
 use crate::run::Notes;
 use futures_util::FutureExt;
 use ordo_backup::Until;
@@ -50,23 +50,23 @@ pub(crate) const COVERAGE: &[&str] = &[
     revert::TWO_HISTORIES,
 ];
 
-pub(super) struct Members<'a> {
+pub(super) struct MembersRun<'a> {
     pub(super) world: World<'a, Rc<Ledger>>,
     seed: u64,
-    mix: Mix,
+    mix: FaultMix,
     /// The bucket for backups, which only runs with a restore have. In other runs, no repository can reveal a revert.
     bucket: Option<Bucket>,
-    machines: Vec<Machine>,
+    machines: Vec<HostController>,
     /// Longest time that the cluster took to converge.
     healed_ms: u64,
 }
 
-impl Members<'_> {
+impl MembersRun<'_> {
     pub(super) fn new(seed: u64, root: &Path, notes: &Notes) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let watch = Watch::new(notes.clone());
+        let watch = ClusterChecker::new(notes.clone());
         let timing = RaftTiming {
             // If snapshots are rare, a new node replays the log and passes through old memberships.
             snapshot_entries: if rng.random() {
@@ -93,13 +93,13 @@ impl Members<'_> {
         };
         let machines = hosts
             .iter()
-            .map(|host| Machine::add(&mut sim, host, watch.clone(), setup.clone()))
+            .map(|host| HostController::add(&mut sim, host, watch.clone(), setup.clone()))
             .collect();
         let names: Vec<String> = hosts[..VOTERS]
             .iter()
             .map(|host| host.name.clone())
             .collect();
-        let operator = Operator::new(&names, rng.random(), None, notes.clone());
+        let operator = SimOperator::new(&names, rng.random(), None, notes.clone());
         let hosted = operator.clone();
         sim.host("operator", move || hosted.clone().run());
         let nodes = names
@@ -111,7 +111,7 @@ impl Members<'_> {
         ledger.replays.set(matches!(seed % 8, 1 | 4 | 6));
         Self {
             seed,
-            mix: Mix::draw_for_disaster(&mut rng),
+            mix: FaultMix::draw_for_disaster(&mut rng),
             world: World::of((sim, latency_max), watch, rng, hosts, ledger, operator),
             bucket,
             machines,
@@ -120,9 +120,9 @@ impl Members<'_> {
     }
 
     /// Runs all phases; returns the longest time that the cluster took to converge, or `None` if a guarantee was broken.
-    pub(super) fn live(&mut self) -> Option<u64> {
+    pub(super) fn run_phases(&mut self) -> Option<u64> {
         self.world.outside.insert(TWIN);
-        self.world.switch_off(TWIN, Down::PowerLost);
+        self.world.switch_off(TWIN, NodeCrashKind::PowerLost);
         self.world.operator.send(Job::Init);
         self.restart_client(true);
         self.settle()?;
@@ -136,7 +136,7 @@ impl Members<'_> {
             3 => self.sync_slowly()?,
             5 => self.replace_running()?,
             _ => {
-                let any = self.world.pick(Who::Any);
+                let any = self.world.pick(FaultTarget::Any);
                 self.replace(any)?;
             }
         }
@@ -150,25 +150,25 @@ impl Members<'_> {
     /// the new cluster's first node.
     fn begin_anew(&mut self) -> Option<usize> {
         let world = &mut self.world;
-        let first = world.pick(Who::Any);
+        let first = world.pick(FaultTarget::Any);
         let cluster_id = world.hosts[first].running()?.identity.cluster_id()?;
-        let mut command = Offline::Recover;
+        let mut command = OfflineCommand::Recover;
         if let Some(bucket) = &self.bucket {
             let directory = bucket.contents().cluster(cluster_id);
             world.run_until("archive_catches_up", WITHIN_MS, |_| {
                 !archive::inventory(&directory).restorable().is_empty()
             })?;
-            command = Offline::Restore(cluster_id, Until::End);
+            command = OfflineCommand::Restore(cluster_id, Until::End);
         }
         world.notes.count(if self.bucket.is_some() {
             RESTORES
         } else {
             RECOVERIES
         });
-        world.watch = Watch::new(world.notes.clone());
+        world.watch = ClusterChecker::new(world.notes.clone());
         world.sim.crash(NAME);
         for at in 0..VOTERS {
-            world.switch_off(at, Down::PowerLost);
+            world.switch_off(at, NodeCrashKind::PowerLost);
             self.machines[at].assign(&world.watch);
             if at != first || self.bucket.is_some() {
                 world.hosts[at].wipe();
@@ -214,7 +214,7 @@ impl Members<'_> {
             }
             1 => self.inject_faults(1..4)?,
             _ => {
-                self.world.cut_off(at, Way::Both, false, 6_000);
+                self.world.cut_off(at, CutDirection::Both, false, 6_000);
                 self.pass(3_000..6_000)?;
             }
         }
@@ -227,9 +227,9 @@ impl Members<'_> {
     fn replace_running(&mut self) -> Option<()> {
         let world = &mut self.world;
         let who = if world.rng.random() {
-            Who::Leader
+            FaultTarget::Leader
         } else {
-            Who::Follower
+            FaultTarget::Follower
         };
         let at = world.pick(who);
         let node_id = world.hosts[at].id;
@@ -237,13 +237,13 @@ impl Members<'_> {
         self.machines[TWIN].set_node_id(node_id);
         world.hosts[TWIN].wipe();
         world.switch_on(TWIN);
-        world.pass(500)?;
+        world.run_for(500)?;
         let machine = world.hosts[TWIN].id;
         world.operate(Job::ReplaceBy { node_id, machine })?;
         self.inject_faults(1..4)?;
         self.world.operator.send(Job::Rejoin(node_id));
         self.settle()?;
-        self.world.switch_off(TWIN, Down::PowerLost);
+        self.world.switch_off(TWIN, NodeCrashKind::PowerLost);
         Some(())
     }
 
@@ -254,7 +254,7 @@ impl Members<'_> {
             "FAULT {} loses its disk",
             world.hosts[at].name
         ));
-        world.switch_off(at, Down::PowerLost);
+        world.switch_off(at, NodeCrashKind::PowerLost);
         world.hosts[at].wipe();
         world.watch.wiped(&world.hosts[at]);
         world.switch_on(at);
@@ -269,10 +269,10 @@ impl Members<'_> {
         {
             // The triggers only queue messages for Raft, so polling each future once is enough.
             leader.raft.trigger().snapshot().now_or_never();
-            self.world.pass(200)?;
+            self.world.run_for(200)?;
             leader.raft.trigger().purge_log(u64::MAX).now_or_never();
         }
-        self.world.pass(3_000)
+        self.world.run_for(3_000)
     }
 
     fn inject_faults(&mut self, count: Range<u32>) -> Option<()> {
@@ -286,7 +286,7 @@ impl Members<'_> {
 
     fn pass(&mut self, ms: Range<u64>) -> Option<()> {
         let ms = self.world.rng.random_range(ms);
-        self.world.pass(ms)
+        self.world.run_for(ms)
     }
 
     fn restart_client(&mut self, receives: bool) {

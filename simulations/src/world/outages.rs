@@ -2,13 +2,14 @@
 //! while leaders change and consumers restart. A lone bad message is sent before and after the incident.
 
 use super::{TICK_MS, World};
-use crate::faults::{Fault, Who};
+use crate::faults::{Fault, FaultTarget};
 use crate::operator::Job;
-use crate::points::Down;
+use crate::points::NodeCrashKind;
 use crate::site::plan::{
-    BUSIEST, BYSTANDER, Batch, FAILURES, Incident, Layout, ONE_ATTEMPT, Symptom, Traffic,
+    BUSIEST, BYSTANDER, BadMessageLayout, Batch, FAILURES, Incident, ONE_ATTEMPT, SiteTraffic,
+    Symptom,
 };
-use crate::site::record::{COMMIT_MS, DISTURBED_MS, Kind};
+use crate::site::record::{COMMIT_MS, DISTURBED_MS, SiteMessageKind};
 use crate::site::{Site, Task, judge};
 use ordo_client::proto::Severity;
 use rand::RngExt;
@@ -24,20 +25,20 @@ const LISTED: usize = 20;
 
 /// Selects whether ordinary traffic and faults occur while simulated time passes.
 #[derive(Clone, Copy)]
-struct Activity {
+struct BackgroundActivity {
     traffic: bool,
     faults: bool,
 }
 
-const IDLE: Activity = Activity {
+const IDLE: BackgroundActivity = BackgroundActivity {
     traffic: false,
     faults: false,
 };
-const ORDINARY: Activity = Activity {
+const ORDINARY: BackgroundActivity = BackgroundActivity {
     traffic: true,
     faults: false,
 };
-const TROUBLED: Activity = Activity {
+const TRAFFIC_AND_FAULTS: BackgroundActivity = BackgroundActivity {
     traffic: true,
     faults: true,
 };
@@ -49,12 +50,12 @@ impl World<'_, Arc<Site>> {
         let site = Arc::clone(&self.workload);
         self.operator.send(Job::Init);
         self.await_clerk()?;
-        self.pass(1_000)?;
-        site.send(BUSIEST, Kind::LoneBad);
+        self.run_for(1_000)?;
+        site.send(BUSIEST, SiteMessageKind::LoneBad);
         self.finish_sent(ORDINARY)?;
         self.pass_messages(1)?;
 
-        let aftermath = Activity {
+        let aftermath = BackgroundActivity {
             traffic: !site.plan.is_night,
             faults: true,
         };
@@ -68,7 +69,7 @@ impl World<'_, Arc<Site>> {
         self.finish_sent(IDLE)?;
 
         self.pass_messages(LISTED)?;
-        site.send(BUSIEST, Kind::LoneBad);
+        site.send(BUSIEST, SiteMessageKind::LoneBad);
         self.finish_sent(IDLE)?;
         self.heal();
         let healed_ms = self.converge()?;
@@ -86,40 +87,44 @@ impl World<'_, Arc<Site>> {
         for relapse in 0..=u8::from(plan.relapses) {
             // Keep most outages on a busy site short, because a busy second costs much more to simulate than a quiet
             // one.
-            let longest_ms =
-                if relapse > 0 || (plan.traffic == Traffic::Busy && self.rng.random_ratio(5, 6)) {
-                    40_000
-                } else {
-                    120_000
-                };
+            let longest_ms = if relapse > 0
+                || (plan.traffic == SiteTraffic::Busy && self.rng.random_ratio(5, 6))
+            {
+                40_000
+            } else {
+                120_000
+            };
             let length_ms = self.rng.random_range(longest_ms / 4..longest_ms);
             let start_ms = self.now_ms() + healthy_ms;
             let outage = start_ms..start_ms + length_ms;
             self.notes
                 .line(format_args!("SITE has an outage in {outage:?}"));
             site.record().outages.push(outage);
-            self.go_on(healthy_ms + length_ms / 2, TROUBLED)?;
-            site.send(BYSTANDER, Kind::LoneBad);
-            site.send(ONE_ATTEMPT, Kind::Valid);
+            self.go_on(healthy_ms + length_ms / 2, TRAFFIC_AND_FAULTS)?;
+            site.send(BYSTANDER, SiteMessageKind::LoneBad);
+            site.send(ONE_ATTEMPT, SiteMessageKind::Valid);
             // Send a bad message only if there is other traffic. Otherwise it might be the only available probe, and
             // recovery would need an operator.
-            if !plan.is_night && plan.traffic != Traffic::Single {
-                site.send(self.rng.random_range(plan.interfaces()), Kind::Bad);
+            if !plan.is_night && plan.traffic != SiteTraffic::Single {
+                site.send(
+                    self.rng.random_range(plan.interfaces()),
+                    SiteMessageKind::Bad,
+                );
             }
-            self.go_on(length_ms / 2, TROUBLED)?;
+            self.go_on(length_ms / 2, TRAFFIC_AND_FAULTS)?;
             let longest_ms = if self.rng.random() { 2_000 } else { 20_000 };
             healthy_ms = self.rng.random_range(200..longest_ms);
         }
         Some(())
     }
 
-    fn send_burst(&mut self, messages: usize, activity: Activity) -> Option<()> {
+    fn send_burst(&mut self, messages: usize, activity: BackgroundActivity) -> Option<()> {
         let site = Arc::clone(&self.workload);
-        (0..messages).for_each(|_| site.send(BUSIEST, Kind::Bad));
-        site.send(BUSIEST, Kind::Valid);
+        (0..messages).for_each(|_| site.send(BUSIEST, SiteMessageKind::Bad));
+        site.send(BUSIEST, SiteMessageKind::Valid);
         if site.plan.is_night {
             self.go_on(25_000, activity)?;
-            self.pass(DISTURBED_MS)?;
+            self.run_for(DISTURBED_MS)?;
             site.ask(Task::Bypass);
             self.await_clerk()?;
         }
@@ -141,10 +146,10 @@ impl World<'_, Arc<Site>> {
                 // Begin a backlog with valid messages. If the only head is bad when the outage ends, no probe can show
                 // the recovery.
                 _ if batch.is_backlog && number < 2 * FAILURES => false,
-                Layout::Block(tenth) => number * 10 / batch.messages == tenth,
+                BadMessageLayout::Block(tenth) => number * 10 / batch.messages == tenth,
                 // Avoid five bad messages in a row. A destination cannot try messages behind its head, so it would
                 // mistake them for an outage.
-                Layout::Scattered(one_in) => {
+                BadMessageLayout::Scattered(one_in) => {
                     self.rng.random_ratio(1, one_in) && bad_in_a_row[interface] < FAILURES - 1
                 }
             };
@@ -153,7 +158,14 @@ impl World<'_, Arc<Site>> {
             } else {
                 0
             };
-            site.send(interface, if is_bad { Kind::Bad } else { Kind::Valid });
+            site.send(
+                interface,
+                if is_bad {
+                    SiteMessageKind::Bad
+                } else {
+                    SiteMessageKind::Valid
+                },
+            );
         }
         if batch.is_backlog {
             return self.finish_sent(IDLE);
@@ -163,7 +175,7 @@ impl World<'_, Arc<Site>> {
             let is_done = site.record().unfinished(u64::MAX).is_none();
             let pause_ms = if is_done { 10_000 } else { 2_000 };
             quiet_ms += if is_done { pause_ms } else { 0 };
-            self.pass(pause_ms)?;
+            self.run_for(pause_ms)?;
             site.ask(Task::CheckStatus(Severity::Critical));
         }
         self.finish_sent(IDLE)
@@ -177,7 +189,10 @@ impl World<'_, Arc<Site>> {
             // Once, send more invalid messages in a row than it takes to open the circuit breaker.
             let invalid = if period == 2 { FAILURES + 1 } else { 2 };
             for _ in 0..invalid {
-                site.send(self.rng.random_range(site.plan.interfaces()), Kind::Invalid);
+                site.send(
+                    self.rng.random_range(site.plan.interfaces()),
+                    SiteMessageKind::Invalid,
+                );
             }
             self.go_on(5_000, ORDINARY)?;
             site.ask(Task::CheckStatus(Severity::Warning));
@@ -186,13 +201,13 @@ impl World<'_, Arc<Site>> {
         let start_ms = self.now_ms();
         let length_ms = self.rng.random_range(15_000..30_000);
         site.record().outages.push(start_ms..start_ms + length_ms);
-        self.go_on(length_ms, TROUBLED)
+        self.go_on(length_ms, TRAFFIC_AND_FAULTS)
     }
 
     /// Sends valid messages one at a time, and waits for each to finish.
     fn pass_messages(&mut self, messages: usize) -> Option<()> {
         (0..messages).try_for_each(|_| {
-            self.workload.send(BUSIEST, Kind::Valid);
+            self.workload.send(BUSIEST, SiteMessageKind::Valid);
             self.finish_sent(IDLE)
         })
     }
@@ -205,7 +220,7 @@ impl World<'_, Arc<Site>> {
     }
 
     /// Runs the simulation until all messages sent so far have finished.
-    fn finish_sent(&mut self, activity: Activity) -> Option<()> {
+    fn finish_sent(&mut self, activity: BackgroundActivity) -> Option<()> {
         let begun_ms = self.now_ms();
         loop {
             match self.workload.record().unfinished(begun_ms) {
@@ -220,13 +235,13 @@ impl World<'_, Arc<Site>> {
         }
     }
 
-    fn go_on(&mut self, ms: u64, activity: Activity) -> Option<()> {
+    fn go_on(&mut self, ms: u64, activity: BackgroundActivity) -> Option<()> {
         for _ in 0..ms / TICK_MS {
             if activity.traffic && self.is_due(self.workload.plan.interval_ms()) {
                 self.send_ordinary();
             }
             if activity.traffic && self.is_due(3_000) {
-                self.workload.send(BYSTANDER, Kind::Valid);
+                self.workload.send(BYSTANDER, SiteMessageKind::Valid);
             }
             if activity.faults && self.is_due(FAULT_EVERY_MS) {
                 self.elect_or_restart();
@@ -249,9 +264,9 @@ impl World<'_, Arc<Site>> {
             self.rng.random_range(plan.interfaces())
         };
         let kind = if self.rng.random_ratio(3, 10) {
-            Kind::Cached
+            SiteMessageKind::Cached
         } else {
-            Kind::Valid
+            SiteMessageKind::Valid
         };
         self.workload.send(interface, kind);
         // Send no filtered messages if the outage is reported as "unavailable". A filtered probe resumes a suspended
@@ -260,7 +275,7 @@ impl World<'_, Arc<Site>> {
             && plan.outage_symptom != Symptom::Unavailable
             && self.rng.random_ratio(1, 10)
         {
-            self.workload.send(interface, Kind::Unwanted);
+            self.workload.send(interface, SiteMessageKind::Unwanted);
         }
     }
 
@@ -277,13 +292,13 @@ impl World<'_, Arc<Site>> {
         } else if site.plan.has_elections {
             site.record().elections.push(now_ms);
             let crash = |down| Fault::Crash {
-                who: Who::Leader,
+                who: FaultTarget::Leader,
                 down,
                 down_ms,
             };
             let fault = match self.rng.random_range(0..3) {
-                0 => crash(Down::Killed),
-                1 => crash(Down::PowerLost),
+                0 => crash(NodeCrashKind::Killed),
+                1 => crash(NodeCrashKind::PowerLost),
                 _ => Fault::Transfer,
             };
             self.inject(fault);

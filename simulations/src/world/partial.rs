@@ -5,9 +5,9 @@
 //! instead.
 
 use super::World;
-use crate::faults::Way;
-use crate::points::Down;
-use crate::sim_host::Degraded;
+use crate::faults::CutDirection;
+use crate::points::NodeCrashKind;
+use crate::sim_host::HostDegradation;
 use crate::workload::Workload;
 use rand::RngExt;
 use rand::seq::SliceRandom;
@@ -37,12 +37,12 @@ pub const COVERAGE: &[&str] = &[
 
 /// A long-lasting fault of one node.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Partial {
+pub(super) enum PartialFault {
     HungDisk,
     /// Every write takes this many milliseconds.
     SlowDisk(u64),
-    LargePacketsLost(Way),
-    OneWay(Way),
+    LargePacketsLost(CutDirection),
+    OneWay(CutDirection),
     Down,
 }
 
@@ -81,7 +81,7 @@ impl World<'_, Workload> {
         for host in &self.hosts {
             host.degrade(|it| it.disk_hung_until_ms = until_ms);
         }
-        self.pass(2 * SHARED_STALL_MS)?;
+        self.run_for(2 * SHARED_STALL_MS)?;
         self.require("a_shared_stall_passes", self.leadership() == before)
     }
 
@@ -93,7 +93,10 @@ impl World<'_, Workload> {
         let until_ms = self.now_ms() + LASTS_MS;
         if is_everywhere {
             self.notes.count("faults of all nodes");
-            let faults = [Partial::HungDisk, Partial::LargePacketsLost(Way::Out)];
+            let faults = [
+                PartialFault::HungDisk,
+                PartialFault::LargePacketsLost(CutDirection::Out),
+            ];
             let fault = faults[self.rng.random_range(0..faults.len())];
             nodes.iter().for_each(|at| self.begin(*at, fault, until_ms));
         } else {
@@ -129,48 +132,49 @@ impl World<'_, Workload> {
         self.step()
     }
 
-    fn draw_partial(&mut self) -> Partial {
-        let way = [Way::In, Way::Out, Way::Both][self.rng.random_range(0..3)];
+    fn draw_partial(&mut self) -> PartialFault {
+        let way =
+            [CutDirection::In, CutDirection::Out, CutDirection::Both][self.rng.random_range(0..3)];
         match self.rng.random_range(0..9) {
-            0 | 1 => Partial::HungDisk,
-            2 => Partial::SlowDisk(self.rng.random_range(300..6_000)),
-            3..=5 => Partial::LargePacketsLost(way),
-            6 => Partial::OneWay(Way::In),
-            7 => Partial::OneWay(Way::Out),
-            _ => Partial::Down,
+            0 | 1 => PartialFault::HungDisk,
+            2 => PartialFault::SlowDisk(self.rng.random_range(300..6_000)),
+            3..=5 => PartialFault::LargePacketsLost(way),
+            6 => PartialFault::OneWay(CutDirection::In),
+            7 => PartialFault::OneWay(CutDirection::Out),
+            _ => PartialFault::Down,
         }
     }
 
-    pub(super) fn begin(&mut self, at: usize, fault: Partial, until_ms: u64) {
+    pub(super) fn begin(&mut self, at: usize, fault: PartialFault, until_ms: u64) {
         let host = self.hosts[at].clone();
         let others = self.node_names();
         self.notes
             .line(format_args!("FAULT {fault:?} of {}", host.name));
         let kind = match fault {
-            Partial::HungDisk => {
+            PartialFault::HungDisk => {
                 host.degrade(|it| it.disk_hung_until_ms = until_ms);
                 0
             }
-            Partial::SlowDisk(ms) => {
+            PartialFault::SlowDisk(ms) => {
                 host.degrade(|it| it.write_ms = ms);
                 1
             }
-            Partial::LargePacketsLost(way) => {
-                if way != Way::In {
+            PartialFault::LargePacketsLost(way) => {
+                if way != CutDirection::In {
                     host.degrade(|it| it.loses_large_to.extend(others));
                 }
-                let to_it = |it: &mut Degraded| it.loses_large_to.push(host.name.clone());
-                if way != Way::Out {
+                let to_it = |it: &mut HostDegradation| it.loses_large_to.push(host.name.clone());
+                if way != CutDirection::Out {
                     self.hosts.iter().for_each(|other| other.degrade(to_it));
                 }
                 2
             }
-            Partial::OneWay(way) => {
+            PartialFault::OneWay(way) => {
                 self.cut_off(at, way, false, LASTS_MS);
                 3
             }
-            Partial::Down => {
-                self.switch_off(at, Down::PowerLost);
+            PartialFault::Down => {
+                self.switch_off(at, NodeCrashKind::PowerLost);
                 4
             }
         };

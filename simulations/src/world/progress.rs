@@ -2,11 +2,11 @@
 //! to clients, and an operator who requests arbitrary membership changes.
 
 use super::World;
-use super::partial::{Partial, RESUMED_WITHIN_MS};
+use super::partial::{PartialFault, RESUMED_WITHIN_MS};
 use crate::canary;
-use crate::faults::Way;
-use crate::operator::{Change, Job};
-use crate::points::Down;
+use crate::faults::CutDirection;
+use crate::operator::{Job, MembershipRequestKind};
+use crate::points::NodeCrashKind;
 use crate::workload::Workload;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -29,8 +29,8 @@ pub const COVERAGE: &[&str] = &[
     NARROW_LINKS,
     CLIENTS_CUT_OFF,
     CLIENTS_LOSE_LARGE,
-    Change::ACCEPTED,
-    Change::REFUSED,
+    MembershipRequestKind::ACCEPTED,
+    MembershipRequestKind::REFUSED,
 ];
 
 impl World<'_, Workload> {
@@ -89,9 +89,9 @@ impl World<'_, Workload> {
             let large = self.rng.random_range(1..=6);
             self.workload.canary.sends_large.set(large);
             let crossings = large * (1 + self.workload.canary.stages_max.get());
-            self.pass(crossings * canary::LARGE_PAYLOAD_BYTES as u64 * 1_000 / rate)?;
+            self.run_for(crossings * canary::LARGE_PAYLOAD_BYTES as u64 * 1_000 / rate)?;
         }
-        self.pass(5_000)?;
+        self.run_for(5_000)?;
         self.delivers("a_slow_cluster_delivers")?;
         self.require("slowness_deposes_no_leader", self.leadership() == before)?;
 
@@ -104,7 +104,7 @@ impl World<'_, Workload> {
 
         for down_ms in [100, FOR_EVER_MS] {
             let leader = self.hosts[self.leader()?].clone();
-            let down = *[Down::Killed, Down::PowerLost].choose(&mut self.rng)?;
+            let down = *[NodeCrashKind::Killed, NodeCrashKind::PowerLost].choose(&mut self.rng)?;
             self.take_down(&leader, down, down_ms);
             self.delivers("a_slow_cluster_elects")?;
         }
@@ -114,7 +114,7 @@ impl World<'_, Workload> {
     /// Blocks the canary's traffic. Checks that the status is not OK while the messages are stuck, and that none of
     /// them fails.
     fn hinder_clients(&mut self) -> Option<()> {
-        self.pass(5_000)?;
+        self.run_for(5_000)?;
         self.operate(Job::Status)?;
         self.require("a_healthy_cluster_is_ok", self.operator.saw_ok())?;
         if self.rng.random_ratio(1, 3) {
@@ -133,7 +133,7 @@ impl World<'_, Workload> {
                 host.degrade(|it| it.loses_large_to.push(canary::NAME.to_owned()));
             }
         }
-        self.pass(REPORTED_WITHIN_MS)?;
+        self.run_for(REPORTED_WITHIN_MS)?;
         for _ in 0..5 {
             self.operate(Job::Status)?;
             self.require(
@@ -141,7 +141,7 @@ impl World<'_, Workload> {
                 self.now_ms() - self.workload.delivered_ms() > 300_000,
             )?;
             self.require("a_standstill_is_not_ok", !self.operator.saw_ok())?;
-            self.pass(3_000)?;
+            self.run_for(3_000)?;
         }
         self.end_faults();
         self.delivers("everything_heals")?;
@@ -163,19 +163,24 @@ impl World<'_, Workload> {
             others.retain(|_| self.rng.random());
             for at in broken.into_iter().chain(others) {
                 let faults = [
-                    Partial::Down,
-                    Partial::SlowDisk(15_000),
-                    Partial::LargePacketsLost(Way::Both),
+                    PartialFault::Down,
+                    PartialFault::SlowDisk(15_000),
+                    PartialFault::LargePacketsLost(CutDirection::Both),
                 ];
                 let fault = *faults.choose(&mut self.rng)?;
                 self.begin(at, fault, FOR_EVER_MS);
             }
             for _ in 0..4 {
                 let pause_ms = self.rng.random_range(0..3_000);
-                self.pass(pause_ms)?;
+                self.run_for(pause_ms)?;
                 let node_id = self.hosts.choose(&mut self.rng)?.id;
-                let change = *[Change::Remove, Change::Remove, Change::Add, Change::Promote]
-                    .choose(&mut self.rng)?;
+                let change = *[
+                    MembershipRequestKind::Remove,
+                    MembershipRequestKind::Remove,
+                    MembershipRequestKind::Add,
+                    MembershipRequestKind::Promote,
+                ]
+                .choose(&mut self.rng)?;
                 self.operate(Job::Ask(change, node_id))?;
                 self.delivers("a_change_keeps_the_quorum")?;
             }

@@ -1,13 +1,13 @@
 //! The repairs scenario: runs [`ordo_oracle::repairs`] while faults hit the leader and the links, and records expire.
 
 use super::World;
-use crate::faults::{Fault, Way, Who};
+use crate::faults::{CutDirection, Fault, FaultTarget};
 use crate::network::{self, PUBLIC};
 use crate::operator::Job;
-use crate::points::Down;
+use crate::points::NodeCrashKind;
 use crate::run::Notes;
-use crate::workload::Clients;
-use ordo_oracle::repairs::{Journal, play};
+use crate::workload::ScenarioClients;
+use ordo_oracle::repairs::{RepairJournal, play};
 use rand::RngExt;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -26,13 +26,13 @@ pub(super) struct Analyst {
     is_done: Rc<Cell<bool>>,
 }
 
-impl Clients for Analyst {
+impl ScenarioClients for Analyst {
     fn hosts(&self) -> &[String] {
         &self.hosts
     }
 }
 
-impl Journal for Notes {
+impl RepairJournal for Notes {
     fn line(&self, line: String) {
         Self::line(self, format_args!("{HOST}: {line}"));
     }
@@ -83,33 +83,33 @@ impl World<'_, Analyst> {
     pub(super) fn repair_incidents(&mut self) -> Option<u64> {
         let is_done = Rc::clone(&self.workload.is_done);
         self.operator.send(Job::Init);
-        self.pass(3_000)?;
+        self.run_for(3_000)?;
         while self.now_ms() < FAULTS_MS && !is_done.get() {
             let ms = self.rng.random_range(200..4_000);
-            let who = Who::Leader;
+            let who = FaultTarget::Leader;
             let fault = match self.rng.random_range(0..5) {
                 0 => Fault::Crash {
                     who,
-                    down: Down::Killed,
+                    down: NodeCrashKind::Killed,
                     down_ms: ms,
                 },
                 1 => Fault::Crash {
                     who,
-                    down: Down::PowerLost,
+                    down: NodeCrashKind::PowerLost,
                     down_ms: ms,
                 },
                 2 => Fault::Transfer,
                 3 => Fault::ClientCut { ms },
                 _ => Fault::Cut {
                     who,
-                    way: Way::Both,
+                    way: CutDirection::Both,
                     clients: true,
                     ms,
                 },
             };
             self.inject(fault);
             let pause_ms = self.rng.random_range(1_000..10_000);
-            self.pass(pause_ms)?;
+            self.run_for(pause_ms)?;
         }
         self.heal();
         self.run_until("incidents_end", WITHIN_MS, |_| is_done.get())?;

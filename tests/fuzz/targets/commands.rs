@@ -4,12 +4,13 @@
 
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
-use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::bench::ReplicaAction;
 use ordo_test_support::state_machine::chains::Chains;
-use ordo_test_support::state_machine::driver::Driver;
+use ordo_test_support::state_machine::driver::OpDriver;
 use ordo_test_support::state_machine::key_order::KeyOrder;
 use ordo_test_support::state_machine::ops::{
-    Change, Choice, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What,
+    AnswerChoice, Choice, ConfigChangeChoice, EntryPlacement, IDS, Op, OrderStep, ReportChoice,
+    ReportMistake, Shape, Step, TurnChoice,
 };
 
 /// Most steps in a sequence: everything is compared after each step, so longer sequences cost more than they find.
@@ -46,7 +47,7 @@ fn repeat(
 
 /// Feature level 2, which the naive model describes in full.
 fn with_the_naive_model(choices: &mut Unstructured<'_>) -> Result<()> {
-    let mut driver = Driver::new([shape(choices)?, shape(choices)?]);
+    let mut driver = OpDriver::new([shape(choices)?, shape(choices)?]);
     repeat(choices, |choices| {
         driver.step(&step(choices)?);
         Ok(())
@@ -105,7 +106,7 @@ fn migration(choices: &mut Unstructured<'_>) -> Result<Op> {
         _ => Op::Update {
             old: false,
             release_held: true,
-            change: Change::Draining(choices.arbitrary()?),
+            change: ConfigChangeChoice::Draining(choices.arbitrary()?),
         },
     })
 }
@@ -150,12 +151,12 @@ fn key(choices: &mut Unstructured<'_>, one_in: u8) -> Result<Option<u8>> {
 
 fn step(choices: &mut Unstructured<'_>) -> Result<Step> {
     let place = match up_to(choices, 15)? {
-        0 => Place::Gap,
-        1 => Place::NewRun,
-        2 => Place::NewRunGap,
-        3 => Place::NewTerm,
-        4 => Place::Old,
-        _ => Place::Next,
+        0 => EntryPlacement::Gap,
+        1 => EntryPlacement::NewRun,
+        2 => EntryPlacement::NewRunGap,
+        3 => EntryPlacement::NewTerm,
+        4 => EntryPlacement::Old,
+        _ => EntryPlacement::Next,
     };
     let passed_ms = match up_to(choices, 15)? {
         0 => 25 * 3_600_000,
@@ -164,9 +165,9 @@ fn step(choices: &mut Unstructured<'_>) -> Result<Step> {
         n => u64::from(n) * 150,
     };
     let replica = match up_to(choices, 4)? {
-        0 => Replica::Restarts,
-        1 => Replica::Writes,
-        _ => Replica::Gathers,
+        0 => ReplicaAction::Restarts,
+        1 => ReplicaAction::Writes,
+        _ => ReplicaAction::Gathers,
     };
     let count = match up_to(choices, 7)? {
         n @ 0..=2 => 2 * n,
@@ -307,13 +308,13 @@ fn op(choices: &mut Unstructured<'_>) -> Result<Op> {
 }
 
 /// Draws what happens to an order that comes in parts.
-fn part(choices: &mut Unstructured<'_>) -> Result<Part> {
+fn part(choices: &mut Unstructured<'_>) -> Result<OrderStep> {
     Ok(match up_to(choices, 11)? {
-        0..=2 => Part::Begin,
-        3..=6 => Part::Add(up_to(choices, 5)?, rarely(choices, 10)?),
-        7..=9 => Part::Finish(!rarely(choices, 10)?),
-        10 => Part::Abandon,
-        _ => Part::Expire,
+        0..=2 => OrderStep::Begin,
+        3..=6 => OrderStep::Add(up_to(choices, 5)?, rarely(choices, 10)?),
+        7..=9 => OrderStep::Finish(!rarely(choices, 10)?),
+        10 => OrderStep::Abandon,
+        _ => OrderStep::Expire,
     })
 }
 
@@ -355,11 +356,11 @@ fn decision(choices: &mut Unstructured<'_>) -> Result<Op> {
     })
 }
 
-fn named(choices: &mut Unstructured<'_>) -> Result<Named> {
+fn named(choices: &mut Unstructured<'_>) -> Result<TurnChoice> {
     Ok(match up_to(choices, 9)? {
-        0 => Named::Old,
-        1 => Named::Nothing,
-        _ => Named::Current,
+        0 => TurnChoice::Old,
+        1 => TurnChoice::Nothing,
+        _ => TurnChoice::Current,
     })
 }
 
@@ -373,31 +374,31 @@ fn choice(choices: &mut Unstructured<'_>) -> Result<Choice> {
 }
 
 /// Draws a deviation in a report's turn, stage or sequence; mostly there is none.
-fn off(choices: &mut Unstructured<'_>) -> Result<Off> {
+fn off(choices: &mut Unstructured<'_>) -> Result<ReportMistake> {
     Ok(match up_to(choices, 31)? {
-        n @ 1..=2 => Off::Turn(n),
-        3 => Off::Future,
-        n @ 4..=7 => Off::Stage(n - 4),
-        n @ 8..=11 => Off::Sequence(n - 8),
-        _ => Off::Right,
+        n @ 1..=2 => ReportMistake::Turn(n),
+        3 => ReportMistake::Future,
+        n @ 4..=7 => ReportMistake::Stage(n - 4),
+        n @ 8..=11 => ReportMistake::Sequence(n - 8),
+        _ => ReportMistake::Right,
     })
 }
 
-fn what(choices: &mut Unstructured<'_>) -> Result<What> {
+fn what(choices: &mut Unstructured<'_>) -> Result<ReportChoice> {
     Ok(match up_to(choices, 19)? {
-        0 | 1 => What::Retry(choices.arbitrary()?),
-        2 | 3 => What::Reject,
-        4 => What::Filter,
-        5 | 6 => What::Lose {
+        0 | 1 => ReportChoice::Retry(choices.arbitrary()?),
+        2 | 3 => ReportChoice::Reject,
+        4 => ReportChoice::Filter,
+        5 | 6 => ReportChoice::Lose {
             timed_out: choices.arbitrary()?,
             excused: rarely(choices, 3)?,
         },
-        7 | 8 => What::Defer(choices.int_in_range(0..=4_499)?, choices.arbitrary()?),
-        9 | 10 => What::Unavailable {
+        7 | 8 => ReportChoice::Defer(choices.int_in_range(0..=4_499)?, choices.arbitrary()?),
+        9 | 10 => ReportChoice::Unavailable {
             after_ms: choices.int_in_range(0..=3_999)?,
             late: rarely(choices, 5)?,
         },
-        _ => What::Complete {
+        _ => ReportChoice::Complete {
             payload: choices.arbitrary()?,
             header: choices.arbitrary()?,
             named: if rarely(choices, 4)? {
@@ -410,23 +411,23 @@ fn what(choices: &mut Unstructured<'_>) -> Result<What> {
     })
 }
 
-fn how(choices: &mut Unstructured<'_>) -> Result<How> {
+fn how(choices: &mut Unstructured<'_>) -> Result<AnswerChoice> {
     Ok(match up_to(choices, 10)? {
-        0 | 1 => How::Retry(choices.int_in_range(0..=2_999)?),
-        2 | 3 => How::Reject,
-        4 => How::Unavailable(choices.int_in_range(0..=2_999)?),
-        _ => How::Ack,
+        0 | 1 => AnswerChoice::Retry(choices.int_in_range(0..=2_999)?),
+        2 | 3 => AnswerChoice::Reject,
+        4 => AnswerChoice::Unavailable(choices.int_in_range(0..=2_999)?),
+        _ => AnswerChoice::Ack,
     })
 }
 
-fn change(choices: &mut Unstructured<'_>) -> Result<Change> {
+fn change(choices: &mut Unstructured<'_>) -> Result<ConfigChangeChoice> {
     Ok(match up_to(choices, 10)? {
-        0 => Change::AddDestination,
-        1 => Change::DropDestination,
-        2 => Change::Stages(up_to(choices, 3)?),
-        3 => Change::Same,
-        4 | 5 => Change::Rules(choices.arbitrary()?),
-        6 => Change::Paused(choices.arbitrary()?),
-        _ => Change::Caps(1 + up_to(choices, 2)?, choices.int_in_range(1..=23)?),
+        0 => ConfigChangeChoice::AddDestination,
+        1 => ConfigChangeChoice::DropDestination,
+        2 => ConfigChangeChoice::Stages(up_to(choices, 3)?),
+        3 => ConfigChangeChoice::Same,
+        4 | 5 => ConfigChangeChoice::Rules(choices.arbitrary()?),
+        6 => ConfigChangeChoice::Paused(choices.arbitrary()?),
+        _ => ConfigChangeChoice::Caps(1 + up_to(choices, 2)?, choices.int_in_range(1..=23)?),
     })
 }

@@ -104,7 +104,7 @@ fn decode(reads: &[&[u8]], limit: usize) -> Found {
         while let Some(next) = frame_error(codec.decode(&mut buffer)).transpose() {
             let error = next.as_ref().err().copied();
             found.push(next);
-            if codec.is_lost() {
+            if codec.is_out_of_sync() {
                 check_lost(&mut codec, &mut buffer, error);
                 return found;
             }
@@ -116,7 +116,7 @@ fn decode(reads: &[&[u8]], limit: usize) -> Found {
     while let Some(next) = frame_error(codec.decode_eof(&mut buffer)).transpose() {
         let error = next.as_ref().err().copied();
         found.push(next);
-        if codec.is_lost() {
+        if codec.is_out_of_sync() {
             check_lost(&mut codec, &mut buffer, error);
             return found;
         }

@@ -6,10 +6,10 @@ use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
 use ordo_demo::stages::{self, StageResult};
 use ordo_gateway::mllp::{END_OF_FRAME, MllpCodec, START_OF_FRAME};
-use ordo_hl7::ack::{AckCode, ErrorCondition, Outcome, ReceivedAck, Refusal, Verdict};
+use ordo_hl7::ack::{AckCode, AckOutcome, AckRefusal, AckVerdict, ErrorCondition, ReceivedAck};
 use ordo_hl7::ack::{acknowledge, reject_unreadable};
 use ordo_hl7::charset::Charset;
-use ordo_hl7::message::Message;
+use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::{Msh, MshError};
 use ordo_hl7::time::Hl7Time;
 use tokio_util::codec::Encoder;
@@ -48,7 +48,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         Err(error) => {
             assert_eq!(expected, None, "{error}");
-            let reply = reject_unreadable(&Refusal::from(error), time(), "1");
+            let reply = reject_unreadable(&AckRefusal::from(error), time(), "1");
             let read = framed(&reply);
             assert_eq!(
                 (read.code, &read.control_id[..]),
@@ -62,7 +62,7 @@ fuzz_target!(|bytes: &[u8]| {
 
 fn check_charset(bytes: &[u8], charset: Option<Charset>) {
     assert!(charset.is_some());
-    let Ok(message) = Message::read_in(bytes, charset) else {
+    let Ok(message) = Hl7Message::read_in(bytes, charset) else {
         return;
     };
     let msh = message.msh();
@@ -80,7 +80,7 @@ fn check_charset(bytes: &[u8], charset: Option<Charset>) {
     assert!(raw.starts_with(&fields));
     let header = bytes.windows(joined.len()).any(|window| window == joined);
     assert!(header, "the fields are the header");
-    let outcome = Outcome::Rejected(Refusal::new(ErrorCondition::Internal, "no \u{fc}"));
+    let outcome = AckOutcome::Rejected(AckRefusal::new(ErrorCondition::Internal, "no \u{fc}"));
     if let Some(reply) = acknowledge(&msh, &outcome, time(), "A7") {
         assert!(!reply.is_empty());
     }
@@ -165,7 +165,7 @@ fn check_fields(msh: &Msh<'_>, separator: u8, fields: &[Vec<u8>]) {
 
 /// Checks that the view shows every line, and every field in it, unchanged.
 fn check_view(bytes: &[u8]) {
-    let message = Message::read(bytes).expect("its header was read");
+    let message = Hl7Message::read(bytes).expect("its header was read");
     let separator = message.msh().field_separator();
     let repetition = message.msh().encoding_characters().repetition;
     let lines = header_on(bytes).split(|byte| b"\r\n".contains(byte));
@@ -186,11 +186,11 @@ fn check_view(bytes: &[u8]) {
 
 fn check_acks(msh: &Msh<'_>) {
     let text = "MSH-10 | says ^ more ~ than \\ it & should";
-    let refusal = Refusal::new(ErrorCondition::Internal, text);
+    let refusal = AckRefusal::new(ErrorCondition::Internal, text);
     let outcomes = [
-        Outcome::Accepted,
-        Outcome::Failed(refusal.clone()),
-        Outcome::Rejected(refusal),
+        AckOutcome::Accepted,
+        AckOutcome::Failed(refusal.clone()),
+        AckOutcome::Rejected(refusal),
     ];
     for outcome in outcomes {
         let Some(reply) = acknowledge(msh, &outcome, time(), "A7") else {
@@ -199,7 +199,7 @@ fn check_acks(msh: &Msh<'_>) {
         let read = framed(&reply);
         assert_eq!(read.code.verdict(), outcome.verdict());
         assert!(read.answers(msh), "MSA-2 is MSH-10");
-        if outcome.verdict() != Verdict::Accept {
+        if outcome.verdict() != AckVerdict::Accept {
             assert_eq!(read.text, text);
         }
         let header = Msh::scan(&reply).expect("a reply begins with a header");

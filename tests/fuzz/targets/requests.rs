@@ -160,7 +160,7 @@ impl Node {
                 let numbered = (batch.producer.clone(), given.producer_sequence);
                 assert_eq!(ingest.numbered.clone().unwrap_or_default(), numbered);
                 let too_large = there.too_large.is_some();
-                assert!(too_large || !there.impossible);
+                assert!(too_large || !there.exceeds_hard_limit);
                 assert!(too_large || ingest.payload.len() <= 16);
                 match there.too_large {
                     Some(failure) => assert!(checked::<()>(Err(*failure)).is_none()),

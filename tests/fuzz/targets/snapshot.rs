@@ -134,7 +134,7 @@ fn resumed(store: &StateStore, transfer: &Transfer) -> Snapshot {
         );
         let taken = manifest.iter().try_for_each(|chunk| receiver.chunk(chunk));
         taken.expect("the manifest is whole");
-        let held = receiver.held().expect("the manifest is proper");
+        let held = receiver.find_existing().expect("the manifest is proper");
         for held in &held {
             let file = files.iter().find(|file| file.name == held.file);
             assert!(file.is_some_and(|file| held.bytes <= file.bytes));

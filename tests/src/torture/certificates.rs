@@ -3,7 +3,7 @@
 use crate::Nodes;
 use crate::secure::DAY;
 use anyhow::Result;
-use ordo_tls::issue::{Authority, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, valid_for};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -31,7 +31,7 @@ pub fn renew(nodes: &Nodes, place: usize, mistake: Option<Mistake>) -> Result<()
         Some(Mistake::OtherNodesName) => id % 3 + 1,
         _ => id,
     };
-    let subject = Subject::node(named, &["127.0.0.1"]);
+    let subject = CertificateSubject::node(named, &["127.0.0.1"]);
     let validity = match mistake {
         Some(Mistake::Expired) => now - DAY..now - Duration::from_secs(3_600),
         Some(Mistake::NotYetValid) => now + DAY..now + 100 * DAY,

@@ -8,7 +8,7 @@ use crate::shim::{compile, preload};
 use crate::{Nodes, PATIENCE, free_addresses};
 use anyhow::{Context, Result, ensure};
 use ordo_client::Cluster;
-use ordo_tls::issue::{Subject, valid_for};
+use ordo_tls::issue::{CertificateSubject, valid_for};
 use parking_lot::Mutex;
 use serde_json::Value;
 use std::fs::{self, File};
@@ -116,7 +116,7 @@ impl Site {
         ] {
             self.ordo(line).await?.ok()?;
         }
-        let subject = Subject {
+        let subject = CertificateSubject {
             name: "web".to_owned(),
             hosts: vec!["127.0.0.1".to_owned()],
         };

@@ -15,7 +15,7 @@ use crate::support::shell::Shell;
 use ordo_client::Message;
 use ordo_client::proto::BackupStatus;
 use ordo_oracle::Digest;
-use ordo_oracle::disaster::{Drill, DrillPlan, Findings, Loss, check};
+use ordo_oracle::disaster::{Drill, DrillFindings, DrillPlan, Loss, check};
 use ordo_tests::file_damage::files;
 use ordo_tests::{Nodes, PATIENCE, eventually, eventually_within};
 use rand::rngs::StdRng;
@@ -184,7 +184,7 @@ impl Shell {
     async fn start_drill(&self, plan: DrillPlan) -> Drill {
         let cluster = self.nodes.cluster().unwrap();
         let drill = Drill::start(&cluster, plan).await.unwrap();
-        drill.goes_on(10).await.unwrap();
+        drill.wait_for_deliveries(10).await.unwrap();
         drill
     }
 }
@@ -206,8 +206,8 @@ fn loss_in(report: &Value) -> Loss {
 }
 
 /// Ends a drill, and requires that it broke no rule.
-async fn passes(drill: Drill) -> Findings {
-    drill.goes_on(10).await.unwrap();
+async fn passes(drill: Drill) -> DrillFindings {
+    drill.wait_for_deliveries(10).await.unwrap();
     let findings = check(&drill.finish().await.unwrap());
     let count = findings.violations.len();
     let first = findings.violations.iter().take(20);

@@ -10,7 +10,7 @@ use crate::support::python::{python, start};
 use ordo_client::{Admin, Message, Producer, proto};
 use ordo_tests::clients::staged;
 use ordo_tests::{Nodes, eventually, free_addresses, listening, ordo, signal};
-use ordo_tls::issue::{Authority, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, valid_for};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -84,8 +84,8 @@ impl World {
         let (_, other) = Authority::create("other", day()).unwrap();
         other.write(directory, "other").unwrap();
         for (name, subject) in [
-            ("endpoint", Subject::node(1, &["127.0.0.1"])),
-            ("gateway", Subject::client("gateway")),
+            ("endpoint", CertificateSubject::node(1, &["127.0.0.1"])),
+            ("gateway", CertificateSubject::client("gateway")),
         ] {
             let issued = authority.issue(&subject, day()).unwrap();
             issued.write(directory, name).unwrap();

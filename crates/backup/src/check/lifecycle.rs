@@ -4,11 +4,11 @@
 
 use std::cmp::Reverse;
 
-use crate::directory::{ClusterDirectory, FILES, LOG, Unreadable};
+use crate::directory::{ClusterDirectory, FILES, LOG, UnreadableManifest};
 use crate::error::{Error, Result};
 use crate::inventory::Inventory;
 use crate::manifest::{Manifest, StoredFile};
-use crate::segment::Segment;
+use crate::segment::ArchiveSegment;
 
 const SMALL_BYTES: u64 = 128 << 10;
 
@@ -36,8 +36,8 @@ pub(super) fn sample_files(manifest: &Manifest) -> Vec<&StoredFile> {
 /// Picks the segments after a backup that a lifecycle rule would move to an archive storage class first.
 pub(super) fn sample_segments<'a>(
     manifest: &Manifest,
-    segments: &'a [Segment],
-) -> Vec<&'a Segment> {
+    segments: &'a [ArchiveSegment],
+) -> Vec<&'a ArchiveSegment> {
     let later = segments
         .iter()
         .filter(|segment| segment.last > manifest.snapshot.index);
@@ -50,11 +50,11 @@ impl ClusterDirectory {
     pub(super) async fn unreadable_segment(
         &self,
         manifest: &Manifest,
-        segments: &[Segment],
+        segments: &[ArchiveSegment],
     ) -> Result<Option<Error>> {
         let names = sample_segments(manifest, segments)
             .into_iter()
-            .map(Segment::name)
+            .map(ArchiveSegment::name)
             .collect();
         self.first_unreadable(LOG, names).await
     }
@@ -82,7 +82,7 @@ impl ClusterDirectory {
 
     /// Counts the segments before the first one that a lifecycle rule has moved. A rule moves the oldest objects above
     /// a size, so only a segment that is larger than all older ones needs to be probed.
-    async fn count_readable(&self, segments: &[Segment]) -> Result<usize> {
+    async fn count_readable(&self, segments: &[ArchiveSegment]) -> Result<usize> {
         let mut readable_bytes = 0;
         for (count, segment) in segments.iter().enumerate() {
             if segment.stored_bytes > readable_bytes
@@ -127,7 +127,7 @@ impl ClusterDirectory {
                 .map(|file| backup.object_name(file))
                 .collect();
             match self.first_unreadable(FILES, names).await? {
-                Some(error) => inventory.backups.unreadable.push(Unreadable {
+                Some(error) => inventory.backups.unreadable.push(UnreadableManifest {
                     id: backup.id,
                     error,
                 }),

@@ -3,13 +3,13 @@
 //! This requires listing everything that is retained, so the search is spread over several checks. It goes back one
 //! backup at a time, as far as its request budget allows.
 
-use super::Chain;
+use super::RestoreChain;
 use super::lifecycle::{sample_files, sample_segments};
 use crate::directory::ClusterDirectory;
 use crate::error::Result;
 use crate::limits::PAGE_OBJECTS;
 use crate::manifest::Manifest;
-use crate::segment::Segment;
+use crate::segment::ArchiveSegment;
 
 /// The budget that each check adds, in thirds of a request. `BUDGET_SLOW` applies in a bucket while the result is up to
 /// date, and `BUDGET_FAST` otherwise.
@@ -18,7 +18,7 @@ const BUDGET_SLOW: i64 = 1;
 
 /// The start of the period that can be restored without a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Oldest {
+pub struct OldestRestorePoint {
     /// The id of the backup with which the period begins.
     pub backup_id: String,
     /// The wall time at which the period begins, in milliseconds since 1970.
@@ -29,18 +29,18 @@ pub struct Oldest {
 
 /// An incremental search for the oldest restorable point. Each pass walks the backups from newest to oldest.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(super) struct OldestPointSearch {
     /// The oldest restorable point found by the last complete pass.
-    pub(super) found: Option<Oldest>,
+    pub(super) found: Option<OldestRestorePoint>,
     /// True if a pass has finished since the list of backups last changed.
     is_current: bool,
     backups: Vec<Manifest>,
-    pass: Option<Pass>,
+    pass: Option<BackwardPass>,
     budget: i64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Pass {
+struct BackwardPass {
     /// The position in `backups` of the backup that was examined last. `complete` is the position of the oldest backup
     /// found to have all its files.
     examined: usize,
@@ -49,12 +49,13 @@ struct Pass {
     archived_from: u64,
 }
 
-impl Search {
+impl OldestPointSearch {
     /// Sets the backups to search, oldest first. The search restarts if they have changed.
     pub(super) fn set_backups(&mut self, backups: Vec<Manifest>) {
         if backups != self.backups {
-            let is_gone =
-                |oldest: &mut Oldest| backups.iter().all(|backup| backup.id != oldest.backup_id);
+            let is_gone = |oldest: &mut OldestRestorePoint| {
+                backups.iter().all(|backup| backup.id != oldest.backup_id)
+            };
             self.found.take_if(is_gone);
             (self.backups, self.pass) = (backups, None);
             (self.is_current, self.budget) = (false, 0);
@@ -65,8 +66,8 @@ impl Search {
     pub(super) async fn advance(
         &mut self,
         directory: &ClusterDirectory,
-        chain: &Chain,
-    ) -> Result<Option<Oldest>> {
+        chain: &RestoreChain,
+    ) -> Result<Option<OldestRestorePoint>> {
         let added = if self.is_current && directory.store.is_metered() {
             BUDGET_SLOW
         } else {
@@ -75,10 +76,13 @@ impl Search {
         self.budget = BUDGET_FAST.min(self.budget + added);
         while self.budget > 0 {
             let newest = self.backups.len() - 1;
-            let mut pass = *self.pass.get_or_insert_with(|| Pass {
+            let mut pass = *self.pass.get_or_insert_with(|| BackwardPass {
                 examined: newest,
                 complete: newest,
-                archived_from: reach_back(chain.manifest.snapshot.index + 1, &chain.segments),
+                archived_from: first_contiguous_index(
+                    chain.manifest.snapshot.index + 1,
+                    &chain.segments,
+                ),
             });
             if self.step(directory, &mut pass).await? {
                 self.pass = Some(pass);
@@ -86,7 +90,7 @@ impl Search {
             }
             let earlier = self.backups[..pass.complete].last();
             let oldest = &self.backups[pass.complete];
-            self.found = Some(Oldest {
+            self.found = Some(OldestRestorePoint {
                 backup_id: oldest.id.clone(),
                 time_ms: oldest.time_ms(),
                 // A backup taken before archiving was turned on could restore only its own point, so the gap after it
@@ -101,7 +105,11 @@ impl Search {
 
     /// Examines the next older backup. Returns false if there is none, or if the archived log after that backup has a
     /// gap or is unreadable.
-    async fn step(&mut self, directory: &ClusterDirectory, pass: &mut Pass) -> Result<bool> {
+    async fn step(
+        &mut self,
+        directory: &ClusterDirectory,
+        pass: &mut BackwardPass,
+    ) -> Result<bool> {
         let [.., backup, later] = &self.backups[..=pass.examined] else {
             return Ok(false);
         };
@@ -112,7 +120,7 @@ impl Search {
         let samples = sample_files(backup).len() + sample_segments(backup, &segments).len();
         self.budget -=
             3 * (2 + samples + (segments.len() + backup.files.len()) / PAGE_OBJECTS) as i64;
-        pass.archived_from = reach_back(pass.archived_from, &segments);
+        pass.archived_from = first_contiguous_index(pass.archived_from, &segments);
         if pass.archived_from > next
             || directory
                 .unreadable_segment(backup, &segments)
@@ -137,7 +145,7 @@ impl Search {
 
 /// Returns the lowest log index from which `segments` have every entry before `index`. The segments must be ordered by
 /// last index.
-fn reach_back(index: u64, segments: &[Segment]) -> u64 {
+fn first_contiguous_index(index: u64, segments: &[ArchiveSegment]) -> u64 {
     segments.iter().rev().fold(index, |index, segment| {
         if segment.last + 1 >= index {
             index.min(segment.first)

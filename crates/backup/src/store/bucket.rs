@@ -9,7 +9,7 @@ use object_store::{
     GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, PutPayloadMut,
 };
 
-use super::{Download, Listed};
+use super::{Download, ListedObject};
 use crate::error::{Error, Result};
 use crate::limits::PART_BYTES;
 
@@ -17,7 +17,7 @@ use crate::limits::PART_BYTES;
 const QUOTED_MAX: usize = 300;
 
 /// A repository stored under a key prefix in an object store.
-pub(crate) struct Bucket {
+pub(crate) struct BucketBackend {
     pub(crate) store: Arc<dyn ObjectStore>,
     /// The key prefix, without leading or trailing slashes; may be empty.
     pub(crate) prefix: String,
@@ -29,14 +29,14 @@ pub(crate) struct Bucket {
 }
 
 /// An object that is written with one request if it is small, and in parts otherwise.
-pub(crate) struct Upload {
-    bucket: Arc<Bucket>,
+pub(crate) struct BucketUpload {
+    bucket: Arc<BucketBackend>,
     name: String,
     part: PutPayloadMut,
     multipart: Option<Box<dyn MultipartUpload>>,
 }
 
-impl Bucket {
+impl BucketBackend {
     pub(super) fn describe(&self, name: &str) -> String {
         match name {
             "" => self.url.clone(),
@@ -51,7 +51,7 @@ impl Bucket {
 
     pub(super) async fn directories(&self) -> Result<Vec<String>> {
         let listed = self.store.list_with_delimiter(Some(&self.path("")?)).await;
-        let listed = listed.map_err(|error| self.failed("list", "", &error))?;
+        let listed = listed.map_err(|error| self.classify_error("list", "", &error))?;
         let names = listed.common_prefixes.iter().filter_map(Path::filename);
         Ok(names.map(str::to_owned).collect())
     }
@@ -64,7 +64,7 @@ impl Bucket {
         after: &str,
         through: Option<&str>,
         count_max: usize,
-    ) -> Result<Vec<Listed>> {
+    ) -> Result<Vec<ListedObject>> {
         let path = self.path(directory)?;
         let mut objects = match after {
             "" => self.store.list(Some(&path)),
@@ -74,12 +74,12 @@ impl Bucket {
         while listed.len() < count_max
             && let Some(object) = objects.next().await
         {
-            let object = object.map_err(|error| self.failed("list", directory, &error))?;
+            let object = object.map_err(|error| self.classify_error("list", directory, &error))?;
             // Some servers, such as rclone, also list keys from before `start-after`.
             if object.location.parent().as_ref() == Some(&path)
                 && object.location.filename() > Some(after)
             {
-                listed.extend(object.location.filename().map(|name| Listed {
+                listed.extend(object.location.filename().map(|name| ListedObject {
                     name: name.to_owned(),
                     bytes: object.size,
                 }));
@@ -101,24 +101,24 @@ impl Bucket {
             }
             found => found,
         };
-        let found = found.map_err(|error| self.failed("read", name, &error))?;
+        let found = found.map_err(|error| self.classify_error("read", name, &error))?;
         Ok(found.meta.size)
     }
 
     pub(super) async fn download(self: &Arc<Self>, name: &str) -> Result<Download> {
         let found = self.store.get(&self.path(name)?).await;
-        let found = found.map_err(|error| self.failed("read", name, &error))?;
+        let found = found.map_err(|error| self.classify_error("read", name, &error))?;
         let bucket = Arc::clone(self);
         let name = name.to_owned();
         let bytes = found.meta.size;
-        let chunks =
-            (found.into_stream()).map_err(move |error| bucket.failed("read", &name, &error));
+        let chunks = (found.into_stream())
+            .map_err(move |error| bucket.classify_error("read", &name, &error));
         let chunks = chunks.fuse().boxed();
         Ok(Download { bytes, chunks })
     }
 
-    pub(super) fn upload(self: &Arc<Self>, name: &str) -> Upload {
-        Upload {
+    pub(super) fn upload(self: &Arc<Self>, name: &str) -> BucketUpload {
+        BucketUpload {
             bucket: Arc::clone(self),
             name: name.to_owned(),
             part: PutPayloadMut::new(),
@@ -144,7 +144,7 @@ impl Bucket {
             }
             written => written,
         };
-        written.map_err(|error| self.failed("write", name, &error))?;
+        written.map_err(|error| self.classify_error("write", name, &error))?;
         Ok(true)
     }
 
@@ -153,7 +153,7 @@ impl Bucket {
         let paths = stream::iter(names).map(move |name| Ok(Path::parse(format!("{path}/{name}"))?));
         let mut deleted = self.store.delete_stream(paths.boxed());
         while let Some(result) = deleted.next().await {
-            match result.map_err(|error| self.failed("delete from", directory, &error)) {
+            match result.map_err(|error| self.classify_error("delete from", directory, &error)) {
                 Ok(_) | Err(Error::Missing { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -164,7 +164,12 @@ impl Bucket {
     /// Classifies an error of the object store client, which exposes the HTTP status and response body only in the
     /// error's text. Only the code and the message are quoted from the body, since the rest may echo the request with
     /// its session token.
-    fn failed(&self, action: &'static str, name: &str, error: &object_store::Error) -> Error {
+    fn classify_error(
+        &self,
+        action: &'static str,
+        name: &str,
+        error: &object_store::Error,
+    ) -> Error {
         use object_store::Error as Failure;
         let object = self.describe(name);
         let text = error.to_string();
@@ -230,7 +235,7 @@ impl Bucket {
     }
 }
 
-impl Upload {
+impl BucketUpload {
     pub(super) async fn write(&mut self, mut chunk: Bytes) -> Result<()> {
         while !chunk.is_empty() {
             if self.part.content_length() == PART_BYTES {
@@ -253,7 +258,7 @@ impl Upload {
             Some(multipart) => multipart.complete().await,
             None => self.bucket.store.put(&path, part).await,
         };
-        finished.map_err(|error| self.bucket.failed("write", &self.name, &error))?;
+        finished.map_err(|error| self.bucket.classify_error("write", &self.name, &error))?;
         self.multipart = None;
         Ok(())
     }
@@ -272,7 +277,7 @@ impl Upload {
     async fn send_part(&mut self) -> Result<()> {
         let path = self.bucket.path(&self.name)?;
         let part = self.take_part();
-        let failed = |error| self.bucket.failed("write", &self.name, &error);
+        let failed = |error| self.bucket.classify_error("write", &self.name, &error);
         let multipart = match &mut self.multipart {
             Some(multipart) => multipart,
             None => {
@@ -284,7 +289,7 @@ impl Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for BucketUpload {
     fn drop(&mut self) {
         if let Some(multipart) = self.multipart.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -298,9 +303,9 @@ impl Drop for Upload {
     }
 }
 
-async fn abort(bucket: Arc<Bucket>, name: String, mut multipart: Box<dyn MultipartUpload>) {
+async fn abort(bucket: Arc<BucketBackend>, name: String, mut multipart: Box<dyn MultipartUpload>) {
     if let Err(error) = multipart.abort().await {
-        let error = bucket.failed("abort the upload of", &name, &error);
+        let error = bucket.classify_error("abort the upload of", &name, &error);
         tracing::warn!(%error, "the parts of an upload remain in the bucket");
     }
 }

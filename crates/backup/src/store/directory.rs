@@ -14,24 +14,24 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use tempfile::NamedTempFile;
 
-use super::{Download, Listed, blocking};
+use super::{Download, ListedObject, blocking};
 use crate::error::{Error, Result};
 use crate::limits::{CHUNK_BYTES, LISTED_MAX};
 
 /// The name prefix of a file that is still being written.
-const TEMPORARY: &str = ".ordo-partial-";
+const TEMPORARY_PREFIX: &str = ".ordo-partial-";
 
 /// A repository's root directory. Subdirectories are created with mode 0700, and files with mode 0600.
 #[derive(Clone)]
-pub(crate) struct Directory(Arc<Path>);
+pub(crate) struct DirectoryBackend(Arc<Path>);
 
 /// A file that is being written under a temporary name, and will be renamed to `path`.
-pub(crate) struct Upload {
+pub(crate) struct FileUpload {
     file: Arc<NamedTempFile>,
     path: PathBuf,
 }
 
-impl Directory {
+impl DirectoryBackend {
     pub(crate) fn new(root: &Path) -> Result<Self> {
         let root = std::path::absolute(root).map_err(failed("find", root))?;
         Ok(Self(root.into()))
@@ -63,7 +63,7 @@ impl Directory {
         directory: &str,
         after: &str,
         before: Option<&str>,
-    ) -> Result<Vec<Listed>> {
+    ) -> Result<Vec<ListedObject>> {
         let directory = self.path(directory);
         let after = after.to_owned();
         let before = before.map(str::to_owned);
@@ -77,7 +77,7 @@ impl Directory {
                 }
                 let metadata = fs::metadata(entry.path())?;
                 let bytes = metadata.len();
-                Ok(metadata.is_file().then_some(Listed { name, bytes }))
+                Ok(metadata.is_file().then_some(ListedObject { name, bytes }))
             })
         })
         .await
@@ -134,15 +134,15 @@ impl Directory {
         .await
     }
 
-    pub(super) async fn upload(&self, name: &str) -> Result<Upload> {
+    pub(super) async fn upload(&self, name: &str) -> Result<FileUpload> {
         let root = self.path("");
         let path = self.path(name);
         blocking(move || {
             let directory = directory_of(&path);
             create_directory(&root, directory)?;
-            let file = NamedTempFile::with_prefix_in(TEMPORARY, directory);
+            let file = NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, directory);
             let file = Arc::new(file.map_err(failed("write", &path))?);
-            Ok(Upload { file, path })
+            Ok(FileUpload { file, path })
         })
         .await
     }
@@ -190,7 +190,7 @@ impl Directory {
         let before = Duration::from_millis(before_ms);
         let names = blocking(move || {
             scan(&path, |name, entry| {
-                let is_abandoned = name.starts_with(TEMPORARY)
+                let is_abandoned = name.starts_with(TEMPORARY_PREFIX)
                     && (entry.metadata()?.modified()?.duration_since(UNIX_EPOCH))
                         .is_ok_and(|modified| modified < before);
                 Ok(is_abandoned.then_some(name))
@@ -205,7 +205,7 @@ impl Directory {
     }
 }
 
-impl Upload {
+impl FileUpload {
     pub(super) async fn write(&self, chunk: Bytes) -> Result<()> {
         let file = Arc::clone(&self.file);
         let written = blocking(move || file.as_file().write_all(&chunk)).await;

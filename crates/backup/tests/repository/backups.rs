@@ -275,7 +275,7 @@ async fn a_download_never_replaces_a_file() {
     let mut snapshot = Snapshot::of(&[("a", 1), ("b", 1), ("c", 1)]);
     let manifest = snapshot.back_up(&writer, 1).await.unwrap().manifest;
     let directory = tempfile::tempdir().unwrap();
-    let progress = Progress::default();
+    let progress = TransferProgress::default();
     let existing = directory.path().join("b");
     fs::write(&existing, "mine").unwrap();
     let result = reader

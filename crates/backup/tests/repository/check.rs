@@ -9,15 +9,19 @@ use tempfile::TempDir;
 use crate::faulty_store::FaultyStore;
 use crate::support::*;
 
-fn expected(backup_index: u64, archived_index: u64) -> Expected {
-    Expected {
+fn expected(backup_index: u64, archived_index: u64) -> ExpectedContents {
+    ExpectedContents {
         backup_index: Some(backup_index),
         archived_index: Some(archived_index),
-        ..Expected::default()
+        ..ExpectedContents::default()
     }
 }
 
-async fn check(checker: &mut Checker, writer: &Writer, expected: &Expected) -> Checked {
+async fn check(
+    checker: &mut RestorabilityChecker,
+    writer: &RepositoryWriter,
+    expected: &ExpectedContents,
+) -> RepositoryCheckResult {
     let checked = checker.check(writer.directory(), expected, time_of(100_000));
     checked.await.unwrap()
 }
@@ -68,14 +72,14 @@ async fn every_loss_is_found_until_a_backup_follows_it() {
         small_backup(&writer, 10).await;
         small_backup(&writer, 20).await;
         archive(&writer, &[(0, 15), (16, 25), (26, 30), (31, 35)]).await;
-        let mut running = Checker::default();
+        let mut running = RestorabilityChecker::default();
         let whole = check(&mut running, &writer, &expected(20, 35)).await;
         let found = (whole.restorable_index, whole.restorable_ms, whole.damage);
         assert_eq!(found, (Some(35), Some(time_of(35)), None));
 
         harm(&directory);
         // A new leader finds it too.
-        for checker in [&mut running, &mut Checker::default()] {
+        for checker in [&mut running, &mut RestorabilityChecker::default()] {
             for _ in 0..2 {
                 let checked = check(checker, &writer, &expected(20, 35)).await;
                 assert_eq!(checked.restorable_index, reached, "{part}");
@@ -98,14 +102,14 @@ async fn every_loss_is_found_until_a_backup_follows_it() {
 #[tokio::test]
 async fn an_empty_repository_and_a_recorded_gap_are_no_damage_and_promise_nothing() {
     let (writer, _) = plain(&FaultyStore::default().repository());
-    let mut checker = Checker::default();
+    let mut checker = RestorabilityChecker::default();
     archive(&writer, &[(0, 5), (11, 15)]).await;
     assert_eq!(
-        check(&mut checker, &writer, &Expected::default()).await,
-        Checked::default()
+        check(&mut checker, &writer, &ExpectedContents::default()).await,
+        RepositoryCheckResult::default()
     );
     small_backup(&writer, 2).await;
-    let with_gap = Expected {
+    let with_gap = ExpectedContents {
         gap_last_index: Some(10),
         ..expected(2, 15)
     };
@@ -135,7 +139,7 @@ async fn checks_cost_the_same_however_large_the_state_is_and_however_much_is_ret
                 state.back_up(&writer, index).await.unwrap();
             }
         }
-        let mut checker = Checker::default();
+        let mut checker = RestorabilityChecker::default();
         let expected = expected(end - 10, end);
         while check(&mut checker, &writer, &expected)
             .await
@@ -166,7 +170,7 @@ async fn objects_in_an_archive_class_are_neither_restorable_nor_reused() {
         let store = FaultyStore::default();
         let (writer, reader) = plain(&store.repository());
         let mut state = Snapshot::of(&[("1.sst", 10)]);
-        let mut checker = Checker::default();
+        let mut checker = RestorabilityChecker::default();
         state.back_up(&writer, 10).await.unwrap();
         archive(&writer, &[(0, 15)]).await;
         assert_eq!(
@@ -200,7 +204,7 @@ async fn a_small_readable_segment_does_not_stand_for_the_large_ones() {
             entry[0].data = vec![0; bytes].into();
             writer.append(entry, 1).await.unwrap();
         }
-        let mut checker = Checker::default();
+        let mut checker = RestorabilityChecker::default();
         let mut checked = check(&mut checker, &writer, &expected(14, 18)).await;
         store
             .move_to_archive_class(&format!("/log/{moved:020}"))
@@ -225,7 +229,7 @@ async fn the_oldest_restorable_time_moves_past_a_lost_segment() {
     small_backup(&writer, 10).await;
     small_backup(&writer, 20).await;
     archive(&writer, &[(0, 12), (13, 15)]).await;
-    let mut checker = Checker::default();
+    let mut checker = RestorabilityChecker::default();
     let behind = check(&mut checker, &writer, &expected(20, 15)).await;
     assert_eq!(behind.oldest, None, "the archive has not caught up yet");
     archive(&writer, &[(16, 25)]).await;
@@ -248,7 +252,12 @@ async fn a_time_in_the_future_is_not_reported_as_restorable() {
     let mut stepped = entries(6, 6);
     stepped[0].wall_time_ms = future_ms;
     writer.append(stepped, 1).await.unwrap();
-    let checked = check(&mut Checker::default(), &writer, &expected(3, 6)).await;
+    let checked = check(
+        &mut RestorabilityChecker::default(),
+        &writer,
+        &expected(3, 6),
+    )
+    .await;
     assert_eq!(
         (checked.restorable_index, checked.restorable_ms),
         (Some(6), Some(time_of(5)))

@@ -8,7 +8,7 @@ use ordo_backup::*;
 use crate::support::*;
 
 /// Reads everything that a restore reads.
-async fn restore(reader: &Reader) -> Result<()> {
+async fn restore(reader: &RepositoryReader) -> Result<()> {
     let plan = reader
         .directory()
         .inventory()
@@ -19,7 +19,11 @@ async fn restore(reader: &Reader) -> Result<()> {
 }
 
 /// The error of a restore while an object is changed. It names the object.
-async fn error_with(reader: &Reader, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> Error {
+async fn error_with(
+    reader: &RepositoryReader,
+    path: &Path,
+    change: impl FnOnce(&mut Vec<u8>),
+) -> Error {
     let original = fs::read(path).unwrap();
     edit(path, change);
     let error = restore(reader).await.unwrap_err();
@@ -191,7 +195,7 @@ async fn any_recipient_can_read_and_the_error_for_other_keys_names_those_needed(
     restore(&readers[0]).await.unwrap();
     restore(&readers[1]).await.unwrap();
 
-    let errors = async |reader: &Reader| {
+    let errors = async |reader: &RepositoryReader| {
         [
             download(reader, &manifest).await.unwrap_err(),
             replay(reader, None, Until::End).await.unwrap_err(),

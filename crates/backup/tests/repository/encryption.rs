@@ -29,7 +29,7 @@ async fn a_restored_cluster_begins_as_encrypted_as_its_origin() {
     small_backup(&encrypted(&repository).0, 1).await;
     let restored = repository.cluster(OTHER_CLUSTER);
     assert_eq!(restored.encryption().await.unwrap(), None);
-    let claim = Claim {
+    let claim = IncarnationClaim {
         incarnation: 7,
         old_cluster_id: CLUSTER,
         new_cluster_id: OTHER_CLUSTER,

@@ -102,7 +102,7 @@ async fn the_cluster_must_be_named_if_there_are_several_and_a_claim_succeeds_onc
             &["has no backups"],
         );
         for (incarnation, is_free) in [(100, true), (9, true), (100, false)] {
-            let claim = Claim {
+            let claim = IncarnationClaim {
                 incarnation,
                 old_cluster_id: CLUSTER,
                 new_cluster_id: OTHER_CLUSTER,

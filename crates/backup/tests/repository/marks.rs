@@ -74,7 +74,7 @@ async fn a_mark_outlasts_damage_and_the_clusters_directory() {
 
     fs::remove_dir(backups).unwrap();
     fs::write(file, "{").unwrap();
-    assert!(repository.knows(OLD).await.unwrap());
+    assert!(repository.has_cluster(OLD).await.unwrap());
     assert!(
         repository
             .cluster(OLD)

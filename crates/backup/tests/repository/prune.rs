@@ -10,7 +10,7 @@ use crate::faulty_store::FaultyStore;
 use crate::support::*;
 
 /// Backups at the indexes 10, 20 and 30, each with a shared file and one of its own, and the log up to 39.
-async fn fill(writer: &Writer) {
+async fn fill(writer: &RepositoryWriter) {
     for index in [10, 20, 30] {
         let mut snapshot = Snapshot::of(&[("shared", 50), (&format!("{index}.sst"), 100)]);
         snapshot.back_up(writer, index).await.unwrap();
@@ -19,7 +19,7 @@ async fn fill(writer: &Writer) {
 }
 
 /// Checks that every backup can be restored to the end of the log, and returns their indexes.
-async fn restorable(reader: &Reader) -> Vec<u64> {
+async fn restorable(reader: &RepositoryReader) -> Vec<u64> {
     let mut indexes = Vec::new();
     for backup in reader.directory().backups().await.unwrap().readable {
         download(reader, &backup).await.unwrap();
@@ -126,7 +126,7 @@ async fn either_rule_keeps_a_backup_and_the_newest_always_stays() {
         (None, None, None),
     ] {
         let keep_for_ms = keep_for_s.map(|seconds: u64| seconds * 1_000);
-        let retention = Retention { keep, keep_for_ms };
+        let retention = BackupRetention { keep, keep_for_ms };
         let pruned = writer.directory().prune(retention, time_of(40), true).await;
         assert_eq!(pruned.ok().map(|it| it.kept.len()), kept, "{retention:?}");
     }
@@ -150,7 +150,7 @@ async fn the_log_stays_until_there_is_a_backup_and_its_end_always() {
     }
     assert_eq!(
         directory.prune(keep(1), 0, false).await.unwrap(),
-        Pruned::default()
+        PruneSummary::default()
     );
     small_backup(&writer, 20).await;
     assert_eq!(
@@ -285,7 +285,7 @@ async fn partial_files_of_a_crashed_writer_are_deleted_after_a_day() {
 
 #[tokio::test]
 async fn a_step_of_the_clock_neither_prunes_early_nor_stops_pruning() {
-    let retention = Retention {
+    let retention = BackupRetention {
         keep: None,
         keep_for_ms: Some(3 * DAY_MS),
     };
@@ -326,7 +326,7 @@ async fn a_step_of_the_clock_neither_prunes_early_nor_stops_pruning() {
 async fn an_operator_with_a_wrong_clock_prunes_nothing_that_is_needed() {
     let (writer, _) = plain(&FaultyStore::default().repository());
     fill(&writer).await;
-    let retention = Retention {
+    let retention = BackupRetention {
         keep: None,
         keep_for_ms: Some(60_000),
     };

@@ -130,7 +130,7 @@ async fn a_failing_server_is_tried_a_few_times() {
 
 #[tokio::test]
 async fn a_claim_is_conditional_unless_the_server_cannot_do_that() {
-    let claim = Claim {
+    let claim = IncarnationClaim {
         incarnation: 5,
         old_cluster_id: CLUSTER,
         new_cluster_id: OTHER_CLUSTER,

@@ -50,10 +50,10 @@ impl Snapshot {
 
     pub async fn back_up_with(
         &mut self,
-        writer: &Writer,
+        writer: &RepositoryWriter,
         index: u64,
         options: &BackupOptions,
-    ) -> Result<Created> {
+    ) -> Result<BackupResult> {
         let info = SnapshotInfo {
             index,
             wall_time_ms: time_of(index),
@@ -62,7 +62,7 @@ impl Snapshot {
         writer.backup(self, info, time_of(index), options).await
     }
 
-    pub async fn back_up(&mut self, writer: &Writer, index: u64) -> Result<Created> {
+    pub async fn back_up(&mut self, writer: &RepositoryWriter, index: u64) -> Result<BackupResult> {
         self.back_up_with(writer, index, &BackupOptions::default())
             .await
     }
@@ -90,8 +90,8 @@ pub fn time_of(index: u64) -> u64 {
     1_767_225_600_000 + index * 1_000
 }
 
-pub fn entries(first: u64, last: u64) -> Vec<Entry> {
-    let entry = |index| Entry {
+pub fn entries(first: u64, last: u64) -> Vec<ArchiveEntry> {
+    let entry = |index| ArchiveEntry {
         index,
         wall_time_ms: time_of(index),
         data: format!("<patient {index}>").into(),
@@ -99,20 +99,25 @@ pub fn entries(first: u64, last: u64) -> Vec<Entry> {
     (first..=last).map(entry).collect()
 }
 
-pub async fn archive(writer: &Writer, ranges: &[(u64, u64)]) {
+pub async fn archive(writer: &RepositoryWriter, ranges: &[(u64, u64)]) {
     for (first, last) in ranges {
         writer.append(entries(*first, *last), 1).await.unwrap();
     }
 }
 
 /// A backup of one small file.
-pub async fn small_backup(writer: &Writer, index: u64) -> Manifest {
+pub async fn small_backup(writer: &RepositoryWriter, index: u64) -> Manifest {
     let mut snapshot = Snapshot::of(&[(&format!("{index}.sst"), 100)]);
     snapshot.back_up(writer, index).await.unwrap().manifest
 }
 
 /// Like [`small_backup`], with the state's latest time and the writer's clock.
-pub async fn backup_at(writer: &Writer, index: u64, wall_time_ms: u64, now_ms: u64) -> Manifest {
+pub async fn backup_at(
+    writer: &RepositoryWriter,
+    index: u64,
+    wall_time_ms: u64,
+    now_ms: u64,
+) -> Manifest {
     let mut snapshot = Snapshot::of(&[(&format!("{index}.sst"), 100)]);
     let info = SnapshotInfo {
         index,
@@ -125,9 +130,12 @@ pub async fn backup_at(writer: &Writer, index: u64, wall_time_ms: u64, now_ms: u
 }
 
 /// Downloads a backup, and checks that a failure leaves nothing behind.
-pub async fn download(reader: &Reader, manifest: &Manifest) -> Result<BTreeMap<String, Bytes>> {
+pub async fn download(
+    reader: &RepositoryReader,
+    manifest: &Manifest,
+) -> Result<BTreeMap<String, Bytes>> {
     let directory = tempfile::tempdir().unwrap();
-    let progress = Progress::default();
+    let progress = TransferProgress::default();
     let result = reader.download(manifest, directory.path(), &progress).await;
     let paths = files_in(directory.path());
     assert!(result.is_ok() || paths.is_empty(), "{paths:?}");
@@ -141,7 +149,11 @@ pub async fn download(reader: &Reader, manifest: &Manifest) -> Result<BTreeMap<S
 }
 
 /// The entries that a restore would apply.
-pub async fn replay(reader: &Reader, backup: Option<&str>, until: Until) -> Result<Vec<Entry>> {
+pub async fn replay(
+    reader: &RepositoryReader,
+    backup: Option<&str>,
+    until: Until,
+) -> Result<Vec<ArchiveEntry>> {
     let plan = reader.directory().inventory().await?.plan(backup, until)?;
     let mut log = reader.log(&plan);
     let mut all = Vec::new();
@@ -153,7 +165,7 @@ pub async fn replay(reader: &Reader, backup: Option<&str>, until: Until) -> Resu
 }
 
 /// A writer and a reader without keys.
-pub fn plain(repository: &Repository) -> (Writer, Reader) {
+pub fn plain(repository: &Repository) -> (RepositoryWriter, RepositoryReader) {
     let directory = repository.cluster(CLUSTER);
     (
         directory.writer(Recipients::default()),
@@ -162,7 +174,7 @@ pub fn plain(repository: &Repository) -> (Writer, Reader) {
 }
 
 /// A writer and a reader with a new pair of keys.
-pub fn encrypted(repository: &Repository) -> (Writer, Reader) {
+pub fn encrypted(repository: &Repository) -> (RepositoryWriter, RepositoryReader) {
     let directory = repository.cluster(CLUSTER);
     let key = generate_key();
     (
@@ -205,8 +217,8 @@ pub fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-pub fn keep(count: u32) -> Retention {
-    Retention {
+pub fn keep(count: u32) -> BackupRetention {
+    BackupRetention {
         keep: Some(count),
         keep_for_ms: None,
     }

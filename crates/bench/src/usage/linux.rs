@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use procfs::process::Process;
 use procfs::{CurrentSI, KernelStats};
 
-use super::{BENCH, ProcessUsage, Usage};
+use super::{BENCH, MachineUsage, ProcessUsage};
 
 /// The measured processes, each with its name in reports: the nodes, then the benchmark itself.
 pub struct Processes(Vec<(String, Process)>);
@@ -26,7 +26,7 @@ impl Processes {
     }
 
     /// Reads the cumulative usage of the machine and of each process.
-    pub fn usage(&self) -> Result<Usage> {
+    pub fn usage(&self) -> Result<MachineUsage> {
         let processes = self.0.iter().map(|(name, process)| {
             let usage = usage_of(name, process);
             usage.with_context(|| format!("{name} has exited, or its usage cannot be read"))
@@ -35,7 +35,7 @@ impl Processes {
         let loopback = procfs::net::dev_status()?.remove("lo");
         let cpu = KernelStats::current()?.total;
         let others = [cpu.irq, cpu.softirq].into_iter().flatten().sum::<u64>();
-        Ok(Usage {
+        Ok(MachineUsage {
             machine_cpu: time(cpu.user + cpu.nice + cpu.system + others),
             loopback_bytes: loopback.map_or(0, |device| device.sent_bytes),
             processes,

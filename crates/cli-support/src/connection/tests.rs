@@ -51,7 +51,7 @@ impl User {
         ContextFile::at(self.home.path().join(".config/ordo/contexts.toml"))
     }
 
-    fn run(&self, flags: &[&str], variables: &[(&str, &str)]) -> Result<Connection> {
+    fn run(&self, flags: &[&str], variables: &[(&str, &str)]) -> Result<ConnectionSettings> {
         let variables = variables
             .iter()
             .map(|&(name, value)| (name.into(), value.into()));

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use super::{Nodes, START_MAX, Security};
+use super::{LocalClusterSecurity, Nodes, START_MAX};
 
 /// A web console process that outlives this process.
 pub struct Console {
@@ -27,7 +27,7 @@ pub struct Console {
 
 /// The JSON object that `ordo web` prints once it is listening.
 #[derive(Deserialize)]
-struct Listening {
+struct ConsoleAnnouncement {
     url: String,
 }
 
@@ -64,7 +64,7 @@ impl Nodes {
         let mut process = command.spawn().context("starting the console")?;
         let deadline = Instant::now() + START_MAX;
         while process.try_wait()?.is_none() {
-            if let Ok(Listening { url }) = serde_json::from_slice(&fs::read(&printed)?) {
+            if let Ok(ConsoleAnnouncement { url }) = serde_json::from_slice(&fs::read(&printed)?) {
                 let pid = process.id().unwrap_or(0);
                 return Ok(Console {
                     pid,
@@ -80,7 +80,7 @@ impl Nodes {
         bail!("the console did not start; see {}", log.display())
     }
 
-    async fn write_token(&self, security: &Security) -> Result<PathBuf> {
+    async fn write_token(&self, security: &LocalClusterSecurity) -> Result<PathBuf> {
         let grant = RoleGrant {
             identity: "token:console".to_owned(),
             role: Role::Admin.into(),

@@ -17,7 +17,7 @@ pub(super) const START_MAX: Duration = Duration::from_secs(60);
 
 /// A node on this machine.
 #[derive(Debug)]
-pub struct Node {
+pub struct LocalNode {
     /// The node's id in the cluster.
     pub id: u64,
     /// The node's address for clients.
@@ -36,7 +36,7 @@ pub struct Node {
     pub process: Option<Process>,
 }
 
-impl Node {
+impl LocalNode {
     /// Creates one node for every three addresses (client, peer and HTTP), with ids from 1 and files in `directory`.
     /// Nothing is written or started.
     pub fn all_at(addresses: &[SocketAddr], directory: &Path) -> Vec<Self> {

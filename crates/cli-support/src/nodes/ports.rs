@@ -39,9 +39,9 @@ pub fn free_addresses(ports: impl Iterator<Item = u16>, count: usize) -> Option<
 /// Locks that keep two local clusters from choosing the same TCP port, which looks free before its node starts and
 /// while the node is down. A socket bound to the UDP port of the same number serves as the lock.
 #[derive(Debug, Default)]
-pub(super) struct Claims(Vec<UdpSocket>);
+pub(super) struct PortClaims(Vec<UdpSocket>);
 
-impl Claims {
+impl PortClaims {
     /// Tries to claim a port, and returns false if it is already claimed. The claim lasts until `self` is dropped.
     pub(super) fn claim(&mut self, port: u16) -> bool {
         let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port));
@@ -52,7 +52,7 @@ impl Claims {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::{Nodes, Setup};
+    use crate::nodes::{LocalNodesOptions, Nodes};
     use std::net::TcpListener;
 
     /// The probe stays open, as it does in a child that has not reached its `exec`.
@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn the_ports_of_nodes_that_do_not_run_cannot_be_claimed() {
-        let nodes = Nodes::configure(Setup::default()).unwrap();
-        let mut others = Claims::default();
+        let nodes = Nodes::configure(LocalNodesOptions::default()).unwrap();
+        let mut others = PortClaims::default();
         for node in &nodes.nodes {
             for address in [node.public, node.peer, node.http] {
                 assert!(!others.claim(address.port()), "{address}");

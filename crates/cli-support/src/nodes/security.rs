@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use ordo_client::proto::RoleGrant;
 use ordo_client::{Admin, CallError, Credentials, Reason, Secret};
-use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, IssuedCertificate, valid_for};
 
 /// Common name in the certificate of the cluster's initial admin.
 const ADMIN: &str = "admin";
@@ -16,7 +16,7 @@ const ATTEMPTS: u32 = 5;
 
 /// The CA of a local cluster, and the initial admin's certificate. The files are in the cluster's directory, under the
 /// names that `ordo cert` uses.
-pub struct Security {
+pub struct LocalClusterSecurity {
     authority: Authority,
     directory: PathBuf,
     admin: CertificateFiles,
@@ -42,11 +42,11 @@ impl CertificateFiles {
     }
 }
 
-impl Security {
+impl LocalClusterSecurity {
     pub(super) fn create(directory: &Path) -> Result<Self> {
         let (authority, own) = Authority::create("Ordo local CA", valid_for(VALID_FOR))?;
         write(&own, directory, "ca")?;
-        let admin = authority.issue(&Subject::client(ADMIN), valid_for(VALID_FOR))?;
+        let admin = authority.issue(&CertificateSubject::client(ADMIN), valid_for(VALID_FOR))?;
         Ok(Self {
             authority,
             admin: write(&admin, directory, ADMIN)?,
@@ -66,12 +66,12 @@ impl Security {
 
     /// Issues a certificate for the identity `cert:NAME`, which has no roles yet.
     pub fn issue_client(&self, name: &str) -> Result<CertificateFiles> {
-        self.issue(&Subject::client(name), name)
+        self.issue(&CertificateSubject::client(name), name)
     }
 
     /// Issues a server certificate for `hosts`, which also works as a client certificate.
     pub fn issue_server(&self, name: &str, hosts: &[&str]) -> Result<CertificateFiles> {
-        let subject = Subject {
+        let subject = CertificateSubject {
             name: name.to_owned(),
             hosts: hosts.iter().map(|&host| host.to_owned()).collect(),
         };
@@ -115,7 +115,7 @@ impl Security {
 
     /// Issues a node's certificate, and returns the TOML tables that turn on TLS and access control for that node.
     pub(super) fn configure(&self, node_id: u64) -> Result<String> {
-        let subject = Subject::node(node_id, &["127.0.0.1", "localhost"]);
+        let subject = CertificateSubject::node(node_id, &["127.0.0.1", "localhost"]);
         let files = self.issue(&subject, &format!("node-{node_id}"))?;
         let [certificate, key, ca] = [files.certificate, files.key, files.ca]
             .map(|path| toml::Value::from(path.display().to_string()));
@@ -126,7 +126,7 @@ impl Security {
         ))
     }
 
-    fn issue(&self, subject: &Subject, stem: &str) -> Result<CertificateFiles> {
+    fn issue(&self, subject: &CertificateSubject, stem: &str) -> Result<CertificateFiles> {
         write(
             &self.authority.issue(subject, valid_for(VALID_FOR))?,
             &self.directory,
@@ -135,7 +135,7 @@ impl Security {
     }
 }
 
-fn write(issued: &Issued, directory: &Path, stem: &str) -> Result<CertificateFiles> {
+fn write(issued: &IssuedCertificate, directory: &Path, stem: &str) -> Result<CertificateFiles> {
     issued
         .write(directory, stem)
         .with_context(|| format!("writing the certificate {stem:?}"))?;

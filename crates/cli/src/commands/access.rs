@@ -20,7 +20,7 @@ pub enum Command {
     /// Grant a role to an identity, on the interfaces with a prefix or on all of them.
     Grant(Grant),
     /// Remove one grant, given exactly as it was granted. The last admin cannot be removed.
-    Revoke(Scoped),
+    Revoke(ScopedRoleArgs),
     /// List grants and denied certificates.
     List(List),
     /// Check whether an identity may act in a role, and say why.
@@ -44,7 +44,7 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 pub struct Grant {
     #[command(flatten)]
-    scoped: Scoped,
+    scoped: ScopedRoleArgs,
     /// Accept a prefix, stage or destination that matches nothing yet. Otherwise that is refused as a likely typo.
     #[arg(long)]
     allow_unmatched: bool,
@@ -52,9 +52,9 @@ pub struct Grant {
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("scope").required(true).args(["prefix", "all"]))]
-pub struct Scoped {
+pub struct ScopedRoleArgs {
     #[command(flatten)]
-    in_role: InRole,
+    in_role: IdentityRoleArgs,
     /// On the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
@@ -66,14 +66,14 @@ pub struct Scoped {
 #[derive(Debug, clap::Args)]
 pub struct Check {
     #[command(flatten)]
-    in_role: InRole,
+    in_role: IdentityRoleArgs,
     /// On this interface. Default: on all interfaces, and on the cluster itself.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     interface: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
-struct InRole {
+struct IdentityRoleArgs {
     /// token:NAME, or cert:NAME with the common name of a client certificate. For OpenID Connect: group:NAME, or
     /// oidc:ISSUER#SUBJECT for one person.
     #[arg(value_parser = args::not_blank)]
@@ -125,10 +125,10 @@ pub async fn run(global: &Global, command: Command) -> Result<ExitCode> {
     let output = Output::new(global.output);
     match command {
         Command::Grant(args) => grant(&global.admin()?, output, args).await?,
-        Command::Revoke(Scoped {
+        Command::Revoke(ScopedRoleArgs {
             in_role, prefix, ..
         }) => {
-            let grant = in_role.on(prefix);
+            let grant = in_role.into_grant(prefix);
             global.admin()?.revoke_role(grant.clone()).await?;
             let row = GrantRow::from(grant);
             let sentence = format!("revoked: {}", row.sentence());
@@ -151,7 +151,7 @@ pub async fn run(global: &Global, command: Command) -> Result<ExitCode> {
 }
 
 async fn grant(admin: &Admin, output: Output, args: Grant) -> Result<()> {
-    let grant = args.scoped.in_role.on(args.scoped.prefix);
+    let grant = args.scoped.in_role.into_grant(args.scoped.prefix);
     let answer = admin
         .grant_role(grant.clone(), args.allow_unmatched)
         .await?;
@@ -173,7 +173,7 @@ async fn grant(admin: &Admin, output: Output, args: Grant) -> Result<()> {
 }
 
 async fn check(admin: &Admin, output: Output, args: Check) -> Result<ExitCode> {
-    let wanted = args.in_role.on(args.interface);
+    let wanted = args.in_role.into_grant(args.interface);
     let request = CheckAccessRequest {
         identity: wanted.identity,
         role: wanted.role,
@@ -215,9 +215,9 @@ fn serial(text: &str) -> Result<Serial, String> {
         .map_err(|allowed| format!("allowed: {allowed}"))
 }
 
-impl InRole {
+impl IdentityRoleArgs {
     /// Builds the grant of this role for an interface name or prefix. `None` means all interfaces.
-    fn on(self, interfaces: Option<String>) -> RoleGrant {
+    fn into_grant(self, interfaces: Option<String>) -> RoleGrant {
         let role = match self.role {
             Role::Producer => proto::Role::Producer,
             Role::Worker => proto::Role::Worker,
@@ -280,7 +280,7 @@ mod tests {
             else {
                 panic!("not revoke")
             };
-            let row = GrantRow::from(args.in_role.on(args.prefix));
+            let row = GrantRow::from(args.in_role.into_grant(args.prefix));
             assert_eq!(
                 row.sentence(),
                 format!("cert:a as {role} on all interfaces")

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use ordo_operations::changes::{ChangePlan, Options};
+use ordo_operations::changes::{ChangePlan, ChangePlanOptions};
 use ordo_operations::declarations::{self, Declarations, Format};
 use ordo_wire::units::counted;
 
@@ -82,19 +82,19 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if args.check {
         return output.rows(&declared.interfaces, "the file declares no interfaces");
     }
-    let options = Options {
+    let options = ChangePlanOptions {
         prefix: args.prefix.unwrap_or_default(),
         prune: args.prune,
         discard: args.discard,
         release_held: args.release_held,
         live: args.live,
         reset_omitted: args.reset_omitted,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
     let admin = global.admin()?;
     let current = admin.all_interfaces(&options.prefix).await?;
     let options = options.for_cluster(&admin, &current).await?;
-    let plan = ChangePlan::declared(declared, current, &options)
+    let plan = ChangePlan::from_declarations(declared, current, &options)
         .map_err(|error| UsageError(error.to_string()))?;
     args.plan.check(&plan.id())?;
     let report = bulk::carry_out(&admin, &plan, args.dry_run).await?;

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::args::{self, Global};
 use crate::output::{self, Output};
-use crate::views::{Account, AuditRow};
+use crate::views::{AuditRow, InterfaceReconciliation};
 
 /// The fixed audit retention of version 0.1 nodes, which do not report a retention.
 const RETENTION_DAYS_OF_0_1: u32 = 90;
@@ -70,7 +70,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 
 async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
     let mut rows = Vec::new();
-    let mut pages = Pages::after(list.after);
+    let mut pages = AuditPager::after(list.after);
     loop {
         let page = pages.next(admin).await?;
         let wanted = page.rows.into_iter();
@@ -92,7 +92,7 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
 }
 
 /// A cursor for paging through the audit trail.
-struct Pages {
+struct AuditPager {
     /// Number of the last row that the node examined, whether or not the caller may see that row.
     after_number: u64,
     /// The incarnation in which row `after_number` was read. 0 means the current incarnation.
@@ -100,7 +100,7 @@ struct Pages {
     is_filtered: bool,
 }
 
-impl Pages {
+impl AuditPager {
     fn after(after_number: u64) -> Self {
         Self {
             after_number,
@@ -123,11 +123,11 @@ impl Pages {
                 "the audit trail is filtered: without the role reader on all interfaces, some rows and details are left out",
             );
         }
-        self.pass(&page);
+        self.advance_past(&page);
         Ok(page)
     }
 
-    fn pass(&mut self, page: &ListAuditRowsResponse) {
+    fn advance_past(&mut self, page: &ListAuditRowsResponse) {
         // Nodes of version 0.1 send no `through_number`.
         let last = page.rows.last().map_or(0, |last| last.number);
         let through = page.through_number.max(last).max(page.anchor_number);
@@ -170,11 +170,14 @@ fn days(text: &str) -> Result<u32, String> {
 }
 
 /// Prints each interface's counts of sequences by outcome, and fails if any account has a discrepancy.
-pub fn tell(output: Output, accounts: &[Account]) -> Result<()> {
-    let rows: Vec<_> = accounts.iter().flat_map(Account::rows).collect();
+pub fn print_accounts(output: Output, accounts: &[InterfaceReconciliation]) -> Result<()> {
+    let rows: Vec<_> = accounts
+        .iter()
+        .flat_map(InterfaceReconciliation::rows)
+        .collect();
     // A discrepancy takes precedence over a print error, because a closed pipe counts as success.
     let printed = output.rows(&rows, "no interfaces");
-    match accounts.iter().find_map(Account::problem) {
+    match accounts.iter().find_map(InterfaceReconciliation::problem) {
         Some(problem) => bail!(problem),
         None => printed,
     }
@@ -191,8 +194,8 @@ mod tests {
                 number,
                 ..Default::default()
             };
-            let mut pages = Pages::after(5);
-            pages.pass(&ListAuditRowsResponse {
+            let mut pages = AuditPager::after(5);
+            pages.advance_past(&ListAuditRowsResponse {
                 rows: rows.iter().map(row).collect(),
                 through_number,
                 ..Default::default()

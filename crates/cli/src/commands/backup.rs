@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgGroup, Subcommand};
-use ordo_backup::{Error, Retention};
+use ordo_backup::{BackupRetention, Error};
 use serde_json::json;
 
-use self::repository::Source;
+use self::repository::BackupSourceArgs;
 use crate::args::Global;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{self, Output};
 use crate::staged_file::StagedFile;
 use crate::values;
@@ -33,7 +33,7 @@ pub enum Command {
     Create(create::Args),
     /// List the backups, the archived log, the points in time that can be restored, and the restores that led to or
     /// from this cluster. Needs no key and no cluster.
-    List(Source),
+    List(BackupSourceArgs),
     /// Check that a backup can be restored. Needs no cluster.
     ///
     /// It downloads and loads the backup, replays the archived log after it, checks the state's invariants, and reads
@@ -63,7 +63,7 @@ pub enum Command {
 #[command(group = ArgGroup::new("retention").required(true).multiple(true))]
 pub struct Prune {
     #[command(flatten)]
-    source: Source,
+    source: BackupSourceArgs,
     /// Keep this many of the newest backups.
     #[arg(long, value_name = "N", group = "retention", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
@@ -99,7 +99,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     }
 }
 
-async fn list(output: Output, source: &Source) -> Result<()> {
+async fn list(output: Output, source: &BackupSourceArgs) -> Result<()> {
     let (repository, directory) = source.open().await?;
     let mut inventory = directory.inventory().await?;
     let mut list = BackupList::new(directory.id(), &inventory, &repository.restores().await?);
@@ -118,7 +118,7 @@ async fn list(output: Output, source: &Source) -> Result<()> {
 async fn prune(output: Output, args: Prune) -> Result<()> {
     let (_, directory) = args.source.open().await?;
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let retention = Retention {
+    let retention = BackupRetention {
         keep: args.keep,
         keep_for_ms: args.keep_for.map(milliseconds),
     };
@@ -152,7 +152,7 @@ async fn prune(output: Output, args: Prune) -> Result<()> {
 
 fn keygen(output: Output, Keygen { out }: &Keygen) -> Result<()> {
     if out.is_file() || out.is_symlink() {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "{out:?} already exists, and backups may need the key in it; choose another file"
         )));
     }

@@ -35,7 +35,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         MessageSelector::Sequence(sequence) => request.sequence = sequence,
         MessageSelector::Id(id) => request.message_id = id.as_bytes().to_vec().into(),
     }
-    let admin = args.expected.on(&global.admin()?, &args.interface);
+    let admin = args
+        .expected
+        .pin_if_given(&global.admin()?, &args.interface);
     let answer = admin.cancel_message(request).await?;
     let name = format!("{} #{}", args.interface, answer.sequence);
     let sentence = match (destination.as_str(), answer.may_have_been_sent) {

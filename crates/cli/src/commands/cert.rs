@@ -11,12 +11,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail};
 use ordo_format::Card;
 use ordo_tls::Certificate;
-use ordo_tls::issue::{self, Authority, IssueError, Issued};
+use ordo_tls::issue::{self, Authority, IssueError, IssuedCertificate};
 
 use self::names::{CA, Leaf};
 use super::now_ms;
 use crate::args::Global;
-use crate::exit::{Conflict, UsageError};
+use crate::exit::{ConflictError, UsageError};
 use crate::output::{self, Output};
 use crate::staged_file::ensure_absent;
 use crate::values;
@@ -135,7 +135,7 @@ struct Options {
 }
 
 /// Newly issued certificates, each paired with the stem of its `.crt` and `.key` file names.
-type Files = Vec<(String, Issued)>;
+type IssuedCertificates = Vec<(String, IssuedCertificate)>;
 
 pub fn run(global: &Global, command: Command) -> Result<()> {
     let cards = match command {
@@ -188,7 +188,7 @@ fn sign(
     leaves: Vec<Leaf>,
     valid_for: Option<Duration>,
     now: SystemTime,
-) -> Result<Files> {
+) -> Result<IssuedCertificates> {
     let ca_end_ms = authority.certificate.not_after_ms;
     let ca_end = UNIX_EPOCH + Duration::from_millis(ca_end_ms);
     let end = now + valid_for.unwrap_or(VALID_FOR_DEFAULT);
@@ -215,7 +215,7 @@ fn sign(
 
 /// Writes each certificate and key into `directory`. Writes nothing if two share a name, or if a file already exists
 /// and `force` is not set.
-fn write(directory: &Path, files: Files, force: bool) -> Result<Vec<CertificateCard>> {
+fn write(directory: &Path, files: IssuedCertificates, force: bool) -> Result<Vec<CertificateCard>> {
     let mut stems = BTreeSet::new();
     for (stem, _) in &files {
         if !stems.insert(stem.to_lowercase()) {
@@ -223,7 +223,7 @@ fn write(directory: &Path, files: Files, force: bool) -> Result<Vec<CertificateC
         }
         for path in paths(directory, stem) {
             if !force && stem == CA && path.exists() {
-                bail!(Conflict(format!(
+                bail!(ConflictError(format!(
                     "{path:?} already exists; add to this CA with `ordo cert node`, `client` or `server`. --force \
                      makes a new CA, which invalidates all certificates of this one"
                 )));

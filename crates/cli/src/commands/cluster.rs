@@ -17,12 +17,12 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use crate::args::Global;
-use crate::exit::{Conflict, Exit, NotFound};
+use crate::exit::{ConflictError, Exit, NotFoundError};
 use crate::output::{Output, note};
 use crate::views::{Reclaimed, Status};
 
 /// Delay between retries while a command waits for a node or the cluster to become ready.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for one node to reclaim its disk space, unless `--timeout` is longer. The node may have to rewrite its whole
 /// state.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(3_600);
@@ -267,13 +267,13 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             )
         }
         Command::Level(Level { change: None }) => {
-            output.card(&initialized(&admin, &addresses).await?.levels())
+            output.card(&initialized_status(&admin, &addresses).await?.levels())
         }
         Command::Level(Level {
             change: Some(LevelChange::Raise),
         }) => raise(&admin, &addresses, output).await,
         Command::Reclaim(Reclaim { node }) => {
-            let status = initialized(&admin, &addresses).await?;
+            let status = initialized_status(&admin, &addresses).await?;
             let admin = admin.timeout(global.call_timeout().max(RECLAIM_WITHIN));
             reclaim(&admin, &status, node, output).await
         }
@@ -282,7 +282,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 
 async fn promote(admin: &Admin, node_id: u64, time_max: Duration) -> Result<(), CallError> {
     let began = Instant::now();
-    let mut waiting = Waiting::default();
+    let mut waiting = RetryPacer::default();
     loop {
         match admin.promote_compared_node(node_id).await {
             Err(error)
@@ -306,19 +306,23 @@ async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
     let raised = admin.raise_feature_level().await.map_err(|error| {
         let text =
             "the feature level was not raised: a node runs version 0.1; upgrade all nodes first";
-        of_version_0_1(error, text)
+        explain_unimplemented(error, text)
     })?;
     let previous = raised.previous_level;
     let level = raised.level;
     // An unchanged level may mean that the leader is not upgraded yet, although other nodes support a higher level.
     // Report that as an error.
     if previous == level {
-        let advice = initialized(admin, named).await?.levels().level.advice;
+        let advice = initialized_status(admin, named)
+            .await?
+            .levels()
+            .level
+            .advice;
         if !advice.is_empty() {
             let text = format!(
                 "the feature level was not raised: the leader supports only level {level}{advice}"
             );
-            return Err(Conflict(text).into());
+            return Err(ConflictError(text).into());
         }
     }
     let sentence = if previous == level {
@@ -341,7 +345,7 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
         }
         let reclaimed = match address {
             Ok(address) => admin.reclaim_disk(address).await.map_err(|error| {
-                of_version_0_1(
+                explain_unimplemented(
                     error,
                     "version 0.1 does not support this command; upgrade the node",
                 )
@@ -358,7 +362,9 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
         && done.is_empty()
         && failed.is_empty()
     {
-        return Err(NotFound(format!("node {node_id} is not a member of this cluster")).into());
+        return Err(
+            NotFoundError(format!("node {node_id} is not a member of this cluster")).into(),
+        );
     }
     output.rows(&done, "no node has reclaimed disk space")?;
     if failed.is_empty() {
@@ -370,36 +376,36 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
 
 /// Paces a retry loop, and remembers the last reason for waiting so that it is not printed repeatedly.
 #[derive(Default)]
-struct Waiting {
+struct RetryPacer {
     reason: String,
 }
 
-impl Waiting {
+impl RetryPacer {
     /// Prints `reason` if it differs from the previous reason, and sleeps until the next retry is due.
     async fn pause(&mut self, reason: String) {
         if reason != self.reason {
             note(&format!("waiting: {reason}"));
             self.reason = reason;
         }
-        sleep(AGAIN).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
 /// Converts an `Unimplemented` error, which a version 0.1 node returns for a newer RPC, into a conflict with the
 /// message `text`. Other errors pass through.
-fn of_version_0_1(error: CallError, text: &str) -> Error {
+fn explain_unimplemented(error: CallError, text: &str) -> Error {
     match error.refusal().code {
-        Code::Unimplemented => Conflict(text.to_owned()).into(),
+        Code::Unimplemented => ConflictError(text.to_owned()).into(),
         _ => error.into(),
     }
 }
 
 /// Fetches the cluster's status. Fails if no reachable node is a member of an initialized cluster.
-async fn initialized(admin: &Admin, named: &[String]) -> Result<Status> {
+async fn initialized_status(admin: &Admin, named: &[String]) -> Result<Status> {
     let status = status(admin, named, false).await?;
     if status.members().next().is_none() {
         let text = "no reachable node is a member of a cluster; see `ordo cluster status`";
-        return Err(Conflict(text.to_owned()).into());
+        return Err(ConflictError(text.to_owned()).into());
     }
     Ok(status)
 }
@@ -408,7 +414,7 @@ async fn initialized(admin: &Admin, named: &[String]) -> Result<Status> {
 /// and prints the reason for waiting.
 async fn init(admin: &Admin, address: &str, time_max: Duration) -> Result<Uuid> {
     let until = Instant::now() + time_max;
-    let mut waiting = Waiting::default();
+    let mut waiting = RetryPacer::default();
     loop {
         let error = match admin.init_cluster(address).await {
             Ok(id) => return Ok(id),

@@ -15,19 +15,19 @@ use ordo_client::proto::DeliveredMessage;
 use ordo_client::{Answer, Delivery, SubscribeTo, Subscription};
 use serde::Serialize;
 
-use self::tally::Tally;
-use self::wait::Waiter;
-use super::PATIENCE;
-use super::exec::{self, Exec, Verdict};
+use self::tally::FailureTally;
+use self::wait::DeliveryWaiter;
+use super::EXPLAIN_WAIT_AFTER;
+use super::exec::{self, Exec, ExecVerdict};
 use super::shutdown::Signals;
 use crate::args::{self, Global};
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{self, Output};
 use crate::values;
 use crate::views::{self, Payload};
 
 /// Delay before a message is redelivered after the `--exec` program has failed, was killed or reported an outage.
-const PAUSE: Duration = Duration::from_secs(1);
+const REDELIVERY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -84,7 +84,7 @@ pub struct Args {
 }
 
 /// Where `ordo consume` sends each message: to standard output, to a file in a directory, or to an `--exec` program.
-enum Receiver {
+enum MessageSink {
     Print(Output),
     Directory(PathBuf, Output),
     Program(Exec, Output),
@@ -97,10 +97,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         (Some(directory), _) => {
             std::fs::create_dir_all(&directory)
                 .with_context(|| format!("{}", directory.display()))?;
-            Receiver::Directory(directory, output)
+            MessageSink::Directory(directory, output)
         }
-        (None, Some(command)) => Receiver::Program(Exec::new(command, args.exec_timeout), output),
-        (None, None) => Receiver::Print(output),
+        (None, Some(command)) => {
+            MessageSink::Program(Exec::new(command, args.exec_timeout), output)
+        }
+        (None, None) => MessageSink::Print(output),
     };
     let cluster = global.connect()?;
     let consumer = cluster.consumer().name(args.name).start()?;
@@ -113,17 +115,17 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .destination(&destination)
         .receiver(args.receiver.unwrap_or_default());
     let mut subscription = consumer.subscribe(to);
-    let mut waiter = Waiter {
-        admin: cluster.admin().timeout(PATIENCE),
+    let mut waiter = DeliveryWaiter {
+        admin: cluster.admin().timeout(EXPLAIN_WAIT_AFTER),
         interface: args.interface,
         destination,
         idle: args.idle,
         grant_timeout: global.call_timeout(),
-        printed: None,
+        last_printed_cause: None,
         may_list_held: true,
     };
     let count = args.count.unwrap_or(u64::MAX);
-    let mut tally = Tally::default();
+    let mut tally = FailureTally::default();
     let consumed = consume(
         &mut subscription,
         &mut waiter,
@@ -136,7 +138,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     // Close the consumer even after an error. Otherwise the last acknowledgments are lost, and the cluster counts the
     // next delivery of those messages as a repeat.
     consumer.close().await;
-    if let Receiver::Program(exec, _) = &receiver {
+    if let MessageSink::Program(exec, _) = &receiver {
         exec.note_background();
     }
     consumed.and(tally.finish(&waiter).await)
@@ -144,10 +146,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 
 async fn consume(
     subscription: &mut Subscription,
-    waiter: &mut Waiter,
-    receiver: &Receiver,
+    waiter: &mut DeliveryWaiter,
+    receiver: &MessageSink,
     signals: &mut Signals,
-    tally: &mut Tally,
+    tally: &mut FailureTally,
     count: u64,
 ) -> Result<()> {
     let mut done = 0;
@@ -156,29 +158,29 @@ async fn consume(
     while done < count && !is_stopping {
         let next = tokio::select! {
             biased;
-            () = signals.arrived() => None,
+            () = signals.recv() => None,
             next = waiter.next(subscription) => next?,
             error = &mut refused => return Err(error.into()),
         };
         let Some(delivery) = next else { break };
         let mut is_killed = false;
         let second_signal = async {
-            signals.arrived().await;
+            signals.recv().await;
             is_stopping = true;
-            if let Receiver::Program(exec, _) = receiver {
+            if let MessageSink::Program(exec, _) = receiver {
                 exec.begin_stopping();
             }
-            signals.settled().await;
+            signals.wait_for_debounce().await;
             output::note("stopping after the message in flight; a second signal kills its program");
-            signals.arrived().await;
+            signals.recv().await;
             is_killed = true;
         };
         let answer = tokio::select! {
             biased;
             answer = receiver.receive(&delivery) => answer?,
             // The grant is revoked: abort the handler now, before another consumer can start on the same message.
-            () = delivery.revoked() => Answer::unavailable_sent(PAUSE, "the grant may have passed to another consumer"),
-            () = second_signal => Answer::unavailable_sent(PAUSE, "the program was killed: its consumer was interrupted"),
+            () = delivery.revoked() => Answer::unavailable_sent(REDELIVERY_DELAY, "the grant may have passed to another consumer"),
+            () = second_signal => Answer::unavailable_sent(REDELIVERY_DELAY, "the program was killed: its consumer was interrupted"),
         };
         let sequence = delivery.sequence();
         let is_done = answer == Answer::Ack;
@@ -270,7 +272,7 @@ impl<'a> Received<'a> {
     }
 }
 
-impl Receiver {
+impl MessageSink {
     async fn receive(&self, delivery: &Delivery) -> Result<Answer> {
         match self {
             Self::Print(output) if output.is_json() => {
@@ -290,7 +292,7 @@ impl Receiver {
             (Answer::Ack, Self::Directory(_, output) | Self::Program(_, output)) => {
                 // Flatten the I/O error to text, so that a closed pipe counts as a failure. Only a reader of printed
                 // payloads closes the pipe to ask the consumer to stop.
-                return note(*output, delivery)
+                return print_summary(*output, delivery)
                     .map_err(|error| anyhow!("standard output: {error}"));
             }
             (Answer::Reject { reason }, _) => ("rejected", reason),
@@ -327,7 +329,7 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
     let unfinished = directory.join(format!(".{name}.part"));
     // An existing file with identical contents is just a repeated delivery, and may be overwritten.
     if std::fs::read(&path).is_ok_and(|existing| existing != *delivery.payload()) {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "{} already exists with different contents; move it or use another directory",
             path.display()
         )));
@@ -343,7 +345,7 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
 }
 
 /// Prints one line about a handled delivery, without the payload.
-fn note(output: Output, delivery: &Delivery) -> Result<()> {
+fn print_summary(output: Output, delivery: &Delivery) -> Result<()> {
     if output.is_json() {
         return output.json_line(&Received::new(delivery, false));
     }
@@ -383,20 +385,22 @@ async fn run_program(exec: &Exec, delivery: &Delivery) -> Answer {
     )
 }
 
-fn answer_of(verdict: Verdict) -> Answer {
+fn answer_of(verdict: ExecVerdict) -> Answer {
     match verdict {
-        Verdict::Done(_) => Answer::Ack,
-        Verdict::Retry(reason) | Verdict::InvalidDefer(reason) => Answer::retry(PAUSE, reason),
-        Verdict::Defer { reason, .. } => Answer::retry(
-            PAUSE,
+        ExecVerdict::Done(_) => Answer::Ack,
+        ExecVerdict::Retry(reason) | ExecVerdict::InvalidDefer(reason) => {
+            Answer::retry(REDELIVERY_DELAY, reason)
+        }
+        ExecVerdict::Defer { reason, .. } => Answer::retry(
+            REDELIVERY_DELAY,
             format!(
                 "{reason}; only workers can `defer`; use exit status 69 to retry without counting an attempt"
             ),
         ),
-        Verdict::Unavailable(reason) => Answer::unavailable(PAUSE, reason),
+        ExecVerdict::Unavailable(reason) => Answer::unavailable(REDELIVERY_DELAY, reason),
         // The program was killed before it gave a result. Only a result from the receiver counts as an attempt.
-        Verdict::Killed(reason) => Answer::unavailable_sent(PAUSE, reason),
-        Verdict::Reject(reason) | Verdict::Filter(reason) => Answer::reject(reason),
+        ExecVerdict::Killed(reason) => Answer::unavailable_sent(REDELIVERY_DELAY, reason),
+        ExecVerdict::Reject(reason) | ExecVerdict::Filter(reason) => Answer::reject(reason),
     }
 }
 
@@ -406,19 +410,22 @@ mod tests {
 
     #[test]
     fn a_programs_verdict_becomes_an_answer() {
-        assert_eq!(answer_of(Verdict::Done("x".into())), Answer::Ack);
-        assert_eq!(answer_of(Verdict::Reject("r".into())), Answer::reject("r"));
+        assert_eq!(answer_of(ExecVerdict::Done("x".into())), Answer::Ack);
         assert_eq!(
-            answer_of(Verdict::Unavailable("u".into())),
-            Answer::unavailable(PAUSE, "u")
+            answer_of(ExecVerdict::Reject("r".into())),
+            Answer::reject("r")
         );
         assert_eq!(
-            answer_of(Verdict::Retry("t".into())),
-            Answer::retry(PAUSE, "t")
+            answer_of(ExecVerdict::Unavailable("u".into())),
+            Answer::unavailable(REDELIVERY_DELAY, "u")
         );
         assert_eq!(
-            answer_of(Verdict::Killed("k".into())),
-            Answer::unavailable_sent(PAUSE, "k")
+            answer_of(ExecVerdict::Retry("t".into())),
+            Answer::retry(REDELIVERY_DELAY, "t")
+        );
+        assert_eq!(
+            answer_of(ExecVerdict::Killed("k".into())),
+            Answer::unavailable_sent(REDELIVERY_DELAY, "k")
         );
     }
 }

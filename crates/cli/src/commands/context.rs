@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::args::Global;
-use crate::exit::{Conflict, Exit};
+use crate::exit::{ConflictError, Exit};
 use crate::output::Output;
 use crate::views::ContextRow;
 
@@ -46,7 +46,9 @@ pub fn run(global: &Global, command: Command) -> Result<()> {
         Command::Add(Add { name, force }) => {
             let added = file.add(&name, global.new_context()?, force);
             let current = added.map_err(|error| match Exit::of(&error) {
-                Exit::Conflict => Conflict(format!("{error:#}; use --force to replace it")).into(),
+                Exit::Conflict => {
+                    ConflictError(format!("{error:#}; use --force to replace it")).into()
+                }
                 _ => error,
             })?;
             let next = if current {

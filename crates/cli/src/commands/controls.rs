@@ -6,12 +6,12 @@ use ordo_client::{Admin, CallError};
 use ordo_format::{Row, table};
 use ordo_operations::controls::{self, Control, ControlPlan, ControlSelection, PlannedControl};
 use ordo_operations::hold_confirmation::{self, NotStopped};
-use ordo_operations::names::Names;
+use ordo_operations::names::InterfaceNameSet;
 use ordo_wire::units::counted;
 
 use super::expected::{ExpectedInstance, ExpectedPlan};
 use super::held::plan_error;
-use crate::exit::{Conflict, NotFound};
+use crate::exit::{ConflictError, NotFoundError};
 use crate::output::{self, Output};
 
 /// Maximum number of rows in a dry run's table, and of unconfirmed destinations that are listed after a hold.
@@ -19,7 +19,7 @@ const SHOWN_MAX: usize = 20;
 
 /// A control (such as an operator hold or a switch-back), with the interface selection and the command-line options
 /// that govern it.
-pub struct Request<'a> {
+pub struct ControlCommand<'a> {
     pub control: Control,
     pub selection: ControlSelection,
     pub dry_run: bool,
@@ -27,11 +27,11 @@ pub struct Request<'a> {
     pub plan: &'a ExpectedPlan,
 }
 
-impl Request<'_> {
+impl ControlCommand<'_> {
     /// Executes the control, or previews it in a dry run. Fails if the control fails for any selected interface.
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
         let reader = match &self.selection.interface {
-            Some(name) => self.expected.on(admin, name),
+            Some(name) => self.expected.pin_if_given(admin, name),
             None => self.expected.forbid().map(|()| admin.clone())?,
         };
         let plan = controls::plan(&reader, self.control, &self.selection).await;
@@ -64,8 +64,8 @@ impl Request<'_> {
 
 /// Builds the error for a `--reason` that matches no operator hold while holds with other reasons remain. If no hold
 /// remains at all, callers succeed instead, so that the command is idempotent.
-pub fn no_such_hold(reason: &str, others: &str) -> NotFound {
-    NotFound(format!(
+pub fn no_such_hold(reason: &str, others: &str) -> NotFoundError {
+    NotFoundError(format!(
         "nothing was changed: there is no operator hold {}; {others}",
         controls::with_reason(reason)
     ))
@@ -92,7 +92,7 @@ pub async fn carry_out<T: Row>(
         let printed = output.done(&preview(&rows, &plan.sentence()), &plan);
         if plan.refused() > 0 {
             let refused = counted(plan.refused(), "interface");
-            bail!(Conflict(format!(
+            bail!(ConflictError(format!(
                 "nothing was changed: cannot {verb} {refused}"
             )));
         }
@@ -137,7 +137,7 @@ pub struct WithGateways<T> {
 
 /// Waits for gateways to confirm the holds on the interfaces in `names`. Prints and returns the destinations that may
 /// still receive a message.
-pub async fn await_gateways(admin: &Admin, names: Names) -> Result<Vec<NotStopped>> {
+pub async fn await_gateways(admin: &Admin, names: InterfaceNameSet) -> Result<Vec<NotStopped>> {
     let open = hold_confirmation::wait(admin, names)
         .await
         .map_err(|error| {

@@ -81,7 +81,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 expected,
             } = skip;
             let turn = expected
-                .on(&admin, &interface)
+                .pin_if_given(&admin, &interface)
                 .skip_delivery(&interface, &destination, sequence, turn)
                 .await?;
             output.done(

@@ -9,14 +9,14 @@ use anyhow::{Context, Result, bail};
 use ordo_client::Cluster;
 use ordo_client::proto::MoveNodeRequest;
 use ordo_node::config::PeerConfig;
-use ordo_node::transport::net::Listening;
+use ordo_node::transport::net::ConnectionSource;
 use ordo_node::{Config, Seams, ServeHandle};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use super::shutdown::Signals;
 use crate::args::Global;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::Output;
 
 const NODE_ID: u64 = 1;
@@ -26,7 +26,7 @@ const DATA: &str = "dev-node";
 const LOCK: &str = "dev.lock";
 /// Generous timeout for the node to become the leader.
 const LEAD_WITHIN: Duration = Duration::from_secs(120);
-const ASK_AGAIN: Duration = Duration::from_millis(10);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -77,7 +77,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let peer = node.peer;
     let http = node.http;
     let console = async {
-        let led = timeout(LEAD_WITHIN, lead(public, peer)).await;
+        let led = timeout(LEAD_WITHIN, become_leader(public, peer)).await;
         led.context("the node did not become the leader")??;
         let config = ordo_web::Config {
             cluster: vec![public.to_string()],
@@ -98,9 +98,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         std::future::pending::<Result<()>>().await
     };
     let ended = tokio::select! {
-        error = node.failed() => Err(error),
+        error = node.wait_for_failure() => Err(error),
         result = console => Ok(result),
-        () = signals.arrived() => Ok(Ok(())),
+        () = signals.recv() => Ok(Ok(())),
     };
     match ended {
         Ok(result) => result.and(node.shutdown().await.map_err(Into::into)),
@@ -119,7 +119,7 @@ fn lock(dir: &Path) -> Result<File> {
     let file = File::create(dir.join(LOCK)).with_context(|| format!("writing to {shown}"))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => bail!(Conflict(format!(
+        Err(TryLockError::WouldBlock) => bail!(ConflictError(format!(
             "`ordo dev` is already running in {shown}; stop it, or give another --dir and other addresses"
         ))),
         Err(TryLockError::Error(error)) => Err(error).context(format!("locking {shown}")),
@@ -130,7 +130,7 @@ fn lock(dir: &Path) -> Result<File> {
 /// until then for port 0.
 async fn start_node(args: &Args) -> Result<ServeHandle> {
     let bind = async |address: SocketAddr, flag: &str| {
-        let listening = Listening::bind(address).await;
+        let listening = ConnectionSource::bind(address).await;
         listening.with_context(|| format!("cannot listen on {address} ({flag})"))
     };
     let public = bind(args.listen, "--listen").await?;
@@ -158,7 +158,7 @@ async fn start_node(args: &Args) -> Result<ServeHandle> {
 
 /// Initializes the cluster if the node is new, waits until the node is the leader, and updates the membership if the
 /// node's addresses have changed since the last run.
-async fn lead(public: SocketAddr, peer: SocketAddr) -> Result<()> {
+async fn become_leader(public: SocketAddr, peer: SocketAddr) -> Result<()> {
     let public = public.to_string();
     let peer = peer.to_string();
     let admin = Cluster::connect([&public])?.admin().timeout(LEAD_WITHIN);
@@ -171,7 +171,7 @@ async fn lead(public: SocketAddr, peer: SocketAddr) -> Result<()> {
     let nodes = loop {
         match admin.cluster_status_of(&public).await {
             Ok(status) if status.leader_confirmed => break status.nodes,
-            _ => sleep(ASK_AGAIN).await,
+            _ => sleep(LEADER_POLL_INTERVAL).await,
         }
     };
     if !(nodes.iter()).any(|node| node.public_address == public && node.peer_address == peer) {

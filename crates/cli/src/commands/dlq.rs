@@ -12,7 +12,10 @@ use anyhow::Result;
 use clap::ArgGroup;
 use ordo_client::proto::{self, DeadLetterFilter};
 
-use self::filter::{Filter, Interfaces, Name, OF_MANY, Selection, all};
+use self::filter::{
+    BULK_OPTIONS, DeadLetterFilterArgs, DeadLetterIdArgs, DeadLetterSelectionArgs,
+    InterfaceScopeArgs, fetch_dead_letters,
+};
 use super::edit::Edit;
 use super::needs_reader;
 use crate::args::Global;
@@ -24,7 +27,7 @@ use crate::views::{DeadLetter, DeadLetterRow};
 const LISTED_AT_ONCE: u32 = 1_000;
 
 /// Help text for commands that, without `--turn`, may act on a newer failure than the one that the operator inspected.
-const OF_ANY_TURN: &str = "An unreleased message may have been redriven and failed again since you inspected it. \
+const TURN_HELP: &str = "An unreleased message may have been redriven and failed again since you inspected it. \
                            Pass --turn with the value from `ordo dlq show` to act only on the failure that you \
                            saw.";
 
@@ -49,18 +52,18 @@ pub enum Command {
 #[derive(Debug, clap::Args)]
 pub struct Summary {
     #[command(flatten)]
-    interfaces: Interfaces,
+    interfaces: InterfaceScopeArgs,
     #[command(flatten)]
-    filter: Filter,
+    filter: DeadLetterFilterArgs,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "names_from", "all"])))]
 pub struct List {
     #[command(flatten)]
-    interfaces: Interfaces,
+    interfaces: InterfaceScopeArgs,
     #[command(flatten)]
-    filter: Filter,
+    filter: DeadLetterFilterArgs,
     /// List only sequences after this one.
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with_all = ["prefix", "names_from", "all"])]
     after: u64,
@@ -72,19 +75,19 @@ pub struct List {
 #[derive(Debug, clap::Args)]
 pub struct Show {
     #[command(flatten)]
-    name: Name,
+    name: DeadLetterIdArgs,
     /// Include the payload. With table output, print only the payload, byte for byte unless the output is a terminal.
     #[arg(long)]
     payload: bool,
 }
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = OF_ANY_TURN)]
+#[command(after_help = TURN_HELP)]
 pub struct Redrive {
     #[command(flatten)]
-    selection: Selection,
+    selection: DeadLetterSelectionArgs,
     /// Fail instead of redriving at the tail.
-    #[arg(long, requires = "sequence", conflicts_with = "dry_run", conflicts_with_all = OF_MANY)]
+    #[arg(long, requires = "sequence", conflicts_with = "dry_run", conflicts_with_all = BULK_OPTIONS)]
     in_place_only: bool,
     /// Begin again at the first stage, with the payload and headers as they were ingested. A filter may then select at
     /// most 10,000 dead letters. Needs feature level 5, and --keep-original on an interface whose stages replace payloads.
@@ -107,10 +110,10 @@ pub struct Redrive {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = OF_ANY_TURN)]
+#[command(after_help = TURN_HELP)]
 pub struct EditArgs {
     #[command(flatten)]
-    name: Name,
+    name: DeadLetterIdArgs,
     /// Act only if the message is still at this turn, as shown by `ordo dlq show`.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(conflicts_with_all = ["repeat_later", "set_key", "dry_run", "plan_id"])]
@@ -131,10 +134,10 @@ pub struct EditArgs {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = OF_ANY_TURN)]
+#[command(after_help = TURN_HELP)]
 pub struct Discard {
     #[command(flatten)]
-    selection: Selection,
+    selection: DeadLetterSelectionArgs,
     /// List what would be discarded, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -147,9 +150,9 @@ pub struct Discard {
 #[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "names_from", "all"])))]
 pub struct Export {
     #[command(flatten)]
-    interfaces: Interfaces,
+    interfaces: InterfaceScopeArgs,
     #[command(flatten)]
-    filter: Filter,
+    filter: DeadLetterFilterArgs,
 }
 
 pub async fn run(global: &Global, mut command: Command) -> Result<()> {
@@ -169,18 +172,28 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
     let output = Output::new(global.output);
     match command {
         Command::Summary(Summary { interfaces, filter }) => {
-            across::summary(&admin, output, interfaces.with(for_reading(&filter))).await
+            across::summary(
+                &admin,
+                output,
+                interfaces.with_filter(read_only_filter(&filter)),
+            )
+            .await
         }
         Command::List(list) => {
             let limit = list.limit.map_or(usize::MAX, |limit| limit as usize);
-            let filter = for_reading(&list.filter);
+            let filter = read_only_filter(&list.filter);
             let Some(interface) = &list.interfaces.interface else {
-                return across::list(&admin, output, list.interfaces.with(filter), list.limit)
-                    .await;
+                return across::list(
+                    &admin,
+                    output,
+                    list.interfaces.with_filter(filter),
+                    list.limit,
+                )
+                .await;
             };
             let one_more = limit.saturating_add(1);
             let (mut dead_letters, withheld) =
-                all(&admin, interface, &filter, list.after, one_more).await?;
+                fetch_dead_letters(&admin, interface, &filter, list.after, one_more).await?;
             if dead_letters.len() > limit {
                 dead_letters.truncate(limit);
                 note_cut_off(limit);
@@ -189,7 +202,7 @@ pub async fn run(global: &Global, mut command: Command) -> Result<()> {
         }
         Command::Show(show) => {
             let destination = show.name.destination(&admin).await?;
-            let Name {
+            let DeadLetterIdArgs {
                 interface,
                 sequence,
                 ..
@@ -220,7 +233,7 @@ fn note_cut_off(limit: usize) {
 
 /// Converts the filter of a read-only command. A blank option only causes a note here, whereas commands that change
 /// dead letters refuse it.
-fn for_reading(filter: &Filter) -> DeadLetterFilter {
+fn read_only_filter(filter: &DeadLetterFilterArgs) -> DeadLetterFilter {
     if let Some(option) = filter.blank_option() {
         output::note(&format!("{option} is empty and matches every dead letter"));
     }
@@ -236,8 +249,8 @@ fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>, withheld: bool) ->
 }
 
 /// Identifies the single dead letter that `selection` and `sequence` refer to.
-fn name_of(selection: Selection, sequence: u64) -> Name {
-    Name {
+fn name_of(selection: DeadLetterSelectionArgs, sequence: u64) -> DeadLetterIdArgs {
+    DeadLetterIdArgs {
         interface: selection.interface.unwrap_or_default(),
         sequence,
         destination: selection.filter.destination,
@@ -245,7 +258,7 @@ fn name_of(selection: Selection, sequence: u64) -> Name {
 }
 
 /// Prints notes about dead letters that matched the filter but were not processed.
-fn note_left(more: bool, being_redriven: u64, key_held: u64) {
+fn note_left_out(more: bool, being_redriven: u64, key_held: u64) {
     if more {
         eprintln!("more dead letters match");
     }

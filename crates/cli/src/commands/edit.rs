@@ -12,7 +12,7 @@ use prost::Message as _;
 
 use super::needs_reader;
 use super::produce::hl7_file;
-use crate::exit::{NotFound, UsageError};
+use crate::exit::{NotFoundError, UsageError};
 use crate::{args, input, output, values};
 
 /// New contents. What is not given stays as it is in the version that failed.
@@ -44,7 +44,7 @@ pub struct Edit {
 
 impl Edit {
     /// Fetches a dead letter's contents and applies the edit to them. With `--from-original`, nothing is fetched.
-    pub async fn of_dead_letter(
+    pub async fn apply_to_dead_letter(
         self,
         admin: &Admin,
         interface: &str,
@@ -60,11 +60,11 @@ impl Edit {
         if found.withheld {
             return Err(needs_reader("editing a message"));
         }
-        self.applied_to(found.payload, found.headers)
+        self.apply_to(found.payload, found.headers)
     }
 
     /// Applies the edit to `payload` and `headers`, and returns the new contents.
-    pub fn applied_to(self, payload: Bytes, headers: Vec<Header>) -> Result<MessageEdit> {
+    pub fn apply_to(self, payload: Bytes, headers: Vec<Header>) -> Result<MessageEdit> {
         let payload = match (&self.payload, &self.item) {
             (Some(path), Some(key)) => with_item(&payload, key, read(path, self.raw)?)?,
             (Some(path), None) => read(path, self.raw)?,
@@ -72,7 +72,7 @@ impl Edit {
         };
         Ok(MessageEdit {
             payload,
-            headers: merged(headers, self.headers),
+            headers: merge_headers(headers, self.headers),
             from_original: false,
         })
     }
@@ -107,7 +107,7 @@ fn with_item(order: &[u8], key: &str, payload: Bytes) -> Result<Bytes> {
         bail!(UsageError(text.to_owned()));
     };
     let Some(item) = items.iter_mut().find(|item| item.key == key) else {
-        bail!(NotFound(format!(
+        bail!(NotFoundError(format!(
             "the order has no item {key:?}; `ordo order unpack` lists its items"
         )));
     };
@@ -116,7 +116,7 @@ fn with_item(order: &[u8], key: &str, payload: Bytes) -> Result<Bytes> {
 }
 
 /// Applies `changes` to `headers` by name. A change with an empty value removes the header.
-fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
+fn merge_headers(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
     for change in changes {
         headers.retain(|header| header.name != change.name);
         if !change.value.is_empty() {
@@ -146,7 +146,7 @@ mod tests {
     fn headers_that_an_edit_does_not_name_stay() {
         let header = |text: &str| args::header(text).unwrap();
         let old = vec![header("lab=a"), header("ward=3"), header("old=1")];
-        let new = merged(old, vec![header("lab=b"), header("old=")]);
+        let new = merge_headers(old, vec![header("lab=b"), header("old=")]);
         assert_eq!(new, [header("ward=3"), header("lab=b")]);
     }
 }

@@ -19,7 +19,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-use self::group::{Group, Guard};
+use self::group::{Guard, GuardedProcessGroup};
 use self::pipes::Pipes;
 use crate::input::PAYLOAD_BYTES_MAX;
 use crate::{output, values, views};
@@ -33,7 +33,7 @@ const FILTER: i32 = 77;
 /// `EX_UNAVAILABLE` from `sysexits.h`: the receiver, or another dependency of the program, is unreachable.
 const UNAVAILABLE: i32 = 69;
 /// The shell's exit status for a program that is not executable.
-const NOT_ALLOWED: i32 = 126;
+const NOT_EXECUTABLE: i32 = 126;
 /// The shell's exit status for a program that was not found.
 const NOT_FOUND: i32 = 127;
 /// The shell's exit statuses for a program that was killed by SIGKILL or SIGTERM.
@@ -82,7 +82,7 @@ pub struct Exec {
     background: Arc<Semaphore>,
     /// Names of the `ORDO_HEADER_*` variables in this process's own environment. They describe another message, so they
     /// are removed from the program's environment.
-    inherited: Vec<String>,
+    inherited_header_variables: Vec<String>,
     stopping: watch::Sender<bool>,
 }
 
@@ -95,7 +95,7 @@ impl std::str::FromStr for FilterStatus {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text.parse() {
-            Ok(status @ 1..NOT_ALLOWED) if ![REJECT, UNAVAILABLE, RETRY].contains(&status) => {
+            Ok(status @ 1..NOT_EXECUTABLE) if ![REJECT, UNAVAILABLE, RETRY].contains(&status) => {
                 Ok(Self(Some(status)))
             }
             _ if text == "none" => Ok(Self(None)),
@@ -106,7 +106,7 @@ impl std::str::FromStr for FilterStatus {
 
 /// The result of running the `--exec` program for one message. Each `String` is the reason to record.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ExecVerdict {
     /// Exit status 0, with the program's standard output.
     Done(Bytes),
     /// Exit status 75, or any other nonzero status that has no special meaning.
@@ -133,7 +133,7 @@ pub enum Verdict {
     Killed(String),
 }
 
-impl std::fmt::Debug for Verdict {
+impl std::fmt::Debug for ExecVerdict {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Done(output) => f
@@ -166,7 +166,7 @@ impl Exec {
             filter: FilterStatus(Some(FILTER)),
             guard: Arc::default(),
             background: Arc::new(Semaphore::new(BACKGROUND_MAX)),
-            inherited: names
+            inherited_header_variables: names
                 .filter(|name| name.starts_with(HEADER_PREFIX))
                 .collect(),
             stopping: watch::Sender::new(false),
@@ -185,7 +185,7 @@ impl Exec {
     }
 
     /// Sets the exit status that filters a message out. `None` keeps the current setting.
-    pub fn filtering_with(self, filter: Option<FilterStatus>) -> Self {
+    pub fn with_filter_status(self, filter: Option<FilterStatus>) -> Self {
         Self {
             filter: filter.unwrap_or(self.filter),
             ..self
@@ -199,20 +199,22 @@ impl Exec {
         payload: &Bytes,
         headers: &[Header],
         variables: &[(&str, String)],
-    ) -> Verdict {
+    ) -> ExecVerdict {
         let (mut child, mut group) = match self.start(headers, variables) {
             Ok(started) => started,
             Err(error) => {
-                return Verdict::Unavailable(format!("the program could not be run: {error}"));
+                return ExecVerdict::Unavailable(format!("the program could not be run: {error}"));
             }
         };
         let mut pipes = Pipes::of(&mut child);
         let time_max = self.time_max.unwrap_or(Duration::MAX);
-        let status = match timeout(time_max, exit_of(&mut child, &mut pipes, payload)).await {
+        let status = match timeout(time_max, feed_and_wait(&mut child, &mut pipes, payload)).await {
             Ok(Ok(status)) => status,
-            Ok(Err(error)) => return Verdict::Killed(format!("the program was killed: {error}")),
+            Ok(Err(error)) => {
+                return ExecVerdict::Killed(format!("the program was killed: {error}"));
+            }
             Err(_) => {
-                return Verdict::Killed(format!(
+                return ExecVerdict::Killed(format!(
                     "the program was killed: it ran for longer than {} s",
                     time_max.as_secs_f64()
                 ));
@@ -224,7 +226,7 @@ impl Exec {
         let status = match status {
             Some(status) if !pipes.is_too_large() => status,
             _ => {
-                return Verdict::Reject(format!(
+                return ExecVerdict::Reject(format!(
                     "the program wrote more than {PAYLOAD_BYTES_MAX} bytes"
                 ));
             }
@@ -236,7 +238,7 @@ impl Exec {
             &pipes.last_error_line(),
         );
         let has_ended = group.has_ended();
-        let Verdict::Killed(reason) = verdict else {
+        let ExecVerdict::Killed(reason) = verdict else {
             if !has_ended {
                 self.leave_running(group, pipes);
             }
@@ -250,9 +252,9 @@ impl Exec {
         if status.code().is_some() && !is_stopping {
             // Status 137 or 143 outside a shutdown counts as an attempt, because the message may be the cause, for
             // example by making a command run out of memory.
-            Verdict::Retry(reason)
+            ExecVerdict::Retry(reason)
         } else {
-            Verdict::Killed(reason)
+            ExecVerdict::Killed(reason)
         }
     }
 
@@ -260,10 +262,10 @@ impl Exec {
         &self,
         headers: &[Header],
         variables: &[(&str, String)],
-    ) -> io::Result<(Child, Group)> {
+    ) -> io::Result<(Child, GuardedProcessGroup)> {
         let mut command = Command::new("sh");
         command.arg("-c").arg(&self.command).kill_on_drop(true);
-        for name in &self.inherited {
+        for name in &self.inherited_header_variables {
             command.env_remove(name);
         }
         command.env_remove(TOKEN_VARIABLE);
@@ -286,13 +288,13 @@ impl Exec {
             .stderr(Stdio::piped())
             .process_group(0);
         let child = command.spawn()?;
-        let group = Group::of(child.id().expect("not waited for yet"), &self.guard)?;
+        let group = GuardedProcessGroup::of(child.id().expect("not waited for yet"), &self.guard)?;
         Ok((child, group))
     }
 
     /// Lets the background processes of a finished program keep running, and kills them after `time_max`. Kills them
     /// immediately if `BACKGROUND_MAX` earlier runs still have background processes.
-    fn leave_running(&self, mut group: Group, mut pipes: Pipes) {
+    fn leave_running(&self, mut group: GuardedProcessGroup, mut pipes: Pipes) {
         let Ok(permit) = Arc::clone(&self.background).try_acquire_owned() else {
             output::note(&format!(
                 "killing a program's background processes: {BACKGROUND_MAX} earlier runs still have processes running"
@@ -332,7 +334,7 @@ impl Exec {
 
 /// Writes the payload to the program and reads its output concurrently, until the program exits. Returns `None` as soon
 /// as the output exceeds the maximum payload size.
-async fn exit_of(
+async fn feed_and_wait(
     child: &mut Child,
     pipes: &mut Pipes,
     payload: &Bytes,
@@ -395,7 +397,7 @@ fn after_defer(line: &str) -> Option<&str> {
 /// Parses a request such as `defer 15m` on the first line of `output`, and returns the delay and the defer state, which
 /// is the rest of the output. Returns `None` if there is no `defer` line, and an error text if that line is malformed
 /// or misplaced.
-pub fn deferral(
+pub fn parse_deferral(
     output: &Bytes,
     last_error_line: &str,
 ) -> Result<Option<(Duration, Bytes)>, String> {
@@ -420,43 +422,50 @@ pub fn deferral(
     }
 }
 
-fn verdict(status: ExitStatus, filter: FilterStatus, output: Bytes, last_line: &str) -> Verdict {
+fn verdict(
+    status: ExitStatus,
+    filter: FilterStatus,
+    output: Bytes,
+    last_line: &str,
+) -> ExecVerdict {
     let reason = |what: &str| match last_line {
         "" => what.to_owned(),
         line => line.to_owned(),
     };
     match (status.code(), status.signal()) {
-        (Some(0), _) => Verdict::Done(output),
+        (Some(0), _) => ExecVerdict::Done(output),
         (Some(RETRY), _) => {
             let reason = reason("the program asked for another try (exit status 75)");
-            match deferral(&output, last_line) {
-                Ok(Some((after, state))) => Verdict::Defer {
+            match parse_deferral(&output, last_line) {
+                Ok(Some((after, state))) => ExecVerdict::Defer {
                     after,
                     state,
                     reason,
                 },
-                Ok(None) => Verdict::Retry(reason),
-                Err(cause) => Verdict::InvalidDefer(format!(
+                Ok(None) => ExecVerdict::Retry(reason),
+                Err(cause) => ExecVerdict::InvalidDefer(format!(
                     "invalid `defer` line, counted as a failed attempt: {cause}"
                 )),
             }
         }
-        (Some(REJECT), _) => Verdict::Reject(reason("the program rejected it (exit status 65)")),
-        (Some(code), _) if filter.0 == Some(code) => Verdict::Filter(reason(&format!(
+        (Some(REJECT), _) => {
+            ExecVerdict::Reject(reason("the program rejected it (exit status 65)"))
+        }
+        (Some(code), _) if filter.0 == Some(code) => ExecVerdict::Filter(reason(&format!(
             "the program filtered it (exit status {code})"
         ))),
-        (Some(UNAVAILABLE), _) => Verdict::Unavailable(reason("unavailable (exit status 69)")),
-        (Some(code @ (NOT_ALLOWED | NOT_FOUND)), _) => Verdict::Unavailable(format!(
+        (Some(UNAVAILABLE), _) => ExecVerdict::Unavailable(reason("unavailable (exit status 69)")),
+        (Some(code @ (NOT_EXECUTABLE | NOT_FOUND)), _) => ExecVerdict::Unavailable(format!(
             "the program could not be run (exit status {code}): {}",
             reason("no reason given")
         )),
         (Some(code), _) if KILLED.contains(&code) => {
-            Verdict::Killed(format!("the program was killed (exit status {code})"))
+            ExecVerdict::Killed(format!("the program was killed (exit status {code})"))
         }
         (Some(code), _) => {
-            Verdict::Retry(format!("exit status {code}: {}", reason("no reason given")))
+            ExecVerdict::Retry(format!("exit status {code}: {}", reason("no reason given")))
         }
-        (None, signal) => Verdict::Killed(format!(
+        (None, signal) => ExecVerdict::Killed(format!(
             "the program was ended by signal {}",
             signal.unwrap_or(0)
         )),
@@ -468,7 +477,7 @@ mod tests {
 
     use super::*;
 
-    async fn run(command: &str, payload: &str) -> Verdict {
+    async fn run(command: &str, payload: &str) -> ExecVerdict {
         let payload = Bytes::copy_from_slice(payload.as_bytes());
         Exec::new(command.to_owned(), Duration::ZERO)
             .run(&payload, &[], &[("ORDO_SEQUENCE", "17".to_owned())])
@@ -479,15 +488,15 @@ mod tests {
     async fn exit_status_0_is_done_with_what_was_written() {
         assert_eq!(
             run("tr a-z A-Z", "hello").await,
-            Verdict::Done("HELLO".into())
+            ExecVerdict::Done("HELLO".into())
         );
         assert_eq!(
             run("cat >/dev/null", "hello").await,
-            Verdict::Done(Bytes::new())
+            ExecVerdict::Done(Bytes::new())
         );
         assert_eq!(
             run("printf %s $ORDO_SEQUENCE", "").await,
-            Verdict::Done("17".into())
+            ExecVerdict::Done("17".into())
         );
     }
 
@@ -496,34 +505,34 @@ mod tests {
         let say = "echo one >&2; echo two >&2; echo >&2; exit";
         assert_eq!(
             run(&format!("{say} 75"), "").await,
-            Verdict::Retry("two".into())
+            ExecVerdict::Retry("two".into())
         );
         assert_eq!(
             run(&format!("{say} 65"), "").await,
-            Verdict::Reject("two".into())
+            ExecVerdict::Reject("two".into())
         );
         assert_eq!(
             run(&format!("{say} 77"), "").await,
-            Verdict::Filter("two".into())
+            ExecVerdict::Filter("two".into())
         );
         assert_eq!(
             run(&format!("{say} 69"), "").await,
-            Verdict::Unavailable("two".into())
+            ExecVerdict::Unavailable("two".into())
         );
         assert_eq!(
             run(&format!("{say} 3"), "").await,
-            Verdict::Retry("exit status 3: two".into())
+            ExecVerdict::Retry("exit status 3: two".into())
         );
         let silent = run("exit 65", "").await;
         assert_eq!(
             silent,
-            Verdict::Reject("the program rejected it (exit status 65)".into())
+            ExecVerdict::Reject("the program rejected it (exit status 65)".into())
         );
     }
 
     #[tokio::test]
     async fn another_try_may_name_its_time_and_leave_a_state() {
-        let defer = |after, state: &'static str| Verdict::Defer {
+        let defer = |after, state: &'static str| ExecVerdict::Defer {
             after: Duration::from_secs(after),
             state: state.into(),
             reason: "not shipped".into(),
@@ -546,14 +555,14 @@ mod tests {
         ] {
             let verdict = run(&say(wrong), "").await;
             assert!(
-                matches!(&verdict, Verdict::InvalidDefer(reason) if reason.contains(cause)),
+                matches!(&verdict, ExecVerdict::InvalidDefer(reason) if reason.contains(cause)),
                 "{verdict:?}"
             );
         }
         for other in ["", "try later"] {
             assert_eq!(
                 run(&say(other), "").await,
-                Verdict::Retry("not shipped".into()),
+                ExecVerdict::Retry("not shipped".into()),
                 "{other}"
             );
         }
@@ -563,16 +572,16 @@ mod tests {
     async fn the_exit_status_decides_while_a_background_process_keeps_the_pipes_open() {
         let payload = "x".repeat(1 << 20);
         let done = run("exec 3<&0; sleep 1000 <&3 & printf filed", &payload).await;
-        assert_eq!(done, Verdict::Done("filed".into()));
+        assert_eq!(done, ExecVerdict::Done("filed".into()));
         let rejected = run("sleep 1000 & echo no >&2; exit 65", "").await;
-        assert_eq!(rejected, Verdict::Reject("no".into()));
+        assert_eq!(rejected, ExecVerdict::Reject("no".into()));
     }
 
     #[tokio::test]
     async fn endless_output_is_rejected() {
         let verdict = run("cat /dev/zero", "").await;
         assert!(
-            matches!(&verdict, Verdict::Reject(reason) if reason.contains("wrote more")),
+            matches!(&verdict, ExecVerdict::Reject(reason) if reason.contains("wrote more")),
             "{verdict:?}"
         );
     }
@@ -584,14 +593,14 @@ mod tests {
         let exec = Exec::new(command.to_owned(), Duration::ZERO);
         let expected = r#"17 $x;hex:00;{"MSH-10":"17 $x","zero":"\u0000"};"#;
         let verdict = exec.run(&Bytes::new(), &headers, &[]).await;
-        assert_eq!(verdict, Verdict::Done(expected.into()));
+        assert_eq!(verdict, ExecVerdict::Done(expected.into()));
     }
 
     #[tokio::test]
     async fn a_program_that_is_killed_has_not_answered() {
         assert_eq!(
             run("kill -9 $$", "").await,
-            Verdict::Killed("the program was ended by signal 9".into())
+            ExecVerdict::Killed("the program was ended by signal 9".into())
         );
     }
 
@@ -601,10 +610,10 @@ mod tests {
             let reason = format!("the program was killed (exit status {status})");
             let exec = Exec::new(format!("exit {status}"), Duration::ZERO);
             let verdict = exec.run(&Bytes::new(), &[], &[]).await;
-            assert_eq!(verdict, Verdict::Retry(reason.clone()));
+            assert_eq!(verdict, ExecVerdict::Retry(reason.clone()));
             exec.begin_stopping();
             let verdict = exec.run(&Bytes::new(), &[], &[]).await;
-            assert_eq!(verdict, Verdict::Killed(reason));
+            assert_eq!(verdict, ExecVerdict::Killed(reason));
         };
         tokio::join!(check(137), check(143));
     }
@@ -615,7 +624,7 @@ mod tests {
         for command in ["exec /nonexistent/program", "/nonexistent/program", "/"] {
             let verdict = run(command, "").await;
             assert!(
-                matches!(&verdict, Verdict::Unavailable(reason) if reason.contains("could not be run")),
+                matches!(&verdict, ExecVerdict::Unavailable(reason) if reason.contains("could not be run")),
                 "{command}: {verdict:?}"
             );
         }
@@ -625,7 +634,7 @@ mod tests {
             .run(&Bytes::new(), &[], &[("X", "\0".to_owned())])
             .await;
         assert!(
-            matches!(&verdict, Verdict::Unavailable(reason) if reason.contains("could not be run")),
+            matches!(&verdict, ExecVerdict::Unavailable(reason) if reason.contains("could not be run")),
             "{verdict:?}"
         );
     }
@@ -640,7 +649,7 @@ mod tests {
         let verdict = exec.run(&Bytes::new(), &[], &[]).await;
         assert_eq!(
             verdict,
-            Verdict::Killed("the program was killed: it ran for longer than 0.3 s".into())
+            ExecVerdict::Killed("the program was killed: it ran for longer than 0.3 s".into())
         );
         let pids = std::fs::read_to_string(pids).unwrap();
         let is_gone = |pid: &str| {
@@ -658,8 +667,14 @@ mod tests {
     #[tokio::test]
     async fn a_program_may_ignore_a_large_input_and_write_a_large_output() {
         let payload = "x".repeat(1 << 20);
-        assert_eq!(run("exit 0", &payload).await, Verdict::Done(Bytes::new()));
-        assert_eq!(run("cat", &payload).await, Verdict::Done(payload.into()));
+        assert_eq!(
+            run("exit 0", &payload).await,
+            ExecVerdict::Done(Bytes::new())
+        );
+        assert_eq!(
+            run("cat", &payload).await,
+            ExecVerdict::Done(payload.into())
+        );
     }
 
     #[tokio::test]
@@ -669,6 +684,6 @@ mod tests {
             "",
         )
         .await;
-        assert_eq!(verdict, Verdict::Retry("line 5000".into()));
+        assert_eq!(verdict, ExecVerdict::Retry("line 5000".into()));
     }
 }

@@ -37,7 +37,7 @@ fn parse(text: &str) -> Result<String, String> {
 
 impl ExpectedInstance {
     /// Returns an admin client whose calls on `interface` are pinned to `--instance`, if that option was given.
-    pub fn on(&self, admin: &Admin, interface: &str) -> Admin {
+    pub fn pin_if_given(&self, admin: &Admin, interface: &str) -> Admin {
         match &self.instance {
             Some(instance) => admin.clone().for_instance(interface, instance),
             None => admin.clone(),
@@ -49,7 +49,7 @@ impl ExpectedInstance {
     /// that confirms the current instance.
     pub async fn pin(&self, admin: &Admin, interface: &str, dry_run: bool) -> Result<Admin> {
         if self.instance.is_some() {
-            return Ok(self.on(admin, interface));
+            return Ok(self.pin_if_given(admin, interface));
         }
         let current = instance::of(&admin.get_interface(interface).await?);
         if dry_run {

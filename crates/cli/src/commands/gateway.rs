@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ordo_client::{Cluster, ConnectError, Credentials};
-use ordo_gateway::config::{CredentialsConfig, Endpoint, GatewayConfig, ListenConfig, SendConfig};
+use ordo_gateway::config::{
+    CredentialsConfig, EndpointSecurity, GatewayConfig, ListenConfig, SendConfig,
+};
 use ordo_gateway::gateway::Gateway;
 use ordo_gateway::{refusals, stage_check};
 use serde_json::json;
@@ -134,7 +136,7 @@ async fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     text.extend(endpoints.iter().map(|endpoint| format!("\n  {endpoint}")));
     let mut guessed = Vec::new();
     for (index, table) in config.send.iter().enumerate() {
-        let keys = table.guessed();
+        let keys = table.guessed_keys();
         if !keys.is_empty() {
             text += &format!(
                 "\nnote: send[{index}] leaves these to guessing: {}",
@@ -148,7 +150,7 @@ async fn check(global: &Global, args: &CheckArgs) -> Result<()> {
             .iter()
             .map(|warning| format!("\nwarning: {warning}")),
     );
-    let row = |endpoint: &Endpoint| {
+    let row = |endpoint: &EndpointSecurity| {
         json!({
             "key": endpoint.key,
             "address": endpoint.address,
@@ -286,7 +288,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .await
         .context("starting the gateway")?;
     supervisor::ready();
-    signals.arrived().await;
+    signals.recv().await;
     supervisor::stopping();
     tracing::info!("shutting down after the messages in flight");
     tokio::select! {
@@ -294,7 +296,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             lost == 0,
             "late rejections that were not stored: {lost}; the log names their messages"
         ),
-        () = signals.arrived() => {}
+        () = signals.recv() => {}
     }
     Ok(())
 }

@@ -11,9 +11,9 @@ use ordo_operations::query::no_such_prefix;
 use ordo_operations::resume::PlanError;
 
 use crate::args::{self, Global};
-use crate::exit::{NotFound, UsageError};
+use crate::exit::{NotFoundError, UsageError};
 use crate::output::{self, Output};
-use crate::views::{HeldRow, is_of_key, shorten_receivers_ahead};
+use crate::views::{HeldRow, is_key_hold, shorten_receivers_ahead};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -151,7 +151,7 @@ async fn note_outages(admin: &Admin, prefix: &str) {
 pub fn plan_error(error: PlanError) -> Error {
     match error {
         PlanError::Call(error) => error.into(),
-        PlanError::NotFound(text) => NotFound(text).into(),
+        PlanError::NotFound(text) => NotFoundError(text).into(),
         PlanError::WrongKind(text) => UsageError(text).into(),
     }
 }
@@ -160,7 +160,7 @@ pub fn plan_error(error: PlanError) -> Error {
 fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
     let mut listed: HashMap<&str, u64> = HashMap::new();
     for hold in held {
-        *listed.entry(&hold.interface).or_default() += if is_of_key(hold) {
+        *listed.entry(&hold.interface).or_default() += if is_key_hold(hold) {
             // A key hold represents the failed message and the messages parked behind it.
             1 + hold.behind
         } else {

@@ -16,11 +16,11 @@ use anyhow::{Result, bail};
 use clap::builder::RangedU64ValueParser;
 use ordo_client::proto::{self, CreateInterfaceRequest, InterfaceConfig};
 use ordo_client::{Admin, Reason};
-use ordo_operations::changes::{self, Options, State};
+use ordo_operations::changes::{self, ChangePlanOptions, InterfaceRunState};
 use ordo_wire::limits::FIRST_SEQUENCE_MAX;
 use serde_json::json;
 
-use self::bulk::Selection;
+use self::bulk::InterfaceSelectionArgs;
 use self::export::Export;
 use self::first_sequences::SetFirstSequences;
 use self::hand_back::HandBack;
@@ -30,9 +30,9 @@ use self::settings::Settings;
 use self::update::Update;
 use crate::args::Global;
 use crate::commands::expected::ExpectedInstance;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{self, Output};
-use crate::views::{Account, Interface};
+use crate::views::{Interface, InterfaceReconciliation};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -52,16 +52,16 @@ pub enum Command {
     /// second run changes nothing. Needs feature level 4.
     SetFirstSequences(SetFirstSequences),
     /// Stop accepting messages and assigning work. Released messages are still delivered.
-    Pause(Selection),
+    Pause(InterfaceSelectionArgs),
     /// Resume a paused or draining interface.
-    Resume(Selection),
+    Resume(InterfaceSelectionArgs),
     /// End the restore hold, which a restore puts on the ingest and the delivery of every interface.
     ///
     /// End it for delivery once the consumers have reconnected and `ordo delivery received` has been run for receivers
     /// without a position, and for ingest once the senders are ready to resend. A pause or a drain stays as it is.
     Release(Release),
     /// Stop accepting messages, and finish processing and delivering those already accepted.
-    Drain(Selection),
+    Drain(InterfaceSelectionArgs),
     /// Move undelivered messages, as they were ingested and in order, to an interface that feeds the system that had them
     /// before. Use it to switch back while the workers are broken.
     ///
@@ -74,13 +74,13 @@ pub enum Command {
     ///
     /// The interface must be draining, drained and without dead letters. It then refuses new messages until
     /// `ordo interface switch-over`. This needs feature level 4.
-    SwitchBack(Selection),
+    SwitchBack(InterfaceSelectionArgs),
     /// Take over an interface that was switched back: it accepts messages again, and every destination gets an operator
     /// hold.
     ///
     /// The hold's reason is that of --why. Run `ordo delivery resume --reason` once the other system has delivered its last
     /// message.
-    SwitchOver(Selection),
+    SwitchOver(InterfaceSelectionArgs),
     /// Delete an interface that is drained and has no dead letters. Its name can then be reused.
     Delete(Delete),
     /// Count the retained sequences by outcome for each destination, and verify that none is missing.
@@ -138,9 +138,10 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let interface = admin.get_interface(&show.name).await?;
             output.card(&Interface::from(interface))
         }
-        Command::AuditTrail(Name { name }) => {
-            super::audit::tell(output, &[Account::of(&admin, &name).await?])
-        }
+        Command::AuditTrail(Name { name }) => super::audit::print_accounts(
+            output,
+            &[InterfaceReconciliation::fetch(&admin, &name).await?],
+        ),
         Command::Repair(repair) => {
             let interface = admin.repair_interface(&repair.name).await?;
             output.card(&Interface::from(interface))
@@ -150,9 +151,15 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::HandBack(hand_back) => hand_back.run(global, &admin, output).await,
         Command::Release(release) => release.run(&admin, output).await,
         Command::Export(export) => export.run(&admin).await,
-        Command::Pause(selection) => set_state(&admin, output, &selection, State::Paused).await,
-        Command::Resume(selection) => set_state(&admin, output, &selection, State::Open).await,
-        Command::Drain(selection) => set_state(&admin, output, &selection, State::Draining).await,
+        Command::Pause(selection) => {
+            set_state(&admin, output, &selection, InterfaceRunState::Paused).await
+        }
+        Command::Resume(selection) => {
+            set_state(&admin, output, &selection, InterfaceRunState::Open).await
+        }
+        Command::Drain(selection) => {
+            set_state(&admin, output, &selection, InterfaceRunState::Draining).await
+        }
         Command::SwitchBack(selection) => selection.switch(&admin, output, true).await,
         Command::SwitchOver(selection) => selection.switch(&admin, output, false).await,
         Command::Delete(Delete {
@@ -166,7 +173,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 let text = format!(
                     "{name:?} still accepts messages; run `ordo interface drain {name}` first, or add --discard"
                 );
-                bail!(Conflict(text));
+                bail!(ConflictError(text));
             }
             admin.delete_interface(&name, discard).await?;
             let undelivered = changes::undelivered(&interface);
@@ -191,7 +198,7 @@ fn check_resumable(interface: &proto::Interface) -> Result<()> {
     if interface.forwarding {
         let name = &interface.name;
         let why = changes::STAYS_SWITCHED_BACK;
-        bail!(Conflict(format!("cannot resume {name:?}: {why}")));
+        bail!(ConflictError(format!("cannot resume {name:?}: {why}")));
     }
     Ok(())
 }
@@ -199,8 +206,8 @@ fn check_resumable(interface: &proto::Interface) -> Result<()> {
 async fn set_state(
     admin: &Admin,
     output: Output,
-    selection: &Selection,
-    state: State,
+    selection: &InterfaceSelectionArgs,
+    state: InterfaceRunState,
 ) -> Result<()> {
     if let Some(name) = selection.single() {
         let admin = selection.expected.pin(admin, name, false).await?;
@@ -211,13 +218,13 @@ async fn set_state(
         Ok(())
     };
     selection
-        .edit(admin, output, &Options::default(), edit)
+        .edit(admin, output, &ChangePlanOptions::default(), edit)
         .await
 }
 
-async fn with_state(admin: &Admin, name: &str, state: State) -> Result<Interface> {
+async fn with_state(admin: &Admin, name: &str, state: InterfaceRunState) -> Result<Interface> {
     let current = admin.get_interface(name).await?;
-    if state == State::Open {
+    if state == InterfaceRunState::Open {
         check_resumable(&current)?;
     }
     let before = current.config.clone().unwrap_or_default();
@@ -234,10 +241,10 @@ async fn with_state(admin: &Admin, name: &str, state: State) -> Result<Interface
     };
     let updated = admin.update_interface_from(&before, request).await?;
     match state {
-        State::Paused if before.draining => {
+        InterfaceRunState::Paused if before.draining => {
             output::note("note: the interface is now paused and no longer draining")
         }
-        State::Draining if before.paused => {
+        InterfaceRunState::Draining if before.paused => {
             output::note("note: the interface is now draining and no longer paused")
         }
         _ => {}
@@ -276,7 +283,7 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         }
         created => created?,
     };
-    create.settings.note_limits(&given);
+    create.settings.note_ineffective_options(&given);
     if !create.settings.safe && changes::lacks_preset(&given) {
         advise_preset(&format!(
             "run `ordo interface update {} --safe`",

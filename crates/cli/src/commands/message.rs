@@ -19,7 +19,7 @@ use ordo_operations::search::MessageContents;
 
 use super::needs_reader;
 use crate::args::{self, Global};
-use crate::exit::{NotFound, UsageError};
+use crate::exit::{NotFoundError, UsageError};
 use crate::output::{self, Output};
 use crate::values;
 use crate::views::{HistoryRow, Message, MessageRow};
@@ -55,7 +55,7 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
-struct Scope {
+struct MessageScopeArgs {
     /// The interface's name.
     #[arg(value_parser = crate::args::not_blank)]
     interface: Option<String>,
@@ -178,7 +178,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             search::run(&admin, output, find.search()?).await
         }
         Command::Find(find) => {
-            let (messages, more) = found(&admin, find.request()).await?;
+            let (messages, more) = find_messages(&admin, find.request()).await?;
             let rows: Vec<_> = messages.into_iter().map(MessageRow).collect();
             output.rows(&rows, "no matching messages")?;
             if let Some(after) = more {
@@ -194,7 +194,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 limit: 1_000,
                 ..FindMessagesRequest::default()
             };
-            let (messages, more) = found(&admin, request).await?;
+            let (messages, more) = find_messages(&admin, request).await?;
             output.rows(&HistoryRow::of(messages), "its history is no longer kept")?;
             let outcome = Message::from(message).outcome.text;
             if !outcome.is_empty() && !output.is_json() {
@@ -211,7 +211,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 /// Pages through `FindMessages` until `request.limit` messages are found or none remain. Several calls may be needed,
 /// because few of the messages that a node scans in one call may fall in the time range. If more messages remain, also
 /// returns the sequence after which to continue.
-pub async fn found(
+pub async fn find_messages(
     admin: &Admin,
     mut request: FindMessagesRequest,
 ) -> Result<(Vec<Message>, Option<u64>)> {
@@ -254,7 +254,7 @@ impl Read {
             )
             .await?
             .ok_or_else(|| {
-                crate::exit::NotFound(
+                crate::exit::NotFoundError(
                     "a record has expired, so the newest version is unknown".to_owned(),
                 )
             })?;
@@ -300,7 +300,7 @@ impl Read {
         let results = admin.get_message(&self.interface, selector).await?.results;
         let kept = results.into_iter().filter(|result| result.reply_bytes > 0);
         match &kept.map(|result| result.destination).collect::<Vec<_>>()[..] {
-            [] => bail!(NotFound(format!(
+            [] => bail!(NotFoundError(format!(
                 "{} #{}: no reply is kept",
                 self.interface, self.sequence
             ))),
@@ -316,17 +316,17 @@ impl Read {
 impl Find {
     /// Returns true if the query needs the `SearchMessages` RPC, added in version 0.2, and not `FindMessages`.
     fn is_search(&self) -> bool {
-        self.is_across() || self.text.is_some() || self.cursor.is_some()
+        self.spans_many_interfaces() || self.text.is_some() || self.cursor.is_some()
     }
 
-    fn is_across(&self) -> bool {
+    fn spans_many_interfaces(&self) -> bool {
         self.all || self.prefix.is_some()
     }
 
     fn search(mut self) -> Result<SearchMessagesRequest> {
         // With `--prefix` or `--all` there is no interface argument, so clap has parsed the search text into
         // `interface`.
-        let text = if self.is_across() {
+        let text = if self.spans_many_interfaces() {
             self.interface.take()
         } else {
             self.text.take()

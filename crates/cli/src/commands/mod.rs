@@ -55,7 +55,7 @@ pub mod work;
 
 /// How long a command waits for a response before printing the reason for the delay. Also the timeout of the call that
 /// looks up the reason.
-const PATIENCE: Duration = Duration::from_secs(3);
+const EXPLAIN_WAIT_AFTER: Duration = Duration::from_secs(3);
 
 /// Returns the time since the Unix epoch, by this machine's clock.
 fn now() -> Duration {
@@ -83,7 +83,13 @@ fn is_refused_handshake(error: &CallError) -> bool {
 /// has `prefix`, or one of `stages` exists on no such interface. The command keeps waiting, because any of these may
 /// change. The future resolves only if the TLS handshake is refused.
 async fn explain_futile_wait(cluster: &Cluster, prefix: String, stages: Vec<String>) -> CallError {
-    match missing(&cluster.admin().timeout(PATIENCE), &prefix, stages).await {
+    match describe_missing(
+        &cluster.admin().timeout(EXPLAIN_WAIT_AFTER),
+        &prefix,
+        stages,
+    )
+    .await
+    {
         Ok(None) => {}
         Ok(Some(missing)) => output::note(&format!("waiting: {missing}")),
         Err(error) if is_refused_handshake(&error) => return error,
@@ -96,7 +102,7 @@ async fn explain_futile_wait(cluster: &Cluster, prefix: String, stages: Vec<Stri
 
 /// Describes what does not exist yet: any interface with `prefix`, or some of `stages` on those interfaces. Returns
 /// `None` if nothing is missing.
-async fn missing(
+async fn describe_missing(
     admin: &Admin,
     prefix: &str,
     mut stages: Vec<String>,

@@ -5,8 +5,8 @@ use std::path::Path;
 use anyhow::Result;
 use ordo_client::Admin;
 use ordo_client::proto::Interface;
-use ordo_operations::names::Names;
-use ordo_operations::resume::selected;
+use ordo_operations::names::InterfaceNameSet;
+use ordo_operations::resume::fetch_interfaces;
 
 use super::held::plan_error;
 use crate::input;
@@ -19,12 +19,12 @@ pub struct NamesFrom {
     /// of sqlplus, sqlcmd or psql, has them in the column headed `interface` or `name`, or without a header in the first.
     /// An unknown name is an error, and nothing is changed.
     #[arg(long, value_name = "FILE", value_parser = read, conflicts_with = "prefix")]
-    pub names_from: Option<Names>,
+    pub names_from: Option<InterfaceNameSet>,
 }
 
-fn read(path: &str) -> Result<Names, String> {
+fn read(path: &str) -> Result<InterfaceNameSet, String> {
     let bytes = input::payload(Path::new(path)).map_err(|error| format!("{error:#}"))?;
-    Names::read(&bytes).map_err(|errors| errors.to_string())
+    InterfaceNameSet::read(&bytes).map_err(|errors| errors.to_string())
 }
 
 impl NamesFrom {
@@ -34,8 +34,12 @@ impl NamesFrom {
 
     /// Fetches the interfaces named by `--names-from` if given, otherwise those with `prefix` if given, and otherwise
     /// all interfaces.
-    pub async fn or_prefix(&self, admin: &Admin, prefix: Option<&str>) -> Result<Vec<Interface>> {
-        let found = selected(admin, prefix.unwrap_or_default(), self.names_from.as_ref());
+    pub async fn fetch_interfaces(
+        &self,
+        admin: &Admin,
+        prefix: Option<&str>,
+    ) -> Result<Vec<Interface>> {
+        let found = fetch_interfaces(admin, prefix.unwrap_or_default(), self.names_from.as_ref());
         found.await.map_err(plan_error)
     }
 

@@ -15,7 +15,7 @@ use ordo_client::{Orders, Uuid};
 use serde_json::json;
 
 use crate::args::{self, Global};
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::input;
 use crate::output::Output;
 use crate::values;
@@ -32,7 +32,7 @@ pub enum Command {
     /// Delete an unfinished multipart order and its items.
     Abandon(Abandon),
     /// List a multipart order's items.
-    Items(Which),
+    Items(OrderIdArgs),
     /// List an interface's unfinished multipart orders.
     List(List),
     /// Split a finished multipart order's payload, read from standard input, into its items.
@@ -40,7 +40,7 @@ pub enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Which {
+pub struct OrderIdArgs {
     /// The interface's name.
     interface: String,
     /// The order's id (a UUID), which becomes the message id.
@@ -50,7 +50,7 @@ pub struct Which {
 #[derive(Debug, clap::Args)]
 pub struct Begin {
     #[command(flatten)]
-    which: Which,
+    which: OrderIdArgs,
     /// Time allowed to finish the order, such as 2h. After that it expires and waits for an operator. Default: 24h;
     /// maximum: 30d.
     #[arg(long, value_name = "TIME", value_parser = within)]
@@ -63,7 +63,7 @@ pub struct Begin {
 #[derive(Debug, clap::Args)]
 pub struct Add {
     #[command(flatten)]
-    which: Which,
+    which: OrderIdArgs,
     /// Items to add: each item's key and the file that contains its payload (- for standard input).
     #[arg(required = true, value_name = "KEY=FILE", value_parser = item)]
     items: Vec<(String, PathBuf)>,
@@ -72,7 +72,7 @@ pub struct Add {
 #[derive(Debug, clap::Args)]
 pub struct Finish {
     #[command(flatten)]
-    which: Which,
+    which: OrderIdArgs,
     /// Expected number of items. The command fails if the order has a different number.
     #[arg(long)]
     items: u64,
@@ -87,7 +87,7 @@ pub struct Finish {
 #[derive(Debug, clap::Args)]
 pub struct Abandon {
     #[command(flatten)]
-    which: Which,
+    which: OrderIdArgs,
     /// Abandon the order even though it has expired.
     #[arg(long)]
     expired: bool,
@@ -130,7 +130,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 ttl_ms: u64::try_from(within).unwrap_or(u64::MAX),
                 key: args.key.unwrap_or_default(),
             };
-            tell(output, orders.begin(request).await?.state)
+            print_progress(output, orders.begin(request).await?.state)
         }
         Command::Add(args) => {
             let items = args.items.into_iter().map(|(key, file)| {
@@ -142,7 +142,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 order_id: id(args.which.order),
                 items: items.collect::<Result<_>>()?,
             };
-            tell(output, orders.add(request).await?.state)
+            print_progress(output, orders.add(request).await?.state)
         }
         Command::Finish(args) => {
             let request = FinishOrderRequest {
@@ -165,7 +165,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             };
             let sequence = orders.abandon(request).await?.sequence;
             if sequence > 0 {
-                bail!(Conflict(format!(
+                bail!(ConflictError(format!(
                     "the order was already accepted as sequence {sequence}; use `ordo cancel` to cancel the message"
                 )));
             }
@@ -186,7 +186,7 @@ fn id(order: Uuid) -> Bytes {
 
 /// Prints a multipart order's progress: the number of items and bytes, or the sequence if the order is already
 /// finished.
-fn tell(output: Output, state: Option<OrderState>) -> Result<()> {
+fn print_progress(output: Output, state: Option<OrderState>) -> Result<()> {
     let state = state.unwrap_or_default();
     let sentence = match state.sequence {
         0 => format!(
@@ -203,7 +203,7 @@ fn tell(output: Output, state: Option<OrderState>) -> Result<()> {
     output.done(&sentence, &object)
 }
 
-async fn items(orders: &Orders, output: Output, which: Which) -> Result<()> {
+async fn items(orders: &Orders, output: Output, which: OrderIdArgs) -> Result<()> {
     let mut rows: Vec<ItemRow> = Vec::new();
     loop {
         let request = ListItemsRequest {
@@ -215,7 +215,7 @@ async fn items(orders: &Orders, output: Output, which: Which) -> Result<()> {
         let page = orders.items(request).await?;
         let sequence = page.state.unwrap_or_default().sequence;
         if sequence > 0 {
-            return tell(output, page.state);
+            return print_progress(output, page.state);
         }
         rows.extend(page.items.into_iter().map(ItemRow::from));
         if !page.more {

@@ -15,7 +15,7 @@ use ordo_wire::units::counted;
 use serde_json::json;
 
 use super::expected::ExpectedPlan;
-use crate::exit::{Conflict, NotFound};
+use crate::exit::{ConflictError, NotFoundError};
 use crate::output::{self, Output};
 
 /// Maximum number of plan steps in text output. JSON output has all steps.
@@ -79,7 +79,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
                 "some originals are not kept (settings: keep_payload, keep_original), so nothing was sent; to go on without them, confirm a dry run"
             }
         };
-        bail!(NotFound(text.to_owned()));
+        bail!(NotFoundError(text.to_owned()));
     }
     let is_new_form = kind == RepairKind::Redrive
         || kind == RepairKind::Reprocess && plan.repair.edit.is_some()
@@ -96,7 +96,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         // Refuse a risky redrive that was not confirmed. `ordo resend` must proceed for the sake of existing scripts,
         // but no script relies on this form.
         warn(&plan.risks());
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "nothing was sent; to accept this, repeat the command with --plan-id {}",
             plan.id
         )));
@@ -161,11 +161,11 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
         loop {
             tokio::select! {
                 result = &mut work => break result,
-                () = signals.arrived() => {
+                () = signals.recv() => {
                     if is_interrupted.replace(true) {
                         return Err(anyhow!("interrupted, and some messages may have been sent; to continue, {to_continue}"));
                     }
-                    signals.settled().await;
+                    signals.wait_for_debounce().await;
                     output::note("interrupted: completing the interfaces that are begun; interrupt again to stop at once");
                 }
             }

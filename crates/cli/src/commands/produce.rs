@@ -23,13 +23,13 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use self::item::Item;
-use self::progress::Progress;
-use self::source::Source;
-use super::PATIENCE;
+use self::item::InputItem;
+use self::progress::ProduceProgress;
+use self::source::InputSource;
+use super::EXPLAIN_WAIT_AFTER;
 use super::shutdown::Signals;
 use crate::args::{self, Global};
-use crate::exit::{DoneInPart, Exit};
+use crate::exit::{Exit, PartialFailureError};
 use crate::output::{self, Output};
 use crate::values;
 
@@ -40,7 +40,7 @@ const INPUT_PAUSE: Duration = Duration::from_millis(100);
 
 /// UUID v5 namespace for message ids that are derived from the interface, the producer name and the message's number,
 /// so that a rerun with the same input gets the same ids.
-const NUMBERED: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2);
+const NUMBERED_ID_NAMESPACE: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -90,7 +90,7 @@ pub struct Args {
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let mut signals = Signals::new()?;
-    let source = Source::open(&args)?;
+    let source = InputSource::open(&args)?;
     let total = source.count();
     let cluster = global.connect()?;
     let on_refusal = if args.no_wait {
@@ -106,10 +106,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .give_up_after(global.call_timeout())
         .on_refusal(on_refusal)
         .start()?;
-    let mut run = Run {
+    let mut run = ProduceRun {
         output: Output::new(global.output),
         bar: bar(total),
-        admin: cluster.admin().timeout(PATIENCE),
+        admin: cluster.admin().timeout(EXPLAIN_WAIT_AFTER),
         interface: args.interface.clone(),
         // Send one message at a time, so that no later message can overtake a refused one.
         unanswered_max: if args.no_wait || args.stop_on_refusal {
@@ -118,7 +118,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             UNANSWERED_MAX
         },
         waiting: VecDeque::new(),
-        progress: Progress::new(cluster.admin().timeout(global.call_timeout()), &args),
+        progress: ProduceProgress::new(cluster.admin().timeout(global.call_timeout()), &args),
         is_numbered: !args.producer.is_empty(),
         summary: Summary::default(),
         worst: None,
@@ -128,14 +128,14 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         if relies_on_ids {
             id_retention::warn_of_old_files(&run.admin, &args.interface, source.files()).await;
         }
-        run.progress.ask_cluster(&args).await?;
-        run.pump(source.read(args.raw), &producer, &args).await
+        run.progress.load_producer_state(&args).await?;
+        run.send_all(source.read(args.raw), &producer, &args).await
     };
     tokio::select! {
         sent = sending => sent?,
-        () = signals.arrived() => {
+        () = signals.recv() => {
             // Ignore errors and the timeout: messages that remain unanswered are reported below.
-            let _ = timeout(PATIENCE, run.settle(0)).await;
+            let _ = timeout(EXPLAIN_WAIT_AFTER, run.await_responses(0)).await;
             run.bar.finish_and_clear();
             let unanswered = run.waiting.front().map(|first| (first.label.as_str(), run.waiting.len()));
             bail!("interrupted: {}", run.progress.where_to_continue(unanswered));
@@ -151,14 +151,14 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 }
 
 // The state of one run of `ordo produce`.
-struct Run {
+struct ProduceRun {
     output: Output,
     bar: ProgressBar,
     admin: Admin,
     interface: String,
     unanswered_max: usize,
-    waiting: VecDeque<Waiting>,
-    progress: Progress,
+    waiting: VecDeque<UnansweredInput>,
+    progress: ProduceProgress,
     /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
     /// alone, as for HL7 files, works only for a limited time.
     is_numbered: bool,
@@ -168,7 +168,7 @@ struct Run {
 }
 
 // A message that was sent and awaits its response. `number` is its 1-based position among the input's messages.
-struct Waiting {
+struct UnansweredInput {
     number: u64,
     label: String,
     message_id: Uuid,
@@ -203,23 +203,23 @@ struct Line<'a> {
     error: Option<&'a str>,
 }
 
-impl Run {
+impl ProduceRun {
     /// Sends every input item, and waits for all responses.
-    async fn pump(
+    async fn send_all(
         &mut self,
-        mut items: mpsc::Receiver<Result<Item>>,
+        mut items: mpsc::Receiver<Result<InputItem>>,
         producer: &Producer,
         args: &Args,
     ) -> Result<()> {
         let mut number = 0;
         let is_numbered = !args.producer.is_empty();
-        while self.progress.stop.is_none()
+        while self.progress.stop_reason.is_none()
             && let Some(item) = self.next(&mut items).await?
         {
-            let Item { label, message } = match item {
+            let InputItem { label, message } = match item {
                 Ok(item) => item,
                 Err(error) => {
-                    self.settle(0).await?;
+                    self.await_responses(0).await?;
                     let accepted = self.summary.accepted;
                     return Err(error.context(format!(
                         "stopped reading after {accepted} accepted messages"
@@ -229,27 +229,27 @@ impl Run {
             let (message_id, payload) = match message {
                 Ok(message) => message,
                 Err(text) => {
-                    self.refused(&label, None, &text)?;
+                    self.record_refusal(&label, None, &text)?;
                     self.worst.get_or_insert_with(|| anyhow!("{label}: {text}"));
-                    self.progress.refused(&label);
+                    self.progress.handle_refusal(&label);
                     continue;
                 }
             };
             number += 1;
             let is_first_unused = self.progress.is_first_unused(number);
             if is_first_unused {
-                self.settle(0).await?;
+                self.await_responses(0).await?;
             }
             self.progress
                 .check_doubtful(&self.interface, is_first_unused)
                 .await?;
-            if self.progress.stop.is_some() {
+            if self.progress.stop_reason.is_some() {
                 break;
             }
             let new_id = || {
                 let name = format!("{}/{}/{number}", self.interface, args.producer);
                 if is_numbered {
-                    Uuid::new_v5(&NUMBERED, name.as_bytes())
+                    Uuid::new_v5(&NUMBERED_ID_NAMESPACE, name.as_bytes())
                 } else {
                     Uuid::new_v4()
                 }
@@ -272,19 +272,19 @@ impl Run {
             }
             self.send(producer, label, number, message).await?;
         }
-        self.settle(0).await
+        self.await_responses(0).await
     }
 
     /// Returns the next input item. If the input stalls, first awaits the messages in flight, so that their refusals
     /// and delays are reported promptly.
     async fn next(
         &mut self,
-        items: &mut mpsc::Receiver<Result<Item>>,
-    ) -> Result<Option<Result<Item>>> {
+        items: &mut mpsc::Receiver<Result<InputItem>>,
+    ) -> Result<Option<Result<InputItem>>> {
         if let Ok(item) = timeout(INPUT_PAUSE, items.recv()).await {
             return Ok(item);
         }
-        self.settle(0).await?;
+        self.await_responses(0).await?;
         Ok(items.recv().await)
     }
 
@@ -316,45 +316,46 @@ impl Run {
         let queued = producer.enqueue(&self.interface, message).await;
         self.progress.last_sent.clone_from(&label);
         match queued {
-            Ok(receipt) => self.waiting.push_back(Waiting {
+            Ok(receipt) => self.waiting.push_back(UnansweredInput {
                 number,
                 label,
                 message_id,
                 receipt,
             }),
             Err(error) => {
-                self.progress.refused(&label);
-                self.failed(&label, Some(message_id), error)?;
+                self.progress.handle_refusal(&label);
+                self.record_send_error(&label, Some(message_id), error)?;
             }
         }
-        self.settle(self.unanswered_max).await
+        self.await_responses(self.unanswered_max).await
     }
 
     /// Processes responses, oldest first, until at most `unanswered` messages remain in flight.
-    async fn settle(&mut self, unanswered: usize) -> Result<()> {
+    async fn await_responses(&mut self, unanswered: usize) -> Result<()> {
         while self.waiting.len() > unanswered {
             // Keep the message in the queue until the outcome is known, so that an interrupt reports the message as
             // unanswered.
-            let answer = match timeout(PATIENCE, self.waiting[0].receipt.with_original()).await {
-                Ok(answer) => answer,
-                Err(_) => {
-                    self.explain_wait(&self.waiting[0].label).await;
-                    self.waiting[0].receipt.with_original().await
-                }
-            };
+            let answer =
+                match timeout(EXPLAIN_WAIT_AFTER, self.waiting[0].receipt.with_original()).await {
+                    Ok(answer) => answer,
+                    Err(_) => {
+                        self.explain_wait(&self.waiting[0].label).await;
+                        self.waiting[0].receipt.with_original().await
+                    }
+                };
             let first = &self.waiting[0];
-            let Waiting {
+            let UnansweredInput {
                 number, message_id, ..
             } = *first;
             let label = first.label.clone();
             match answer {
                 Ok((accepted, original)) => {
-                    self.accepted(&label, message_id, accepted, original)?
+                    self.record_accepted(&label, message_id, accepted, original)?
                 }
                 Err(error) => {
                     self.progress
-                        .answered_with(&label, number, message_id, &error);
-                    self.failed(&label, Some(message_id), error)?;
+                        .handle_send_error(&label, number, message_id, &error);
+                    self.record_send_error(&label, Some(message_id), error)?;
                 }
             }
             self.waiting.pop_front();
@@ -365,7 +366,7 @@ impl Run {
     /// Prints why the message with this `label` has not been accepted yet.
     async fn explain_wait(&self, label: &str) {
         let why = match self.admin.get_interface(&self.interface).await {
-            Ok(interface) => wait_of(&interface),
+            Ok(interface) => describe_wait(&interface),
             Err(error) => error.to_string(),
         };
         let name = &self.interface;
@@ -376,7 +377,7 @@ impl Run {
         });
     }
 
-    fn accepted(
+    fn record_accepted(
         &mut self,
         label: &str,
         message_id: Uuid,
@@ -434,8 +435,13 @@ impl Run {
         })
     }
 
-    fn failed(&mut self, label: &str, message_id: Option<Uuid>, error: SendError) -> Result<()> {
-        self.refused(label, message_id, &error.to_string())?;
+    fn record_send_error(
+        &mut self,
+        label: &str,
+        message_id: Option<Uuid>,
+        error: SendError,
+    ) -> Result<()> {
+        self.record_refusal(label, message_id, &error.to_string())?;
         let accepted = self.summary.accepted;
         let may_be_there = accepted > 0 || matches!(error, SendError::OutcomeUnknown(_));
         let is_used = matches!(&error, SendError::Refused(refusal) if refusal.reason == Reason::ProducerSequenceUsed);
@@ -459,7 +465,7 @@ impl Run {
                 self.interface
             );
             return Err(if may_be_there && !self.is_numbered && !is_denied {
-                anyhow::Error::from(DoneInPart {
+                anyhow::Error::from(PartialFailureError {
                     text,
                     source: error,
                 })
@@ -473,7 +479,7 @@ impl Run {
         Ok(())
     }
 
-    fn refused(&mut self, label: &str, message_id: Option<Uuid>, text: &str) -> Result<()> {
+    fn record_refusal(&mut self, label: &str, message_id: Option<Uuid>, text: &str) -> Result<()> {
         self.summary.refused += 1;
         self.bar.inc(1);
         if self.output.is_json() {
@@ -517,7 +523,7 @@ impl Run {
             }
             printed = output::line(&text);
         }
-        let what = match self.progress.stop {
+        let what = match self.progress.stop_reason {
             Some(why) => format!("{why}; main error"),
             None => format!("{refused} not accepted; main error"),
         };
@@ -529,7 +535,7 @@ impl Run {
 }
 
 /// Describes why the interface currently accepts no messages.
-fn wait_of(interface: &proto::Interface) -> String {
+fn describe_wait(interface: &proto::Interface) -> String {
     let config = interface.config.clone().unwrap_or_default();
     let last = interface.last_sequence;
     let watermark = interface.watermark;
@@ -580,7 +586,7 @@ mod tests {
     #[test]
     fn what_a_message_waits_for_is_what_its_interface_lacks() {
         let wait = |paused, draining, backlog| {
-            wait_of(&proto::Interface {
+            describe_wait(&proto::Interface {
                 config: Some(proto::InterfaceConfig {
                     paused,
                     draining,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ordo_client::Admin;
-use ordo_operations::browse::Filter;
+use ordo_operations::browse::MessageListFilter;
 use ordo_operations::command::{about, option};
 use ordo_operations::instance;
 use ordo_operations::repairs::{ABANDONED, OpenRepairs};
@@ -15,21 +15,21 @@ use tokio::time::{Instant, sleep};
 use super::expected::ExpectedPlan;
 use super::planned;
 use crate::args::{self, Global};
-use crate::exit::{Conflict, NotFound};
+use crate::exit::{ConflictError, NotFoundError};
 use crate::output::{self, Output};
 use crate::values;
 
 /// Maximum number of differences between a repair's result and its preview to list in text output.
 const SHOWN_MAX: usize = 100;
 /// Polling interval of `ordo repair show --wait`.
-const POLL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Show the repairs that are unfinished, unchecked or different from their previews. Exits with 4 if there are any.
     Show {
         #[command(flatten)]
-        scope: Scope,
+        scope: RepairScopeArgs,
         /// First wait at most this long, such as 10m, until no repair awaits its check.
         #[arg(long, value_name = "TIME", value_parser = values::span)]
         wait: Option<Duration>,
@@ -37,7 +37,7 @@ pub enum Command {
     /// Reprocess the messages that differ, and repeat the later ones of their keys.
     Again {
         #[command(flatten)]
-        scope: Scope,
+        scope: RepairScopeArgs,
         /// Also let the stages choose this destination, besides those that have differences. Repeat it for several.
         #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
         destination: Vec<String>,
@@ -50,7 +50,7 @@ pub enum Command {
     /// Accept the differences that `ordo repair show` has listed. The repair then no longer holds their destinations.
     Accept {
         #[command(flatten)]
-        scope: Scope,
+        scope: RepairScopeArgs,
         /// The id that `ordo repair show` has printed for the same interfaces. If the differences have changed since, the
         /// command fails with status 4.
         #[arg(long, value_name = "ID", value_parser = args::not_blank)]
@@ -59,7 +59,7 @@ pub enum Command {
     /// Give up what is left of an unfinished repair. To continue it instead, use `ordo resend --finish`.
     Abandon {
         #[command(flatten)]
-        scope: Scope,
+        scope: RepairScopeArgs,
         /// The repair's id, as `ordo repair show` prints it.
         #[arg(long, value_name = "ID", value_parser = args::not_blank)]
         id: String,
@@ -67,7 +67,7 @@ pub enum Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Scope {
+pub struct RepairScopeArgs {
     /// The interface's name. Default: all interfaces.
     #[arg(value_parser = args::not_blank)]
     pub interface: Option<String>,
@@ -76,12 +76,12 @@ pub struct Scope {
     pub prefix: Option<String>,
 }
 
-impl Scope {
-    fn filter(&self) -> Filter {
-        Filter {
+impl RepairScopeArgs {
+    fn filter(&self) -> MessageListFilter {
+        MessageListFilter {
             interface: self.interface.clone().unwrap_or_default(),
             prefix: self.prefix.clone().unwrap_or_default(),
-            ..Filter::default()
+            ..MessageListFilter::default()
         }
     }
 
@@ -109,7 +109,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Show { wait, .. } => {
             let began = Instant::now();
             while open.unchecked() > 0 && wait.is_some_and(|wait| began.elapsed() < wait) {
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
                 open = OpenRepairs::read(&admin, &filter).await?;
             }
             if open.interfaces.is_empty() {
@@ -125,7 +125,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             }
             // Ignore any print error: a closed pipe counts as success and would hide the exit status.
             let _ = output.done(&lines(&open, scope).join("\n"), &open);
-            bail!(Conflict(format!(
+            bail!(ConflictError(format!(
                 "a repair is open on {}",
                 counted(open.interfaces.len() as u64, "interface")
             )))
@@ -137,7 +137,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             ..
         } => {
             let plan = open
-                .again(&admin, &filter, destination.clone(), plan.id())
+                .plan_reprocessing(&admin, &filter, destination.clone(), plan.id())
                 .await?;
             if open.unchecked() > 0 {
                 output::note(&format!(
@@ -155,12 +155,12 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Accept { plan_id, .. } => {
             if open.interfaces.is_empty() {
-                bail!(NotFound("no repair is open".to_owned()));
+                bail!(NotFoundError("no repair is open".to_owned()));
             }
             if instance::check_plan(Some(plan_id), &open.plan_id).is_err()
                 || open.difference_count() == 0
             {
-                bail!(Conflict(format!(
+                bail!(ConflictError(format!(
                     "the differences are not those of this --plan-id, so none was accepted; see `{}`",
                     scope.command("repair show", "")
                 )));
@@ -179,7 +179,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Abandon { id, .. } => {
             let interfaces = open.abandon(&admin, id).await?;
             if interfaces == 0 {
-                bail!(NotFound(format!(
+                bail!(NotFoundError(format!(
                     "no selected interface has the unfinished repair {id:?}"
                 )));
             }
@@ -194,7 +194,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 
 /// Prints the open repairs if any of them still holds a destination. Called after `ordo delivery resume`, to explain
 /// why delivery stays stopped. Errors are ignored, because older nodes do not support the query.
-pub async fn note_holds(admin: &Admin, scope: &Scope) {
+pub async fn note_holds(admin: &Admin, scope: &RepairScopeArgs) {
     if let Ok(open) = OpenRepairs::read(admin, &scope.filter()).await
         && open.interfaces.iter().any(|repair| !repair.held.is_empty())
     {
@@ -205,7 +205,7 @@ pub async fn note_holds(admin: &Admin, scope: &Scope) {
     }
 }
 
-fn lines(open: &OpenRepairs, scope: &Scope) -> Vec<String> {
+fn lines(open: &OpenRepairs, scope: &RepairScopeArgs) -> Vec<String> {
     let mut lines = Vec::new();
     for unfinished in open.progress() {
         lines.push(unfinished.sentence);

@@ -10,10 +10,10 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, Reason};
 use ordo_operations::ORDER_UNKNOWN;
-use ordo_operations::browse::Filter;
+use ordo_operations::browse::MessageListFilter;
 use ordo_operations::resend::{
-    PlainResend, Repair, RepairPlan, Selected, has_processing_time_filters, last_edited_for,
-    newest_version, time_range_of,
+    PlainResend, RepairOptions, RepairPlan, SelectedSequences, has_processing_time_filters,
+    last_edited_for, newest_version, time_range_of,
 };
 use serde_json::json;
 
@@ -21,7 +21,7 @@ use crate::args::{self, Global};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::message::Filters;
 use crate::commands::{edit, needs_reader, planned};
-use crate::exit::{NotFound, UsageError};
+use crate::exit::{NotFoundError, UsageError};
 use crate::output::Output;
 use crate::values;
 use crate::views::overtaken;
@@ -118,7 +118,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let output = Output::new(global.output);
     let admin = match &args.interface {
-        Some(name) => args.expected.on(&admin, name),
+        Some(name) => args.expected.pin_if_given(&admin, name),
         None => args.expected.forbid().map(|()| admin)?,
     };
     let interface = args.interface.clone().unwrap_or_default();
@@ -134,7 +134,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         || args.dry_run
         || args.plan.is_given()
         || args.destination.len() > 1;
-    let mut repair = Repair {
+    let mut repair = RepairOptions {
         kind: if args.reprocess {
             RepairKind::Reprocess
         } else {
@@ -146,7 +146,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         key: args.set_key.clone().unwrap_or_default().into(),
         plan_id: args.plan.id(),
     };
-    let mut filter = Filter {
+    let mut filter = MessageListFilter {
         interface: interface.clone(),
         prefix: args.prefix.clone().unwrap_or_default(),
         ..args.filters.filter()?
@@ -170,7 +170,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 through_sequence: through,
                 sequences: Vec::new(),
             };
-            return range(&admin, output, request, plain).await;
+            return resend_range(&admin, output, request, plain).await;
         }
     }
     args.expected.check(&admin, &interface).await?;
@@ -183,7 +183,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             if plan.parts.is_empty() {
                 let text = "no receiver is known to be behind at --destination, which is \
                             `default` if omitted; nothing was sent";
-                bail!(NotFound(text.to_owned()));
+                bail!(NotFoundError(text.to_owned()));
             }
             plan
         }
@@ -196,7 +196,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                     "THROUGH is {through}; allowed: {first} to {last}, which is at most {RANGE_MAX} sequences"
                 )));
             }
-            let mut selected = Selected::of(
+            let mut selected = SelectedSequences::of(
                 &admin.get_interface(&interface).await?,
                 (first..=through).collect(),
             );
@@ -215,7 +215,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 if args.keeps_payload() {
                     selected.sequences = vec![base];
                 }
-                let edit = edited(&admin, &args, interface, base, &repair.destinations);
+                let edit = build_edit(&admin, &args, interface, base, &repair.destinations);
                 repair.edit = Some(edit.await?);
             }
             RepairPlan::named(&admin, vec![selected], repair).await?
@@ -251,7 +251,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 }
 
 /// Reads the current contents of message `sequence`, and applies `--payload`, `--item` and `--set-header` to them.
-async fn edited(
+async fn build_edit(
     admin: &Admin,
     args: &Args,
     interface: String,
@@ -301,11 +301,11 @@ async fn edited(
         set_key: None,
         from_original: false,
     };
-    edit.applied_to(current.payload, current.headers)
+    edit.apply_to(current.payload, current.headers)
 }
 
 /// Resends a range of sequences with a single `ResendMessages` call, which nodes of every version support.
-async fn range(
+async fn resend_range(
     admin: &Admin,
     output: Output,
     request: ResendMessagesRequest,
@@ -328,7 +328,7 @@ async fn range(
             if let Some(left_out) = &plain.left_out {
                 crate::output::note(left_out);
             }
-            bail!(NotFound(format!(
+            bail!(NotFoundError(format!(
                 "{interface}: no message in this range was delivered to {destination}; nothing was resent"
             )))
         }

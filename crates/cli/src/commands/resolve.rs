@@ -9,8 +9,8 @@ use bytes::Bytes;
 use ordo_client::proto;
 
 use self::key::{held_generation, held_key, resolve_key};
-use self::message::Failed;
-use super::dlq::in_order::InOrder;
+use self::message::BlockingMessage;
+use super::dlq::in_order::OrderedRedriveOptions;
 use super::edit::Edit;
 use crate::args::Global;
 use crate::commands::expected::ExpectedInstance;
@@ -49,7 +49,7 @@ pub struct Args {
     #[arg(long, global = true)]
     repeat_later: bool,
     #[command(flatten)]
-    bulk: bulk::Bulk,
+    bulk: bulk::BulkResolveArgs,
     #[command(flatten)]
     expected: ExpectedInstance,
     #[command(subcommand)]
@@ -101,7 +101,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         }
         args.bulk.plan.forbid()?;
     }
-    let in_order = InOrder {
+    let in_order = OrderedRedriveOptions {
         repeat_later: args.repeat_later,
         dry_run: args.bulk.dry_run,
         plan: &args.bulk.plan,
@@ -122,16 +122,16 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let interface = interface.ok_or_else(missing)?;
     let admin = match (sequence, &decision) {
         (Some(_), Decision::Retry | Decision::Skip | Decision::Bypass) => {
-            expected.on(&admin, &interface)
+            expected.pin_if_given(&admin, &interface)
         }
         _ => expected.pin(&admin, &interface, false).await?,
     };
-    if in_order.is_wanted() {
+    if in_order.is_repair() {
         expected.check(&admin, &interface).await?;
     }
     match (sequence, key) {
         (Some(sequence), None) if generation.is_none() => {
-            let message = Failed {
+            let message = BlockingMessage {
                 interface,
                 sequence,
                 destination: destination.unwrap_or_default(),
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_output_says_exactly_what_a_decision_did() {
         let describe = |destination: &str, decision, released| {
-            let failed = Failed {
+            let failed = BlockingMessage {
                 interface: "RAD".to_owned(),
                 sequence: 17,
                 destination: destination.to_owned(),

@@ -10,13 +10,15 @@ use ordo_backup::{Repository, Until};
 use ordo_node::Seams;
 use ordo_node::config::{Config, Overrides};
 use ordo_node::identity::IdentityError;
-use ordo_node::restore::{self, LossReport, Options, Phase, REPORT_FILE, RestoreError, Watch};
+use ordo_node::restore::{
+    self, LossReport, REPORT_FILE, RestoreError, RestoreMonitor, RestoreOptions, RestorePhase,
+};
 
-use super::backup::repository::{ConfiguredSource, Key};
+use super::backup::repository::{BackupKeyArgs, ConfiguredSource};
 use super::backup::supersede;
 use super::shutdown::Signals;
 use crate::args::Global;
-use crate::exit::{Conflict, NotFound, UsageError};
+use crate::exit::{ConflictError, NotFoundError, UsageError};
 use crate::output::{Output, note};
 use crate::staged_file::StagedFile;
 use crate::values::shell_word;
@@ -35,7 +37,7 @@ pub struct Args {
     #[command(flatten)]
     source: ConfiguredSource,
     #[command(flatten)]
-    key: Key,
+    key: BackupKeyArgs,
     /// Restore all interfaces to this point: a time such as 2026-01-05T08:00:00Z or 2026-01-05T09:00:00+01:00, or a log
     /// index. The restore stops before the first entry with a later time or index. Default: the end of the archive.
     #[arg(long, value_name = "TIME|INDEX", value_parser = until)]
@@ -44,12 +46,12 @@ pub struct Args {
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
     #[command(flatten)]
-    target: Target,
+    target: RestoreTargetArgs,
 }
 
 /// The node that becomes the new cluster, and where its loss report goes.
 #[derive(Debug, clap::Args)]
-pub struct Target {
+pub struct RestoreTargetArgs {
     /// The node's configuration file, as for `ordo serve`. A relative data_dir in it starts at the current directory.
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -79,7 +81,7 @@ pub struct Target {
 }
 
 /// Prints a loss report, and writes a copy to the `--report` file if one was requested.
-pub struct Publisher {
+pub struct LossReportPublisher {
     output: Output,
     saved: PathBuf,
     copy: Option<StagedFile>,
@@ -90,16 +92,16 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let publisher = args.target.publisher(global, &config)?;
     let identities = args.key.identities()?;
     let (repository, directory) = args.source.open(config.backup.as_ref()).await?;
-    let source = restore::Source {
+    let source = restore::RestoreSource {
         repository: &repository,
         reader: &directory.reader(identities),
         backup: args.backup.as_deref(),
         until: args.until.unwrap_or(Until::End),
     };
-    let report = watched(async |watch| {
+    let report = run_with_watch(async |watch| {
         let options = args.target.options(global, watch);
         let restored = restore::restore(&config, source, &options, Seams::default());
-        restored.await.map_err(failed)
+        restored.await.map_err(classify_restore_error)
     });
     let report = report.await?;
     // `--from` may name a copy of the repository, which the old nodes do not read, so the mark must also go to the
@@ -118,7 +120,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     marked.and(published)
 }
 
-impl Target {
+impl RestoreTargetArgs {
     /// With `--supersede`, marks the old cluster as superseded in the repository that it was restored from (`source`),
     /// in the configured repository, and in the new data directory. All three are attempted even if one fails, and any
     /// failure is an error.
@@ -166,7 +168,8 @@ impl Target {
                 None => unmarked("--from", backup.to.to_string()),
             }));
         }
-        let noted = restore::note_superseded(&config.data_dir, report, superseded).map_err(failed);
+        let noted = restore::note_superseded(&config.data_dir, report, superseded)
+            .map_err(classify_restore_error);
         results.push(noted.context(
             "the new cluster was created, but cannot tell old nodes that they are superseded",
         ));
@@ -188,11 +191,11 @@ impl Target {
             ..Overrides::default()
         };
         let config = Config::load(self.config.as_deref(), &overrides);
-        config.map_err(|errors| failed(RestoreError::Config(errors)))
+        config.map_err(|errors| classify_restore_error(RestoreError::Config(errors)))
     }
 
     /// Builds the options for a restore or recovery from the command line.
-    pub fn options(&self, global: &Global, watch: &Watch) -> Options {
+    pub fn options(&self, global: &Global, watch: &RestoreMonitor) -> RestoreOptions {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let flags = [
             ("config", path(&self.config)),
@@ -204,19 +207,19 @@ impl Target {
         let flags = flags
             .into_iter()
             .filter_map(|(name, value)| Some(format!(" --{name} {}", shell_word(&value?))));
-        Options {
+        RestoreOptions {
             actor: global.actor.clone(),
             why: global.why.clone(),
             serve_command: format!("ordo serve{}", flags.collect::<String>()),
             forked: self.forked,
             watch: watch.clone(),
-            ..Options::default()
+            ..RestoreOptions::default()
         }
     }
 
     /// Prepares the output of the loss report. Call this before any work, so that an unwritable `--report` file fails
     /// early.
-    pub fn publisher(&self, global: &Global, config: &Config) -> Result<Publisher> {
+    pub fn publisher(&self, global: &Global, config: &Config) -> Result<LossReportPublisher> {
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let report = self.report.as_deref();
         if let Some(report) =
@@ -228,7 +231,7 @@ impl Target {
             )));
         }
         let copy = report.map(|path| StagedFile::create(path, true));
-        Ok(Publisher {
+        Ok(LossReportPublisher {
             output: Output::new(global.output),
             saved: config.data_dir.join(REPORT_FILE),
             copy: copy.transpose().context("--report")?,
@@ -236,7 +239,7 @@ impl Target {
     }
 }
 
-impl Publisher {
+impl LossReportPublisher {
     /// Writes the report to the `--report` file, if any, and prints it: in full as JSON, or otherwise as a
     /// human-readable summary.
     pub fn publish(self, report: &LossReport) -> Result<()> {
@@ -255,8 +258,8 @@ impl Publisher {
 
 /// Runs `work` with a `Watch`, which carries the progress and is stopped by SIGINT or SIGTERM. Draws the progress if
 /// standard error is a terminal.
-pub async fn watched<T>(work: impl AsyncFnOnce(&Watch) -> Result<T>) -> Result<T> {
-    let watch = Watch::default();
+pub async fn run_with_watch<T>(work: impl AsyncFnOnce(&RestoreMonitor) -> Result<T>) -> Result<T> {
+    let watch = RestoreMonitor::default();
     // Draw from a separate task, because loading a state blocks the current task.
     let drawing = tokio::spawn(draw(watch.clone(), Signals::new()?));
     let result = work(&watch).await;
@@ -266,10 +269,10 @@ pub async fn watched<T>(work: impl AsyncFnOnce(&Watch) -> Result<T>) -> Result<T
     result
 }
 
-async fn draw(watch: Watch, mut signals: Signals) {
+async fn draw(watch: RestoreMonitor, mut signals: Signals) {
     let line = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
     loop {
-        if tokio::time::timeout(REDRAW_EVERY, signals.arrived())
+        if tokio::time::timeout(REDRAW_EVERY, signals.recv())
             .await
             .is_ok()
         {
@@ -277,33 +280,33 @@ async fn draw(watch: Watch, mut signals: Signals) {
         }
         line.set_message(match watch.phase() {
             // Draw nothing yet, because the operator may be answering a confirmation prompt.
-            Phase::Preparing => continue,
-            Phase::Downloading(bytes) => {
+            RestorePhase::Preparing => continue,
+            RestorePhase::Downloading(bytes) => {
                 let done = views::bytes(bytes.done());
                 let total = views::bytes(bytes.total());
                 format!("downloading the backup: {done} of {total}")
             }
-            Phase::Loading => "loading the state".to_owned(),
-            Phase::Replaying { index, last } => {
+            RestorePhase::Loading => "loading the state".to_owned(),
+            RestorePhase::Replaying { index, last } => {
                 format!("applying the log: entry {index} of {last}")
             }
-            Phase::Checking => "checking the state".to_owned(),
-            Phase::Writing => "writing the new cluster".to_owned(),
+            RestorePhase::Checking => "checking the state".to_owned(),
+            RestorePhase::Writing => "writing the new cluster".to_owned(),
         });
         line.tick();
     }
 }
 
 /// Converts a `RestoreError` into the error type that yields the matching exit status.
-pub fn failed(error: RestoreError) -> anyhow::Error {
+pub fn classify_restore_error(error: RestoreError) -> anyhow::Error {
     match error {
         RestoreError::Config(_)
         | RestoreError::Invalid(_)
         | RestoreError::Directory(IdentityError::OtherNode { .. }) => {
             UsageError(error.to_string()).into()
         }
-        RestoreError::NotFound(text) => NotFound(text).into(),
-        RestoreError::Conflict(text) => Conflict(text).into(),
+        RestoreError::NotFound(text) => NotFoundError(text).into(),
+        RestoreError::Conflict(text) => ConflictError(text).into(),
         RestoreError::Repository(error) => error.into(),
         RestoreError::Directory(_) | RestoreError::Storage(_) | RestoreError::Stopped => {
             error.into()

@@ -78,11 +78,11 @@ pub async fn run(args: Args, config: Config) -> Result<()> {
     let mut stop = pin!(async move {
         if args.exit_with_parent {
             tokio::select! {
-                () = signals.arrived() => {}
+                () = signals.recv() => {}
                 () = input_ended() => {}
             }
         } else {
-            signals.arrived().await;
+            signals.recv().await;
         }
     });
     tokio::select! {

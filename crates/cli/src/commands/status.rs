@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::{Error, Result, bail};
-use ordo_operations::attention::{self, Check, CheckState};
+use ordo_operations::attention::{self, CheckState, MonitoringCheck};
 use ordo_operations::query::no_such_prefix;
 
 use crate::args::{self, Global};
-use crate::exit::{Exit, NotFound, Unavailable};
+use crate::exit::{Exit, NotFoundError, UnavailableError};
 use crate::output::{self, Output};
 
 #[derive(Debug, clap::Args)]
@@ -38,10 +38,10 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
             .totals
             .is_some_and(|totals| totals.interfaces == 0)
     {
-        bail!(NotFound(no_such_prefix(&prefix)));
+        bail!(NotFoundError(no_such_prefix(&prefix)));
     }
     if args.check {
-        return Ok(report(&Check::from(&attention)));
+        return Ok(report(&MonitoringCheck::from(&attention)));
     }
     // Defer any print error: a closed pipe counts as success and would hide an unavailable cluster.
     let printed = Output::new(global.output).done(&attention.text(), &attention);
@@ -54,7 +54,7 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         } else {
             "without a quorum"
         };
-        bail!(Unavailable(format!(
+        bail!(UnavailableError(format!(
             "{why}, the interfaces cannot be examined"
         )));
     }
@@ -63,17 +63,17 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
 
 /// Reports a failure of `ordo status --check` in the monitoring plugin format: CRITICAL if the cluster is unavailable,
 /// and otherwise UNKNOWN.
-pub fn check_failed(error: &Error) -> ExitCode {
+pub fn report_check_error(error: &Error) -> ExitCode {
     let state = match Exit::of(error) {
         Exit::Unavailable => CheckState::Critical,
         _ => CheckState::Unknown,
     };
-    report(&Check::new(state, &format!("{error:#}")))
+    report(&MonitoringCheck::new(state, &format!("{error:#}")))
 }
 
 /// Reports a usage error as UNKNOWN if the command line was meant as `ordo status --check`, because a monitoring system
 /// would read the usual exit status 2 as CRITICAL. Returns `None` for any other command line.
-pub fn check_misused(
+pub fn report_check_usage_error(
     error: &clap::Error,
     command: &clap::Command,
     words: impl Iterator<Item = OsString>,
@@ -82,7 +82,7 @@ pub fn check_misused(
     (error.use_stderr() && is_check(command, &words)).then(|| {
         let text = error.to_string();
         let line = text.lines().next().unwrap_or_default();
-        report(&Check::new(
+        report(&MonitoringCheck::new(
             CheckState::Unknown,
             line.trim_start_matches("error: "),
         ))
@@ -111,7 +111,7 @@ fn is_check(command: &clap::Command, words: &[OsString]) -> bool {
     name.or_else(first_named) == Some("status") && words.iter().any(is_flag)
 }
 
-fn report(check: &Check) -> ExitCode {
+fn report(check: &MonitoringCheck) -> ExitCode {
     // Ignore any print error: the exit status carries the result even if nobody reads the output.
     let _ = output::line(&check.line);
     ExitCode::from(check.state as u8)

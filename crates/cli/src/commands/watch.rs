@@ -42,7 +42,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         let event = tokio::select! {
             event = watch.next() => WatchEvent::from(event?),
             error = &mut refused => return Err(error.into()),
-            () = signals.arrived() => break,
+            () = signals.recv() => break,
         };
         if output.is_json() {
             output.json_line(&event)?;

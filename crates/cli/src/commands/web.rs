@@ -79,11 +79,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         ))?;
     }
     supervisor::ready();
-    signals.arrived().await;
+    signals.recv().await;
     supervisor::stopping();
     tokio::select! {
         () = server.shutdown() => {}
-        () = signals.arrived() => {}
+        () = signals.recv() => {}
     }
     Ok(())
 }

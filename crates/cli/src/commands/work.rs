@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ordo_client::{Assignment, Outcome, WorkerBuilder};
 use ordo_demo::stages::{DEMO_STAGES, demo_stage, outcome_of};
 
-use super::exec::{self, Exec, FilterStatus, Verdict};
+use super::exec::{self, Exec, ExecVerdict, FilterStatus};
 use super::explain_futile_wait;
 use super::shutdown::Signals;
 use crate::args::{self, Global};
@@ -16,7 +16,7 @@ use crate::exit::UsageError;
 use crate::{output, values};
 
 /// How long a stage is initially suspended after the `--exec` program reports an unavailable dependency.
-const PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_SUSPENSION: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -76,9 +76,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let concurrency = args
         .concurrency
         .unwrap_or(if args.exec.is_some() { 4 } else { 64 });
-    let exec = args
-        .exec
-        .map(|command| Exec::new(command, args.exec_timeout).filtering_with(args.filter_status));
+    let exec = args.exec.map(|command| {
+        Exec::new(command, args.exec_timeout).with_filter_status(args.filter_status)
+    });
     let cluster = global.connect()?;
     let refused = explain_futile_wait(&cluster, args.interface_prefix.clone(), args.stages.clone());
     let mut worker = cluster
@@ -100,7 +100,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     tokio::select! {
         ended = worker.ended() => return Ok(ended?),
         error = refused => return Err(error.into()),
-        () = signals.arrived() => {}
+        () = signals.recv() => {}
     }
     if let Some(exec) = &exec {
         exec.begin_stopping();
@@ -109,7 +109,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     tracing::info!(recorded = stats.recorded, stale = stats.stale, "draining");
     tokio::select! {
         drained = worker.drain() => drained?,
-        () = signals.arrived() => bail!("interrupted while draining: messages in flight will be reassigned"),
+        () = signals.recv() => bail!("interrupted while draining: messages in flight will be reassigned"),
     }
     exec.inspect(Exec::note_background);
     Ok(())
@@ -145,7 +145,7 @@ fn with_exec(
             let exec = Arc::clone(&exec);
             async move {
                 let verdict = run_program(&exec, &assignment).await;
-                if warns_of_filter && matches!(verdict, Verdict::Filter(_)) {
+                if warns_of_filter && matches!(verdict, ExecVerdict::Filter(_)) {
                     warn_of_filter(&assignment);
                 }
                 report_of(verdict)
@@ -162,7 +162,7 @@ fn warn_of_filter(assignment: &Assignment) {
              an error; give --filter-status none, or --filter-status 77 if this is meant", assignment.interface(), assignment.sequence())));
 }
 
-async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
+async fn run_program(exec: &Exec, assignment: &Assignment) -> ExecVerdict {
     let variables = [
         ("ORDO_INTERFACE", assignment.interface().to_owned()),
         ("ORDO_INTERFACE_ID", assignment.interface_id().to_string()),
@@ -186,17 +186,17 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
         .await;
     let verdict = match verdict {
         // The signal that is stopping the worker has probably killed the program too, so do not count an attempt.
-        Verdict::Retry(reason) | Verdict::Killed(reason) if exec.is_stopping() => {
-            Verdict::Unavailable(format!("the worker was stopping: {reason}"))
+        ExecVerdict::Retry(reason) | ExecVerdict::Killed(reason) if exec.is_stopping() => {
+            ExecVerdict::Unavailable(format!("the worker was stopping: {reason}"))
         }
         verdict => verdict,
     };
     // Print mistakes in the program and outages, which would otherwise be visible only in the message's history.
     let problem = match &verdict {
-        Verdict::InvalidDefer(reason) | Verdict::Unavailable(reason) => reason,
-        Verdict::Done(output)
+        ExecVerdict::InvalidDefer(reason) | ExecVerdict::Unavailable(reason) => reason,
+        ExecVerdict::Done(output)
             if output.starts_with(b"defer")
-                && matches!(exec::deferral(output, ""), Ok(Some(_))) =>
+                && matches!(exec::parse_deferral(output, ""), Ok(Some(_))) =>
         {
             "the `defer` line became the payload; exit with status 75 to defer"
         }
@@ -216,17 +216,17 @@ fn state_text(state: &[u8]) -> String {
     values::text_or_hex(state, |character| character != '\0')
 }
 
-fn report_of(verdict: Verdict) -> Outcome {
+fn report_of(verdict: ExecVerdict) -> Outcome {
     match verdict {
-        Verdict::Done(output) if Bytes::is_empty(&output) => Outcome::complete(),
-        Verdict::Done(output) => Outcome::complete_with(output),
-        Verdict::Retry(reason) | Verdict::InvalidDefer(reason) | Verdict::Killed(reason) => {
-            Outcome::retry(reason)
-        }
-        Verdict::Defer { after, state, .. } => Outcome::defer(after, state),
-        Verdict::Unavailable(reason) => Outcome::unavailable(PAUSE, reason),
-        Verdict::Reject(reason) => Outcome::reject(reason),
-        Verdict::Filter(reason) => Outcome::filter(reason),
+        ExecVerdict::Done(output) if Bytes::is_empty(&output) => Outcome::complete(),
+        ExecVerdict::Done(output) => Outcome::complete_with(output),
+        ExecVerdict::Retry(reason)
+        | ExecVerdict::InvalidDefer(reason)
+        | ExecVerdict::Killed(reason) => Outcome::retry(reason),
+        ExecVerdict::Defer { after, state, .. } => Outcome::defer(after, state),
+        ExecVerdict::Unavailable(reason) => Outcome::unavailable(INITIAL_SUSPENSION, reason),
+        ExecVerdict::Reject(reason) => Outcome::reject(reason),
+        ExecVerdict::Filter(reason) => Outcome::filter(reason),
     }
 }
 
@@ -274,18 +274,18 @@ mod tests {
 
     #[test]
     fn an_unchanged_payload_is_not_sent_back() {
-        let unchanged = format!("{:?}", report_of(Verdict::Done(Bytes::new())));
+        let unchanged = format!("{:?}", report_of(ExecVerdict::Done(Bytes::new())));
         assert_eq!(unchanged, "Complete");
-        let changed = format!("{:?}", report_of(Verdict::Done("ab".into())));
+        let changed = format!("{:?}", report_of(ExecVerdict::Done("ab".into())));
         assert!(changed.contains("payload_bytes: Some(2)"), "{changed}");
     }
 
     #[test]
     fn an_outage_and_a_deferral_are_reported_as_such() {
         let reported = |verdict| format!("{:?}", report_of(verdict));
-        let unavailable = reported(Verdict::Unavailable("no answer".into()));
+        let unavailable = reported(ExecVerdict::Unavailable("no answer".into()));
         assert_eq!(unavailable, "Unavailable(\"no answer\")");
-        let deferred = Verdict::Defer {
+        let deferred = ExecVerdict::Defer {
             after: Duration::from_secs(900),
             state: "shipment 7".into(),
             reason: String::new(),

@@ -1,6 +1,8 @@
 //! Output formats of the `ordo backup` commands.
 
-use ordo_backup::{Claim, Created, Gap, Inventory, Manifest, Mark, Pruned, Span};
+use ordo_backup::{
+    BackupResult, Gap, IncarnationClaim, Inventory, Manifest, PruneSummary, Span, SupersededMark,
+};
 use ordo_client::Uuid;
 use ordo_format::Row;
 use ordo_node::restore::Verification;
@@ -168,7 +170,7 @@ impl BackupRow {
 }
 
 impl CreatedBackup {
-    pub fn new(location: String, created: &Created) -> Self {
+    pub fn new(location: String, created: &BackupResult) -> Self {
         Self {
             location,
             cluster_id: created.manifest.cluster_id.to_string(),
@@ -202,7 +204,7 @@ impl CreatedBackup {
 }
 
 impl BackupList {
-    pub fn new(cluster_id: Uuid, inventory: &Inventory, restores: &[Claim]) -> Self {
+    pub fn new(cluster_id: Uuid, inventory: &Inventory, restores: &[IncarnationClaim]) -> Self {
         let origin = restores
             .iter()
             .find(|restore| restore.new_cluster_id == cluster_id);
@@ -232,7 +234,7 @@ impl BackupList {
     }
 
     /// Records the cluster's superseded mark, unless the mark has been removed.
-    pub fn set_mark(&mut self, mark: Option<Mark>) {
+    pub fn set_mark(&mut self, mark: Option<SupersededMark>) {
         self.superseded = mark.filter(|mark| !mark.is_removed).map(|mark| Superseded {
             cluster_id: mark.successor_id,
             marked_at_ms: mark.written_ms,
@@ -356,7 +358,7 @@ impl Range {
 }
 
 impl Restore {
-    fn new(cluster_id: Uuid, claim: &Claim) -> Self {
+    fn new(cluster_id: Uuid, claim: &IncarnationClaim) -> Self {
         Self {
             cluster_id: cluster_id.to_string(),
             incarnation: claim.incarnation,
@@ -386,7 +388,7 @@ impl GapRange {
 impl PrunedBackups {
     pub fn new(
         cluster_id: Uuid,
-        pruned: Pruned,
+        pruned: PruneSummary,
         dry_run: bool,
         obsolete: Vec<ObsoleteBackups>,
     ) -> Self {
@@ -471,13 +473,13 @@ fn lines(lines: impl Iterator<Item = String>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ordo_backup::{Backups, Segment};
+    use ordo_backup::{ArchiveSegment, BackupListing};
 
     use super::*;
 
     #[test]
     fn a_list_tells_recorded_gaps_from_missing_segments() {
-        let segment = |first, last| Segment {
+        let segment = |first, last| ArchiveSegment {
             first,
             last,
             earliest_ms: first * 1_000,
@@ -491,7 +493,7 @@ mod tests {
         };
         let inventory = Inventory {
             directory: String::new(),
-            backups: Backups::default(),
+            backups: BackupListing::default(),
             segments: vec![segment(1, 9), segment(20, 29), segment(40, 49)],
             gaps: vec![gap(10, 19), gap(41, 42)],
         };

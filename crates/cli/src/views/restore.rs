@@ -130,7 +130,7 @@ pub fn survey(survey: &Survey) -> String {
     let mut table = ordo_format::table(&rows);
     let mut has_trusted = false;
     for NodeRow(directory, node) in rows {
-        match node.map(StoppedNode::distrust) {
+        match node.map(StoppedNode::distrust_reason) {
             Some(Some(why)) => {
                 table += &format!("\n\nThe node in {directory} {why}, so it ranks last.")
             }

@@ -1,7 +1,7 @@
 //! Calls for tokens, role grants, denied certificates and the retention of audit rows.
 
 use super::Admin;
-use super::call::{Kind, present};
+use super::call::{AdminCallKind, present};
 use crate::error::CallError;
 use ordo_wire::token::Secret;
 use ordo_wire::v1::{
@@ -31,7 +31,7 @@ impl Admin {
     /// empty.
     pub async fn caller(&self) -> Result<GetCallerResponse, CallError> {
         let request = GetCallerRequest {};
-        self.call(Kind::ReadAnywhere, request).await
+        self.call(AdminCallKind::ReadAnywhere, request).await
     }
 
     /// Creates a token, whose identity is `token:NAME`.
@@ -48,7 +48,7 @@ impl Admin {
             name: name.to_owned(),
             valid_for_ms: u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX),
         };
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         Ok(CreatedToken {
             token: present(response.token)?,
             secret: present(response.secret.parse().ok())?,
@@ -63,7 +63,7 @@ impl Admin {
         &self,
         request: ListTokensRequest,
     ) -> Result<ListTokensResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns every token, ordered by name.
@@ -98,7 +98,7 @@ impl Admin {
         let request = RevokeTokenRequest {
             name: name.to_owned(),
         };
-        let response = self.call(Kind::Repeatable, request).await?;
+        let response = self.call(AdminCallKind::Repeatable, request).await?;
         Ok(response.changed)
     }
 
@@ -115,7 +115,7 @@ impl Admin {
             grant: Some(grant),
             allow_unmatched,
         };
-        self.call(Kind::Repeatable, request).await
+        self.call(AdminCallKind::Repeatable, request).await
     }
 
     /// Removes the role grant that matches `grant` exactly.
@@ -124,7 +124,7 @@ impl Admin {
     /// See [`CallError`]. Refused if the grant does not exist, or if no admin would remain.
     pub async fn revoke_role(&self, grant: RoleGrant) -> Result<(), CallError> {
         let request = RevokeRoleRequest { grant: Some(grant) };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Admin {
         &self,
         request: ListGrantsRequest,
     ) -> Result<ListGrantsResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns every role grant of `identity`, or of all identities if `identity` is empty.
@@ -171,7 +171,7 @@ impl Admin {
         &self,
         request: CheckAccessRequest,
     ) -> Result<CheckAccessResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Denies the client certificate with this hexadecimal serial number and closes the streams that use it, or allows
@@ -188,7 +188,7 @@ impl Admin {
             serial: serial.to_owned(),
             denied,
         };
-        let response = self.call(Kind::Repeatable, request).await?;
+        let response = self.call(AdminCallKind::Repeatable, request).await?;
         Ok(response.changed)
     }
 
@@ -198,7 +198,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn denied_certificates(&self) -> Result<Vec<String>, CallError> {
         let request = ListDeniedCertificatesRequest {};
-        let response = self.call(Kind::Read, request).await?;
+        let response = self.call(AdminCallKind::Read, request).await?;
         Ok(response.serials)
     }
 
@@ -208,7 +208,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn set_audit_retention(&self, days: u32) -> Result<u32, CallError> {
         let request = SetAuditRetentionRequest { days };
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         Ok(response.previous_days)
     }
 }

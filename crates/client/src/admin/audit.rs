@@ -1,7 +1,7 @@
 //! Calls that read and verify the audit trail.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::AdminCallKind;
 use crate::error::{CallError, Refusal};
 use ordo_wire::convert::{AuditHash, audit_hash};
 use ordo_wire::v1::{ListAuditRowsRequest, ListAuditRowsResponse, Reason};
@@ -24,7 +24,7 @@ impl Admin {
         &self,
         request: ListAuditRowsRequest,
     ) -> Result<ListAuditRowsResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Verifies the hash chain of all retained audit rows, starting from the hash of the last row that is no longer

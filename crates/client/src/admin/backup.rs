@@ -1,9 +1,9 @@
 //! Reads a backup from a node.
 
 use super::Admin;
-use super::call::{Kind, final_error};
+use super::call::{AdminCallKind, final_error};
 use crate::error::{CallError, Refusal};
-use crate::session::Incoming;
+use crate::session::IncomingFrames;
 use bytes::Bytes;
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::backup_service_client::BackupServiceClient;
@@ -20,9 +20,9 @@ use tonic::Code;
 use tonic::service::interceptor::InterceptedService;
 
 /// Timeout for a node to take its snapshot. The timeout is long because the node reads every new table file.
-const SNAPSHOT_WITHIN: Duration = Duration::from_secs(30 * 60);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Timeout for a node to send the next chunk of a file.
-const CHUNK_WITHIN: Duration = Duration::from_secs(120);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Reads the files of a node's snapshot. The node keeps the snapshot until the reader is dropped. See
 /// [`Admin::read_backup`].
@@ -30,7 +30,7 @@ pub struct BackupReader {
     address: String,
     snapshot: BackupSnapshot,
     requests: mpsc::Sender<ReadBackupRequest>,
-    responses: Incoming<ReadBackupResponse>,
+    responses: IncomingFrames<ReadBackupResponse>,
     /// True while chunks of the requested file are outstanding.
     is_reading: bool,
 }
@@ -66,7 +66,7 @@ impl Admin {
                 break;
             }
         }
-        Err(failed(last))
+        Err(read_error(last))
     }
 
     async fn read_backup_at(&self, address: String) -> Result<BackupReader, Refusal> {
@@ -79,15 +79,15 @@ impl Admin {
         let (requests, outgoing) = mpsc::channel(1);
         let call = client.read_backup(ReceiverStream::new(outgoing));
         let mut responses = match timeout(self.timeout, call).await {
-            Ok(Ok(responses)) => Incoming::new(responses, dialed),
+            Ok(Ok(responses)) => IncomingFrames::new(responses, dialed),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 let text = format!("the node at {address} is too old to serve backups; upgrade it");
                 return Err(Refusal::local(Code::Unimplemented, text));
             }
             Ok(Err(status)) => return Err(dialed.refusal(status)),
-            Err(_) => return Err(silent(&address, self.timeout)),
+            Err(_) => return Err(timeout_refusal(&address, self.timeout)),
         };
-        match next_part(&mut responses, &address, SNAPSHOT_WITHIN).await? {
+        match next_part(&mut responses, &address, SNAPSHOT_TIMEOUT).await? {
             Some(Part::Snapshot(snapshot)) => Ok(BackupReader {
                 address,
                 snapshot,
@@ -95,7 +95,7 @@ impl Admin {
                 responses,
                 is_reading: false,
             }),
-            _ => Err(unexpected(&address)),
+            _ => Err(wrong_order_refusal(&address)),
         }
     }
 }
@@ -121,7 +121,7 @@ impl BackupReader {
             .await
             .is_err()
         {
-            return Err(failed(self.responses.reason_of_end().await));
+            return Err(read_error(self.responses.reason_of_end().await));
         }
         self.is_reading = true;
         Ok(())
@@ -136,9 +136,9 @@ impl BackupReader {
         if !self.is_reading {
             return Ok(None);
         }
-        let part = next_part(&mut self.responses, &self.address, CHUNK_WITHIN).await;
-        let Some(Part::Chunk(chunk)) = part.map_err(failed)? else {
-            return Err(failed(unexpected(&self.address)));
+        let part = next_part(&mut self.responses, &self.address, CHUNK_TIMEOUT).await;
+        let Some(Part::Chunk(chunk)) = part.map_err(read_error)? else {
+            return Err(read_error(wrong_order_refusal(&self.address)));
         };
         self.is_reading = !chunk.last;
         Ok(Some(chunk.data))
@@ -146,12 +146,14 @@ impl BackupReader {
 }
 
 async fn next_part(
-    responses: &mut Incoming<ReadBackupResponse>,
+    responses: &mut IncomingFrames<ReadBackupResponse>,
     address: &str,
     within: Duration,
 ) -> Result<Option<Part>, Refusal> {
     let response = timeout(within, responses.next()).await;
-    Ok(response.map_err(|_| silent(address, within))??.part)
+    Ok(response
+        .map_err(|_| timeout_refusal(address, within))??
+        .part)
 }
 
 /// Returns the nodes to ask for a backup, in order of preference: followers, learners, then the leader. With a
@@ -190,18 +192,18 @@ fn no_such_member(members: &[Node], node_id: Option<u64>) -> Refusal {
     Refusal::of_item(reason.into(), text, 0)
 }
 
-fn silent(address: &str, within: Duration) -> Refusal {
+fn timeout_refusal(address: &str, within: Duration) -> Refusal {
     let text = format!("{address} did not respond within {} s", within.as_secs());
     Refusal::local(Code::DeadlineExceeded, text)
 }
 
-fn unexpected(address: &str) -> Refusal {
+fn wrong_order_refusal(address: &str) -> Refusal {
     let text = format!("{address} sent the parts of a backup in the wrong order");
     Refusal::local(Code::Internal, text)
 }
 
-fn failed(refusal: Refusal) -> CallError {
-    final_error(Box::new(refusal), Kind::Read)
+fn read_error(refusal: Refusal) -> CallError {
+    final_error(Box::new(refusal), AdminCallKind::Read)
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@
 
 use super::Admin;
 use crate::dialer::Transport;
-use crate::error::{CallError, Refusal, Renewal};
+use crate::error::{CallError, CredentialRenewal, Refusal};
 use crate::leader_finder::LeaderFinder;
-use crate::unary::Call;
+use crate::unary::EncodedCall;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ordo_wire::instance::{self, Instance};
@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 /// Classifies an admin call. The kind decides when the call is retried, and whether a response shows that the node is
 /// the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum AdminCallKind {
     /// A read that only the leader answers. Safe to retry.
     Read,
     /// A read that any node can answer, so a response does not identify the leader.
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     RepeatableWithoutWaiting,
 }
 
-impl Kind {
+impl AdminCallKind {
     /// Returns `Read` for a dry run, and `Change` otherwise.
     pub(crate) const fn change_unless(dry_run: bool) -> Self {
         if dry_run { Self::Read } else { Self::Change }
@@ -47,15 +47,15 @@ impl Kind {
 
 /// A query that a node must answer successfully before the actual call is sent to it, for example to confirm that the
 /// node understands the call's fields.
-pub(super) struct Check {
-    call: Call,
+pub(super) struct PreflightQuery {
+    call: EncodedCall,
     /// Converts the query's error into the error to report for the actual call.
     explain: fn(Status) -> Status,
 }
 
-impl Check {
+impl PreflightQuery {
     pub(super) fn new(request: &impl Rpc, explain: fn(Status) -> Status) -> Self {
-        let call = Call::of(request);
+        let call = EncodedCall::of(request);
         Self { call, explain }
     }
 }
@@ -64,7 +64,7 @@ impl Admin {
     /// Calls the leader, and retries transient failures as far as `kind` allows, until the timeout.
     pub(crate) fn call<Q: Rpc>(
         &self,
-        kind: Kind,
+        kind: AdminCallKind,
         request: Q,
     ) -> impl Future<Output = Result<Q::Response, CallError>> {
         self.call_after(None, kind, request)
@@ -74,11 +74,11 @@ impl Admin {
     /// that succeeds.
     pub(super) async fn call_after<Q: Rpc>(
         &self,
-        check: Option<Check>,
-        kind: Kind,
+        check: Option<PreflightQuery>,
+        kind: AdminCallKind,
         request: Q,
     ) -> Result<Q::Response, CallError> {
-        let call = Call::of(&request);
+        let call = EncodedCall::of(&request);
         drop(request);
         let frame = self.send_to_leader(check, kind, call).await?;
         Q::Response::from_frame(frame).map_err(|status| undecodable(status, kind))
@@ -89,10 +89,10 @@ impl Admin {
         &self,
         address: &str,
         limit: Duration,
-        kind: Kind,
+        kind: AdminCallKind,
         request: Q,
     ) -> Result<Q::Response, CallError> {
-        let call = Call::of(&request);
+        let call = EncodedCall::of(&request);
         let frame = self.send_to_node(address, limit, kind, call).await?;
         Q::Response::from_frame(frame).map_err(|status| undecodable(status, kind))
     }
@@ -100,15 +100,15 @@ impl Admin {
     #[inline(never)]
     fn send_to_leader(
         &self,
-        check: Option<Check>,
-        kind: Kind,
-        call: Call,
+        check: Option<PreflightQuery>,
+        kind: AdminCallKind,
+        call: EncodedCall,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async move {
             let send = |channel| -> BoxFuture<'_, _> {
-                Box::pin(self.checked(channel, check.as_ref(), kind, &call))
+                Box::pin(self.send_after_checks(channel, check.as_ref(), kind, &call))
             };
-            self.repeat(kind, &send).await
+            self.send_with_retries(kind, &send).await
         })
     }
 
@@ -117,8 +117,8 @@ impl Admin {
         &'a self,
         address: &'a str,
         limit: Duration,
-        kind: Kind,
-        call: Call,
+        kind: AdminCallKind,
+        call: EncodedCall,
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         Box::pin(async move {
             let send = |channel| call.send(channel, self.operator());
@@ -127,7 +127,11 @@ impl Admin {
         })
     }
 
-    async fn repeat(&self, kind: Kind, send: &Sender<'_>) -> Result<Bytes, CallError> {
+    async fn send_with_retries(
+        &self,
+        kind: AdminCallKind,
+        send: &Sender<'_>,
+    ) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + self.timeout;
         let mut leader_finder = LeaderFinder::new(self.cluster.clone());
         let mut last = Box::new(Refusal::local(
@@ -148,17 +152,18 @@ impl Admin {
             };
             match self.attempt(&address, limit, send).await {
                 Ok(response) => {
-                    if kind != Kind::ReadAnywhere {
+                    if kind != AdminCallKind::ReadAnywhere {
                         leader_finder.succeeded(&address);
                     }
                     return Ok(response);
                 }
                 Err(refusal) => {
-                    if kind == Kind::RepeatableWithoutWaiting && is_back_pressure(&refusal) {
+                    if kind == AdminCallKind::RepeatableWithoutWaiting && is_back_pressure(&refusal)
+                    {
                         return Err(CallError::Refused(Box::new(refusal)));
                     }
                     let again = refusal.is_transient()
-                        && (kind != Kind::Change || refusal.is_certainly_unexecuted());
+                        && (kind != AdminCallKind::Change || refusal.is_certainly_unexecuted());
                     if !again {
                         return Err(final_error(Box::new(refusal), kind));
                     }
@@ -174,20 +179,23 @@ impl Admin {
 
     /// Sends the call on `channel`, after verifying the instance set by [`Admin::for_instance`] and sending the `check`
     /// query, where these apply.
-    async fn checked(
+    async fn send_after_checks(
         &self,
         channel: Transport,
-        check: Option<&Check>,
-        kind: Kind,
-        call: &Call,
+        check: Option<&PreflightQuery>,
+        kind: AdminCallKind,
+        call: &EncodedCall,
     ) -> Result<Bytes, Status> {
-        let send = |call: &Call| call.send(channel.clone(), self.operator());
+        let send = |call: &EncodedCall| call.send(channel.clone(), self.operator());
         let instance = self.operator.instance.as_deref();
         if let Some((name, expected)) = instance
-            && kind != Kind::ReadAnywhere
+            && kind != AdminCallKind::ReadAnywhere
         {
             let expected = Instance::parse(instance::FIELD, expected)?;
-            let read = send(&Call::of(&GetInterfaceRequest { name: name.clone() })).await?;
+            let read = send(&EncodedCall::of(&GetInterfaceRequest {
+                name: name.clone(),
+            }))
+            .await?;
             let interface = GetInterfaceResponse::from_frame(read)?.interface;
             expected.check(&Instance::of(&interface.unwrap_or_default()))?;
         }
@@ -216,12 +224,12 @@ impl Admin {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) => dialed.refusal(status),
                 Err(_) => {
-                    self.cluster.gave_no_answer(address);
+                    self.cluster.record_timeout(address);
                     let text = format!("{address} did not respond within {} ms", limit.as_millis());
                     Refusal::local(Code::DeadlineExceeded, dialed.explain(text))
                 }
             };
-            if !(refusal.renewal == Some(Renewal::Done) && may_repeat) {
+            if !(refusal.renewal == Some(CredentialRenewal::Done) && may_repeat) {
                 return Err(refusal);
             }
             may_repeat = false;
@@ -232,7 +240,7 @@ impl Admin {
 /// A closure that sends a call on the given channel and returns the encoded response.
 type Sender<'a> = dyn Fn(Transport) -> BoxFuture<'a, Result<Bytes, Status>> + Sync + 'a;
 
-fn undecodable(status: Status, kind: Kind) -> CallError {
+fn undecodable(status: Status, kind: AdminCallKind) -> CallError {
     final_error(Box::new(status.into()), kind)
 }
 
@@ -261,7 +269,7 @@ const fn is_back_pressure(refusal: &Refusal) -> bool {
 
 /// Converts the refusal of a call that will not be retried into a `CallError`, which tells whether the call may have
 /// been executed.
-pub(super) fn final_error(refusal: Box<Refusal>, kind: Kind) -> CallError {
+pub(super) fn final_error(refusal: Box<Refusal>, kind: AdminCallKind) -> CallError {
     use ordo_wire::v1::Reason::{OutcomeUnknown, Unspecified};
     if !refusal.is_transient() {
         CallError::Refused(refusal)

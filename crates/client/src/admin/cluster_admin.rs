@@ -1,7 +1,7 @@
 //! Calls for the cluster's membership, leadership and status, and for the disks of its nodes.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::AdminCallKind;
 use crate::error::CallError;
 use crate::uuid_of;
 use ordo_wire::v1::{
@@ -19,7 +19,12 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn init_cluster(&self, address: &str) -> Result<Uuid, CallError> {
-        let called = self.call_node(address, self.timeout, Kind::Change, InitClusterRequest {});
+        let called = self.call_node(
+            address,
+            self.timeout,
+            AdminCallKind::Change,
+            InitClusterRequest {},
+        );
         Ok(uuid_of(&called.await?.cluster_id))
     }
 
@@ -30,7 +35,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn cluster_status(&self) -> Result<GetClusterStatusResponse, CallError> {
         let request = GetClusterStatusRequest::default();
-        self.call(Kind::ReadAnywhere, request).await
+        self.call(AdminCallKind::ReadAnywhere, request).await
     }
 
     /// Returns the node addresses that this client knows: the configured ones first, then those learned from the
@@ -76,7 +81,8 @@ impl Admin {
         with_state_hash: bool,
     ) -> Result<GetClusterStatusResponse, CallError> {
         let request = GetClusterStatusRequest { with_state_hash };
-        self.call_node(address, limit, Kind::Read, request).await
+        self.call_node(address, limit, AdminCallKind::Read, request)
+            .await
     }
 
     /// Adds a node as a learner.
@@ -93,7 +99,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn add_node_with_warning(&self, node: AddNodeRequest) -> Result<String, CallError> {
-        Ok(self.call(Kind::Change, node).await?.warning)
+        Ok(self.call(AdminCallKind::Change, node).await?.warning)
     }
 
     /// Promotes a learner to a voter. The leader first compares the learner's state hash with a voter's, and refuses if
@@ -106,7 +112,7 @@ impl Admin {
             node_id,
             require_comparison: false,
         };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -119,7 +125,7 @@ impl Admin {
             node_id,
             require_comparison: true,
         };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -137,7 +143,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn move_node_with_warning(&self, node: MoveNodeRequest) -> Result<String, CallError> {
-        Ok(self.call(Kind::Change, node).await?.warning)
+        Ok(self.call(AdminCallKind::Change, node).await?.warning)
     }
 
     /// Takes the next step of replacing a node's data with a copy from the leader. Call this again with `continue_only`
@@ -149,7 +155,7 @@ impl Admin {
         &self,
         request: RebuildNodeRequest,
     ) -> Result<RebuildNodeResponse, CallError> {
-        self.call(Kind::Repeatable, request).await
+        self.call(AdminCallKind::Repeatable, request).await
     }
 
     /// Removes a node from the cluster.
@@ -161,7 +167,7 @@ impl Admin {
             node_id,
             outsider_node_id: 0,
         };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -175,7 +181,7 @@ impl Admin {
             node_id: 0,
             outsider_node_id: node_id,
         };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -187,7 +193,7 @@ impl Admin {
         let request = TransferLeadershipRequest {
             node_id: node_id.unwrap_or(0),
         };
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         Ok(response.leader_id)
     }
 
@@ -200,7 +206,7 @@ impl Admin {
         let called = self.call_node(
             address,
             self.timeout,
-            Kind::Repeatable,
+            AdminCallKind::Repeatable,
             ReclaimDiskRequest {},
         );
         called.await

@@ -1,7 +1,7 @@
 //! Calls that list, redrive and discard dead letters.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::AdminCallKind;
 use super::search::probe_for;
 use crate::error::CallError;
 use ordo_wire::v1::{
@@ -41,7 +41,7 @@ impl Admin {
         request: ListDeadLettersRequest,
     ) -> Result<ListDeadLettersResponse, CallError> {
         let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, Kind::Read, request).await
+        self.call_after(probe, AdminCallKind::Read, request).await
     }
 
     /// Returns a dead letter with its payload and history. `destination` is empty for a message that failed in a stage.
@@ -61,7 +61,7 @@ impl Admin {
             sequence,
             destination,
         };
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Resolves a dead letter by discarding it.
@@ -92,7 +92,7 @@ impl Admin {
         &self,
         request: DiscardDeadLetterRequest,
     ) -> Result<(), CallError> {
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -130,7 +130,7 @@ impl Admin {
         request: RedriveDeadLetterRequest,
     ) -> Result<RedriveDeadLetterResponse, CallError> {
         self.check_edit(request.edit.as_ref()).await?;
-        self.call(Kind::Change, request).await
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Redrives the dead letters that match a filter. Unreleased messages keep their sequences, and released ones are
@@ -143,7 +143,7 @@ impl Admin {
         &self,
         request: RedriveDeadLettersRequest,
     ) -> Result<RedriveDeadLettersResponse, CallError> {
-        let kind = Kind::change_unless(request.dry_run);
+        let kind = AdminCallKind::change_unless(request.dry_run);
         let probe = probe_for(&request.interface, request.filter.as_ref());
         self.call_after(probe, kind, request).await
     }
@@ -157,7 +157,7 @@ impl Admin {
         &self,
         request: DiscardDeadLettersRequest,
     ) -> Result<DiscardDeadLettersResponse, CallError> {
-        let kind = Kind::change_unless(request.dry_run);
+        let kind = AdminCallKind::change_unless(request.dry_run);
         let probe = probe_for(&request.interface, request.filter.as_ref());
         self.call_after(probe, kind, request).await
     }

@@ -1,7 +1,7 @@
 //! Calls that skip, resume and annotate a destination's deliveries.
 
 use super::Admin;
-use super::call::{Kind, present};
+use super::call::{AdminCallKind, present};
 use super::levels::before_version_0_4;
 use crate::bounded_reason;
 use crate::error::CallError;
@@ -38,7 +38,7 @@ impl Admin {
             sequence,
             turn,
         };
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         Ok(response.turn)
     }
 
@@ -88,7 +88,7 @@ impl Admin {
     }
 
     pub(crate) async fn resume(&self, request: ResumeDeliveryRequest) -> Result<u32, CallError> {
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         Ok(response.turn)
     }
 
@@ -109,7 +109,7 @@ impl Admin {
             destination: destination.to_owned(),
             through_sequence,
         };
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         present(response.destination)
     }
 
@@ -134,7 +134,7 @@ impl Admin {
             )
             .await?;
         }
-        let response = self.call(Kind::Change, request).await;
+        let response = self.call(AdminCallKind::Change, request).await;
         response.map_err(before_version_0_4("dismissing a rejection", None))
     }
 
@@ -148,7 +148,10 @@ impl Admin {
         queries: Vec<ReplyQuery>,
     ) -> Result<Vec<AwaitingMessages>, CallError> {
         let response = self
-            .call(Kind::Repeatable, FindAwaitedRepliesRequest { queries })
+            .call(
+                AdminCallKind::Repeatable,
+                FindAwaitedRepliesRequest { queries },
+            )
             .await?;
         Ok(response.results)
     }
@@ -158,7 +161,9 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn track_replies(&self, request: TrackRepliesRequest) -> Result<(), CallError> {
-        self.call(Kind::Repeatable, request).await.map(drop)
+        self.call(AdminCallKind::Repeatable, request)
+            .await
+            .map(drop)
     }
 
     /// Reports that a gateway refused a message for exceeding its limit of `limit_bytes`, so that the cluster's status
@@ -171,7 +176,9 @@ impl Admin {
             interface: interface.to_owned(),
             limit_bytes,
         };
-        self.call(Kind::Repeatable, request).await.map(drop)
+        self.call(AdminCallKind::Repeatable, request)
+            .await
+            .map(drop)
     }
 
     /// Reports a gateway's warnings, so that the cluster's status shows them.
@@ -182,7 +189,7 @@ impl Admin {
         &self,
         report: ReportGatewayRequest,
     ) -> Result<ReportGatewayResponse, CallError> {
-        self.call(Kind::Repeatable, report).await
+        self.call(AdminCallKind::Repeatable, report).await
     }
 
     /// Adds a note to a message's history, for a remark that the receiver made after the delivery was acknowledged. A
@@ -194,7 +201,7 @@ impl Admin {
     /// eight notes.
     pub async fn note_delivery(&self, mut note: NoteDeliveryRequest) -> Result<(), CallError> {
         note.text = bounded_reason(note.text);
-        self.call(Kind::Change, note).await?;
+        self.call(AdminCallKind::Change, note).await?;
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! Calls that list and resolve held messages and keys, and release interfaces after a restore.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::AdminCallKind;
 use crate::error::CallError;
 use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
@@ -16,7 +16,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn list_held(&self, request: ListHeldRequest) -> Result<ListHeldResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns all items that need an operator's decision, as in `list_held`, on interfaces whose names begin with
@@ -59,7 +59,9 @@ impl Admin {
     ) -> Result<ReleaseInterfacesResponse, CallError> {
         let mut all = ReleaseInterfacesResponse::default();
         loop {
-            let some = self.call(Kind::Repeatable, request.clone()).await?;
+            let some = self
+                .call(AdminCallKind::Repeatable, request.clone())
+                .await?;
             all.interfaces += some.interfaces;
             all.ingest_released += some.ingest_released;
             all.delivery_released += some.delivery_released;
@@ -84,7 +86,7 @@ impl Admin {
         request: ResolveMessageRequest,
     ) -> Result<ResolveMessageResponse, CallError> {
         self.check_edit(request.edit.as_ref()).await?;
-        self.call(Kind::Change, request).await
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Ends the hold on a key. The key's messages re-enter the interface at the tail, ordered by origin. The request
@@ -104,6 +106,6 @@ impl Admin {
             )
             .await?;
         }
-        self.call(Kind::Change, request).await
+        self.call(AdminCallKind::Change, request).await
     }
 }

@@ -1,7 +1,7 @@
 //! Calls that create, change and inspect interfaces.
 
 use super::Admin;
-use super::call::{Kind, needs_version, present};
+use super::call::{AdminCallKind, needs_version, present};
 use super::levels::{needed_to_create, needed_to_update};
 use crate::error::{CallError, Refusal};
 use ordo_wire::v1::interface_change::Change;
@@ -42,7 +42,7 @@ impl Admin {
         request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
         self.require(needed_to_create(&request)).await?;
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         present(response.interface)
     }
 
@@ -76,7 +76,7 @@ impl Admin {
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
         self.require(needed_to_update(&request)).await?;
-        present(self.call(Kind::Change, request).await?.interface)
+        present(self.call(AdminCallKind::Change, request).await?.interface)
     }
 
     /// Updates only the settings in which the request's configuration differs from `before`, the configuration that the
@@ -95,7 +95,7 @@ impl Admin {
             .config
             .as_ref()
             .and_then(|after| ordo_wire::mask::between(before, after));
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         present(response.interface)
     }
 
@@ -109,7 +109,7 @@ impl Admin {
             name: name.to_owned(),
             discard,
         };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 
@@ -147,7 +147,7 @@ impl Admin {
         let needed = needed.max();
         self.require(needed).await?;
         let count = changes.len();
-        let kind = Kind::change_unless(dry_run);
+        let kind = AdminCallKind::change_unless(dry_run);
         let request = ChangeInterfacesRequest {
             changes,
             dry_run,
@@ -177,7 +177,7 @@ impl Admin {
         let request = GetInterfaceRequest {
             name: name.to_owned(),
         };
-        let response = self.call(Kind::Read, request).await?;
+        let response = self.call(AdminCallKind::Read, request).await?;
         present(response.interface)
     }
 
@@ -191,7 +191,7 @@ impl Admin {
         let request = RepairInterfaceRequest {
             name: name.to_owned(),
         };
-        let response = self.call(Kind::Change, request).await?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         present(response.interface)
     }
 
@@ -204,9 +204,9 @@ impl Admin {
         request: ListInterfacesRequest,
     ) -> Result<ListInterfacesResponse, CallError> {
         let kind = if request.stale_ok {
-            Kind::ReadAnywhere
+            AdminCallKind::ReadAnywhere
         } else {
-            Kind::Read
+            AdminCallKind::Read
         };
         self.call(kind, request).await
     }
@@ -249,6 +249,6 @@ impl Admin {
         let request = ExplainInterfaceRequest {
             interface: interface.to_owned(),
         };
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 }

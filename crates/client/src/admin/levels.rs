@@ -1,7 +1,7 @@
 //! Raises the cluster's feature level, and checks the level before a call that depends on it.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::AdminCallKind;
 use crate::error::{CallError, Refusal};
 use ordo_wire::FeatureLevel;
 use ordo_wire::convert::needed_level;
@@ -19,7 +19,7 @@ impl Admin {
     /// See [`CallError`]. Refused until every member, learners included, confirms that it supports that level.
     pub async fn raise_feature_level(&self) -> Result<RaiseFeatureLevelResponse, CallError> {
         let request = RaiseFeatureLevelRequest {};
-        self.call(Kind::Repeatable, request).await
+        self.call(AdminCallKind::Repeatable, request).await
     }
 
     /// Fails if `edit` starts from the message's original and the cluster is below [`LEVEL_5`]. Nodes before version
@@ -46,7 +46,7 @@ impl Admin {
         }
     }
 
-    pub(super) async fn require(&self, needed: Needed) -> Result<(), CallError> {
+    pub(super) async fn require(&self, needed: LevelRequirement) -> Result<(), CallError> {
         match needed {
             Some((level, field)) => self.require_level(level, field).await,
             None => Ok(()),
@@ -116,9 +116,9 @@ pub(super) fn before_version_0_4(
 
 /// The feature level that a request needs, and the name of the field that needs it; `None` if any level will do. An
 /// older leader would silently ignore that field.
-pub(super) type Needed = Option<(FeatureLevel, &'static str)>;
+pub(super) type LevelRequirement = Option<(FeatureLevel, &'static str)>;
 
-pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> Needed {
+pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> LevelRequirement {
     let all = [
         request
             .held
@@ -136,7 +136,7 @@ pub(super) fn needed_to_create(request: &CreateInterfaceRequest) -> Needed {
         .max_by_key(|(level, _)| *level)
 }
 
-pub(super) fn needed_to_update(request: &UpdateInterfaceRequest) -> Needed {
+pub(super) fn needed_to_update(request: &UpdateInterfaceRequest) -> LevelRequirement {
     let all = [
         request.config.as_ref().and_then(needed_level),
         request

@@ -1,7 +1,7 @@
 //! Calls that look up, cancel, resend and reprocess messages.
 
 use super::Admin;
-use super::call::{Kind, present};
+use super::call::{AdminCallKind, present};
 use super::levels::before_version_0_4;
 use crate::bytes_of;
 use crate::error::CallError;
@@ -56,7 +56,7 @@ impl Admin {
             MessageSelector::Sequence(sequence) => request.sequence = sequence,
             MessageSelector::Id(message_id) => request.message_id = bytes_of(message_id),
         }
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Finds an interface's messages by id, key, indexed header or origin, or by the time at which they were accepted.
@@ -68,7 +68,7 @@ impl Admin {
         &self,
         request: FindMessagesRequest,
     ) -> Result<FindMessagesResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Reports, for each destination, what happened to the messages in one page of an interface's sequences, starting
@@ -80,7 +80,7 @@ impl Admin {
         &self,
         request: AccountForMessagesRequest,
     ) -> Result<AccountForMessagesResponse, CallError> {
-        self.call(Kind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Cancels a message that is unreleased or parked. With a destination, cancels a released message that the
@@ -92,7 +92,7 @@ impl Admin {
         &self,
         request: CancelMessageRequest,
     ) -> Result<CancelMessageResponse, CallError> {
-        self.call(Kind::Change, request).await
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Resends delivered messages to one destination, as new sequences at the tail in their old order. Their payloads
@@ -109,7 +109,9 @@ impl Admin {
             "resending a list of sequences",
             is_list.then_some("from_sequence"),
         );
-        self.call(Kind::Change, request).await.map_err(explain)
+        self.call(AdminCallKind::Change, request)
+            .await
+            .map_err(explain)
     }
 
     /// Plans a repair and, unless it is a dry run, executes the plan or its next part. Repeat the call until the
@@ -127,7 +129,7 @@ impl Admin {
                 .await?;
         }
         let admin = self.clone().timeout(self.timeout.saturating_mul(6));
-        admin.call(Kind::Repeatable, request).await
+        admin.call(AdminCallKind::Repeatable, request).await
     }
 
     /// Lists one page of the repairs that are unfinished, have not yet been compared with their previews, or differed
@@ -139,7 +141,7 @@ impl Admin {
         &self,
         request: ListRepairsRequest,
     ) -> Result<ListRepairsResponse, CallError> {
-        self.call(Kind::Repeatable, request).await
+        self.call(AdminCallKind::Repeatable, request).await
     }
 
     /// Abandons a repair, or accepts that its results differ from its preview. Needs feature level 7.
@@ -150,7 +152,7 @@ impl Admin {
         &self,
         request: EndRepairRequest,
     ) -> Result<EndRepairResponse, CallError> {
-        self.call(Kind::Repeatable, request).await
+        self.call(AdminCallKind::Repeatable, request).await
     }
 
     /// Returns true if the cluster has feature level 6, which [`Self::repair_messages`] needs.
@@ -170,7 +172,7 @@ impl Admin {
         &self,
         request: ReprocessMessagesRequest,
     ) -> Result<ReprocessMessagesResponse, CallError> {
-        let kind = Kind::change_unless(request.dry_run);
+        let kind = AdminCallKind::change_unless(request.dry_run);
         let response = self.call(kind, request).await;
         response.map_err(before_version_0_4("reprocessing", None))
     }

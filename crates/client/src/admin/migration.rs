@@ -1,7 +1,7 @@
 //! Calls that move an interface between Ordo and another system: operator holds, first sequences and switching back.
 
 use super::Admin;
-use super::call::{Kind, present};
+use super::call::{AdminCallKind, present};
 use super::levels::on_older_nodes;
 use crate::error::CallError;
 use ordo_wire::FeatureLevel;
@@ -29,7 +29,7 @@ impl Admin {
             destination: destination.to_owned(),
             reason: reason.to_owned(),
         };
-        let called = self.call(Kind::Change, request);
+        let called = self.call(AdminCallKind::Change, request);
         called.await.map_err(on_older_nodes(
             FeatureLevel::OPERATOR_HOLDS,
             "an operator hold",
@@ -54,7 +54,7 @@ impl Admin {
             turn: turn.unwrap_or(0),
             reason: None,
         };
-        let called = self.call(Kind::Change, request);
+        let called = self.call(AdminCallKind::Change, request);
         called.await.map_err(on_older_nodes(
             FeatureLevel::OPERATOR_HOLDS,
             "an operator hold",
@@ -79,7 +79,7 @@ impl Admin {
                 turn: turn.unwrap_or(0),
                 reason: Some(reason.to_owned()),
             };
-            return self.call(Kind::Change, request).await;
+            return self.call(AdminCallKind::Change, request).await;
         }
         // Below level 5 a node would ignore the reason, so compare it here. A destination then has only one hold, and
         // passing the turn ensures that the same hold is ended.
@@ -122,7 +122,7 @@ impl Admin {
             interface: interface.to_owned(),
             first_sequence,
         };
-        let called = self.call(Kind::Change, request);
+        let called = self.call(AdminCallKind::Change, request);
         let response = called
             .await
             .map_err(on_older_nodes(FeatureLevel::MIGRATION, "first_sequence"))?;
@@ -144,7 +144,7 @@ impl Admin {
             interface: interface.to_owned(),
             forwarding,
         };
-        let called = self.call(Kind::Change, request);
+        let called = self.call(AdminCallKind::Change, request);
         let switching = on_older_nodes(
             FeatureLevel::MIGRATION,
             "switching an interface back or over",
@@ -164,7 +164,7 @@ impl Admin {
     ) -> Result<GetOwnershipResponse, CallError> {
         let count = interfaces.len();
         let request = GetOwnershipRequest { interfaces };
-        let called = self.call(Kind::Read, request);
+        let called = self.call(AdminCallKind::Read, request);
         let response = called
             .await
             .map_err(on_older_nodes(FeatureLevel::MIGRATION, "reading ownership"))?;

@@ -1,7 +1,7 @@
 //! Calls for the sequence numbers of named producers.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::AdminCallKind;
 use crate::error::CallError;
 use ordo_wire::v1::{GetProducerSequenceRequest, SetProducerSequenceRequest};
 
@@ -20,7 +20,7 @@ impl Admin {
             interface: interface.to_owned(),
             producer: producer.to_owned(),
         };
-        let response = self.call(Kind::Read, request).await?;
+        let response = self.call(AdminCallKind::Read, request).await?;
         Ok(response.producer_sequence)
     }
 
@@ -43,7 +43,7 @@ impl Admin {
             from,
             to,
         };
-        self.call(Kind::Change, request).await?;
+        self.call(AdminCallKind::Change, request).await?;
         Ok(())
     }
 }

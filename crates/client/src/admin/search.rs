@@ -1,7 +1,7 @@
 //! Queries across interfaces, and reading a message's contents. These calls need nodes of version 0.2 or later.
 
 use super::Admin;
-use super::call::{Check, Kind, needs_version};
+use super::call::{AdminCallKind, PreflightQuery, needs_version};
 use super::levels::{before_version_0_4, needs_version_0_4};
 use crate::error::CallError;
 use ordo_wire::status::Failure;
@@ -63,7 +63,7 @@ impl Admin {
         &self,
         request: CountMessagesRequest,
     ) -> Result<CountMessagesResponse, CallError> {
-        let response = self.call(Kind::Read, request).await;
+        let response = self.call(AdminCallKind::Read, request).await;
         response
             .map_err(|error| needs_version(error, "counting messages", "0.5", "upgrade all nodes"))
     }
@@ -100,7 +100,7 @@ impl Admin {
             request.outcome(),
             OutcomeFilter::Unacknowledged | OutcomeFilter::Rejected
         );
-        let response = self.call(Kind::Read, request).await;
+        let response = self.call(AdminCallKind::Read, request).await;
         response.map_err(|error| {
             if is_of_reply {
                 before_version_0_4("this outcome", Some("outcome"))(error)
@@ -152,14 +152,17 @@ impl Admin {
     }
 
     async fn search<Q: Rpc>(&self, request: Q) -> Result<Q::Response, CallError> {
-        let response = self.call(Kind::Read, request).await;
+        let response = self.call(AdminCallKind::Read, request).await;
         response.map_err(|error| needs_version(error, "this request", "0.2", REMEDY))
     }
 }
 
 /// Builds a cheap query that succeeds only on a node that understands every field of `filter`; `None` if all versions
 /// do. An older node would ignore the newer fields, and so redrive or discard more dead letters than were selected.
-pub(super) fn probe_for(interface: &str, filter: Option<&DeadLetterFilter>) -> Option<Check> {
+pub(super) fn probe_for(
+    interface: &str,
+    filter: Option<&DeadLetterFilter>,
+) -> Option<PreflightQuery> {
     let filter = filter?;
     let none = "0".repeat(12);
     let group = if filter.as_counted || filter.group.contains(reason_id::SEPARATOR) {
@@ -178,7 +181,7 @@ pub(super) fn probe_for(interface: &str, filter: Option<&DeadLetterFilter>) -> O
         }),
         ..SummarizeDeadLettersRequest::default()
     };
-    Some(Check::new(&probe, explain_probe))
+    Some(PreflightQuery::new(&probe, explain_probe))
 }
 
 fn explain_probe(status: Status) -> Status {

@@ -3,7 +3,7 @@
 //! Nodes of version 0.1 do not have these calls. The refusal then has the code [`tonic::Code::Unimplemented`].
 
 use super::Admin;
-use super::call::{Kind, needs_version};
+use super::call::{AdminCallKind, needs_version};
 use crate::error::CallError;
 use ordo_wire::unary::Rpc;
 use ordo_wire::v1::{
@@ -69,7 +69,7 @@ impl Admin {
     }
 
     async fn call_status<Q: Rpc>(&self, what: &str, request: Q) -> Result<Q::Response, CallError> {
-        let response = self.call(Kind::Read, request).await;
+        let response = self.call(AdminCallKind::Read, request).await;
         let remedy = "upgrade all nodes";
         response.map_err(|error| needs_version(error, what, "0.2", remedy))
     }

@@ -30,7 +30,7 @@ impl Cluster {
             sleep(READ_EVERY).await;
             let obstacle = match Secret::read(path) {
                 Ok(secret) if credentials.uses(&secret) => continue,
-                Ok(secret) => match self.obstacle_to(secret).await {
+                Ok(secret) => match self.check_new_token(secret).await {
                     Ok(obstacle) => obstacle,
                     Err(error) => Some(error.to_string()),
                 },
@@ -60,7 +60,7 @@ impl Cluster {
 
     /// Checks whether the token `secret` can replace the one in use. Returns `None` if so, and otherwise the reason:
     /// the token is invalid or lacks a role.
-    async fn obstacle_to(&self, secret: Secret) -> Result<Option<String>, CallError> {
+    async fn check_new_token(&self, secret: Secret) -> Result<Option<String>, CallError> {
         let new = self.with_token(secret).admin().caller().await?;
         if new.access_mode != "required" {
             return Ok(None);

@@ -1,6 +1,8 @@
 //! Deliveries to a consumer, and the answers that it may give.
 
-use super::subscription_state::{Grant, Received, Stands, SubscriptionState};
+use super::subscription_state::{
+    DeliveryGrant, HeldMessageStatus, ReceivedDelivery, SubscriptionState,
+};
 use super::{ConsumerShared, Position, SubscribeTo};
 use crate::error::AnswerError;
 use crate::{bounded_reason, pause_ms, uuid_of};
@@ -117,7 +119,7 @@ impl Answer {
 pub struct Delivery {
     subscription: Arc<SubscriptionState>,
     shared: Arc<ConsumerShared>,
-    received: Received,
+    received: ReceivedDelivery,
     /// The receiver's stored position, if [`Delivery::answer_if_behind`] found a mismatch. The position is sent with
     /// the resulting hold.
     behind_at: OnceLock<Position>,
@@ -127,7 +129,7 @@ pub struct Delivery {
 #[derive(Clone)]
 pub struct Held {
     subscription: Arc<SubscriptionState>,
-    grant: Grant,
+    grant: DeliveryGrant,
     sequence: u64,
 }
 
@@ -144,7 +146,7 @@ impl Delivery {
     pub(super) fn new(
         subscription: Arc<SubscriptionState>,
         shared: Arc<ConsumerShared>,
-        received: Received,
+        received: ReceivedDelivery,
     ) -> Self {
         Self {
             subscription,
@@ -416,8 +418,8 @@ impl Delivery {
     pub fn report_delay(&self, reason: impl Into<String>) {
         let hint = self
             .subscription
-            .delayed(self.sequence(), bounded_reason(reason));
-        self.shared.answers(&self.subscription, hint);
+            .report_delay(self.sequence(), bounded_reason(reason));
+        self.shared.schedule_answers(&self.subscription, hint);
     }
 
     /// Waits until this delivery may be started. Never returns if the delivery has been revoked.
@@ -458,7 +460,7 @@ impl Delivery {
     /// # Errors
     /// See [`AnswerError`]. On error, no answer is sent.
     pub fn answer(&self, answer: Answer) -> Result<(), AnswerError> {
-        self.give(answer, None)
+        self.send_answer(answer, None)
     }
 
     /// Like [`Delivery::answer`], but also records the receiver's reply, or the fact that there was none, for a
@@ -470,10 +472,10 @@ impl Delivery {
     /// # Errors
     /// See [`AnswerError`]. On error, no answer is sent.
     pub fn answer_with(&self, answer: Answer, reply: ReceiverReply) -> Result<(), AnswerError> {
-        self.give(answer, Some(bounded_reply(reply)))
+        self.send_answer(answer, Some(bounded_reply(reply)))
     }
 
-    fn give(&self, answer: Answer, reply: Option<ReceiverReply>) -> Result<(), AnswerError> {
+    fn send_answer(&self, answer: Answer, reply: Option<ReceiverReply>) -> Result<(), AnswerError> {
         let kind = match answer {
             Answer::Ack => {
                 self.acknowledge(None, reply);
@@ -503,11 +505,11 @@ impl Delivery {
         if self.is_skip() {
             return Err(AnswerError::SkipMarker { sequence });
         }
-        if let Some(hint) = self
-            .subscription
-            .keep(&self.received, &kind, reply.as_ref())
+        if let Some(hint) =
+            self.subscription
+                .keep_relay_answer(&self.received, &kind, reply.as_ref())
         {
-            self.shared.answers(&self.subscription, hint);
+            self.shared.schedule_answers(&self.subscription, hint);
             return Ok(());
         }
         let hint = self.subscription.answer(
@@ -517,7 +519,7 @@ impl Delivery {
             kind,
             reply,
         )?;
-        self.shared.answers(&self.subscription, hint);
+        self.shared.schedule_answers(&self.subscription, hint);
         Ok(())
     }
 
@@ -525,7 +527,7 @@ impl Delivery {
         let hint = self
             .subscription
             .ack(self.received.grant, self.sequence(), note, reply);
-        self.shared.answers(&self.subscription, hint);
+        self.shared.schedule_answers(&self.subscription, hint);
     }
 }
 
@@ -534,8 +536,8 @@ impl Held {
         &self.subscription.to
     }
 
-    pub(super) fn stands(&self) -> Stands {
-        self.subscription.stands(self.grant, self.sequence)
+    pub(super) fn status(&self) -> HeldMessageStatus {
+        self.subscription.held_status(self.grant, self.sequence)
     }
 }
 
@@ -550,11 +552,11 @@ impl fmt::Debug for Held {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        let leaves = self.subscription.released();
+        let leaves = self.subscription.finish_delivery();
         if leaves {
-            self.shared.give_back(self.subscription.number);
+            self.shared.return_grant(self.subscription.number);
         } else if self.shared.is_closing() {
-            self.shared.arrived.notify_one();
+            self.shared.wake_task.notify_one();
         }
     }
 }

@@ -9,14 +9,14 @@ use uuid::Uuid;
 /// per interface: just over 4 MiB for 25,000 interfaces with 16 destinations each.
 #[derive(Default)]
 pub(super) struct IdlePositions {
-    groups: Vec<Group>,
-    interfaces: BTreeMap<Uuid, Box<[Entry]>>,
+    groups: Vec<PositionGroup>,
+    interfaces: BTreeMap<Uuid, Box<[CompactPosition]>>,
 }
 
 /// The parts that many positions share, stored only once: the destination name, the incarnation and the upper bits of
 /// the sequence.
 #[derive(PartialEq)]
-struct Group {
+struct PositionGroup {
     destination: String,
     incarnation: u32,
     /// The sequence with its lower 32 bits cleared.
@@ -25,7 +25,7 @@ struct Group {
 
 /// A position in 8 bytes: an index into `groups`, and the lower 32 bits of the sequence.
 #[derive(Clone, Copy)]
-struct Entry {
+struct CompactPosition {
     group: u32,
     offset: u32,
 }
@@ -33,14 +33,15 @@ struct Entry {
 impl IdlePositions {
     pub(super) fn insert(&mut self, destination: &str, position: Position) {
         let offset = position.sequence as u32;
-        let group = self.number_of(Group {
+        let group = self.number_of(PositionGroup {
             destination: destination.to_owned(),
             incarnation: position.incarnation,
             base: position.sequence - u64::from(offset),
         });
-        let new = Entry { group, offset };
+        let new = CompactPosition { group, offset };
         let entries = self.interfaces.entry(position.interface_id).or_default();
-        let is_old = |entry: &Entry| self.groups[entry.group as usize].destination == destination;
+        let is_old =
+            |entry: &CompactPosition| self.groups[entry.group as usize].destination == destination;
         match entries.iter().position(is_old) {
             Some(index) => entries[index] = new,
             None => *entries = entries.iter().copied().chain([new]).collect(),
@@ -63,7 +64,7 @@ impl IdlePositions {
             })
     }
 
-    fn number_of(&mut self, group: Group) -> u32 {
+    fn number_of(&mut self, group: PositionGroup) -> u32 {
         let known = self.groups.iter().position(|other| *other == group);
         let index = known.unwrap_or_else(|| {
             self.groups.push(group);

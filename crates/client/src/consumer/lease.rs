@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 /// Interval at which the consumer checks whether the machine was suspended. Polling is needed because timers do not
 /// advance during a suspension.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const SUSPENSION_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A consumer's lease. One lease covers all of the consumer's grants, because they share a stream and its heartbeats.
 pub(super) struct Lease {
@@ -23,7 +23,7 @@ struct LeaseState {
     /// Time at which the last answered heartbeat was sent.
     heartbeat_sent: Option<BootInstant>,
     /// True once a closing consumer has stopped waiting for deliveries in flight, which revokes them.
-    over: bool,
+    is_ended: bool,
 }
 
 impl Lease {
@@ -40,14 +40,14 @@ impl Lease {
     }
 
     /// Renews the lease, because the heartbeat sent at `sent_at` was answered.
-    pub(super) fn answered(&self, sent_at: BootInstant) {
+    pub(super) fn renew(&self, sent_at: BootInstant) {
         self.state
             .send_modify(|state| state.heartbeat_sent = state.heartbeat_sent.max(Some(sent_at)));
     }
 
     /// Ends the lease permanently, which revokes all deliveries in flight.
     pub(super) fn end(&self) {
-        self.state.send_modify(|state| state.over = true);
+        self.state.send_modify(|state| state.is_ended = true);
     }
 
     /// Wakes all tasks that are waiting on the lease, so that they check their conditions again.
@@ -56,8 +56,8 @@ impl Lease {
     }
 
     /// Returns a watcher that is woken by every change of the lease.
-    pub(super) fn watch(&self) -> Watch {
-        Watch(self.state.subscribe())
+    pub(super) fn watch(&self) -> LeaseWatcher {
+        LeaseWatcher(self.state.subscribe())
     }
 
     /// Returns true if a delivery may be started now, because the last answered heartbeat was sent less than
@@ -73,7 +73,7 @@ impl Lease {
         let mut watch = self.state.subscribe();
         loop {
             let state = *watch.borrow_and_update();
-            if state.over {
+            if state.is_ended {
                 return;
             }
             let left = state
@@ -98,13 +98,13 @@ impl Lease {
     }
 
     /// Polls forever for suspensions of the machine, and after each one wakes all tasks that are waiting on the lease.
-    pub(super) async fn notice_suspensions(&self) -> Infallible {
+    pub(super) async fn watch_for_suspensions(&self) -> Infallible {
         let mut before = self.clock.suspended();
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(SUSPENSION_POLL_INTERVAL).await;
             let suspended = self.clock.suspended();
             // Ignore smaller differences, which can result from the imprecision of the clocks.
-            if suspended > before + LOOK_EVERY {
+            if suspended > before + SUSPENSION_POLL_INTERVAL {
                 before = suspended;
                 tracing::info!(
                     "the machine was suspended; deliveries in flight may have been reassigned to another consumer"
@@ -116,11 +116,11 @@ impl Lease {
 }
 
 /// Waits for changes of a consumer's lease.
-pub(super) struct Watch(watch::Receiver<LeaseState>);
+pub(super) struct LeaseWatcher(watch::Receiver<LeaseState>);
 
-impl Watch {
+impl LeaseWatcher {
     /// Marks all changes so far as seen, so that `changed` waits for a later one.
-    pub(super) fn seen(&mut self) {
+    pub(super) fn mark_seen(&mut self) {
         self.0.mark_unchanged();
     }
 

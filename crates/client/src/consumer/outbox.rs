@@ -25,7 +25,7 @@ struct Heartbeat {
 
 /// An answer that was sent to the leader, and whose result has not arrived yet.
 #[derive(Clone, Copy)]
-pub(super) struct Answered {
+pub(super) struct SentAnswer {
     pub(super) subscription: u32,
     pub(super) epoch: u64,
     pub(super) sequence: u64,
@@ -47,7 +47,7 @@ pub(super) struct Outbox {
     /// Deadline for sending the batched answers of the subscriptions in `answering`.
     answer_at: Option<Instant>,
     /// Sent answers that await their results, which arrive in the same order.
-    answered: VecDeque<Answered>,
+    sent_answers: VecDeque<SentAnswer>,
     /// Sent heartbeats that await their responses, oldest first.
     heartbeats: VecDeque<Heartbeat>,
     /// Number of the last heartbeat sent. The numbering continues across streams.
@@ -69,7 +69,7 @@ impl Outbox {
             positions: Vec::new(),
             answering: VecDeque::new(),
             answer_at: None,
-            answered: VecDeque::new(),
+            sent_answers: VecDeque::new(),
             heartbeats: VecDeque::new(),
             heartbeat: 0,
             heartbeat_due: false,
@@ -79,7 +79,7 @@ impl Outbox {
 
     /// Resets the outbox for a new stream: queues all `subscriptions` and a heartbeat, and discards what was pending on
     /// the old stream.
-    pub(super) fn begin<'a>(
+    pub(super) fn reset_for_stream<'a>(
         &mut self,
         subscriptions: impl Iterator<Item = &'a Arc<SubscriptionState>>,
     ) {
@@ -89,10 +89,10 @@ impl Outbox {
         self.positions.clear();
         for subscription in self.answering.drain(..) {
             // Called only to clear the subscription's `listed` flag. Without a grant, it yields no answers.
-            subscription.answers(&mut Vec::new());
+            subscription.take_answers(&mut Vec::new());
         }
         self.answer_at = None;
-        self.answered.clear();
+        self.sent_answers.clear();
         self.heartbeats.clear();
         self.heartbeat_sent_at = None;
         self.heartbeat_due = true;
@@ -123,7 +123,7 @@ impl Outbox {
             let (in_hand, has_answers) = {
                 let state = subscription.state();
                 (
-                    state.in_hand > 0 || state.is_under_way(),
+                    state.in_flight > 0 || state.is_under_way(),
                     state.has_answers(),
                 )
             };
@@ -157,7 +157,7 @@ impl Outbox {
 
     /// Returns true if the leader has responded to every sent answer and heartbeat.
     pub(super) fn is_answered(&self) -> bool {
-        self.answered.is_empty() && self.heartbeats.is_empty()
+        self.sent_answers.is_empty() && self.heartbeats.is_empty()
     }
 
     /// Handles the response to heartbeat `number`, and returns when that heartbeat was sent; `None` if it belongs to an
@@ -185,8 +185,8 @@ impl Outbox {
     }
 
     /// Removes and returns the oldest sent answer, to which the leader's next result belongs.
-    pub(super) fn answered(&mut self) -> Option<Answered> {
-        self.answered.pop_front()
+    pub(super) fn pop_sent_answer(&mut self) -> Option<SentAnswer> {
+        self.sent_answers.pop_front()
     }
 
     /// Returns the deadline of the batched answers; `None` if there are none, or if the deadline has passed.
@@ -237,7 +237,7 @@ impl Outbox {
             && let Some(subscription) = self.answering.pop_front()
         {
             let before = frame.answers.len();
-            let has_more = subscription.answers(&mut frame.answers);
+            let has_more = subscription.take_answers(&mut frame.answers);
             if let Some(report) = subscription.take_report() {
                 reply_bytes += report.delay.len();
                 frame.reports.push(report);
@@ -256,8 +256,8 @@ impl Outbox {
         if frame.answers.is_empty() && self.answering.is_empty() {
             frame.unsubscribe = mem::take(&mut self.unsubscribe);
         }
-        self.answered
-            .extend(frame.answers.iter().map(|answer| Answered {
+        self.sent_answers
+            .extend(frame.answers.iter().map(|answer| SentAnswer {
                 subscription: answer.subscription,
                 epoch: answer.epoch,
                 sequence: answer.sequence,

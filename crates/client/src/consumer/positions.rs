@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-const READ_WITHIN: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent reads of one store for new subscriptions, thousands of which can start at once.
 const READS_MAX: usize = 16;
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -23,16 +23,16 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 const FAILURE_LOGGED_EVERY: Duration = Duration::from_secs(60);
 
 type Positions = BTreeMap<String, Position>;
-type Reading = BoxFuture<'static, Result<Positions, String>>;
+type PositionsFuture = BoxFuture<'static, Result<Positions, String>>;
 
 /// Reads the positions that a receiver stores with its own data, for
 /// [`SubscribeTo::position_store`](super::SubscribeTo::position_store). Clones refer to the same store.
 #[derive(Clone)]
-pub struct PositionStore(Arc<Store>);
+pub struct PositionStore(Arc<PositionStoreInner>);
 
-struct Store {
-    read: Box<dyn Fn(String, Vec<String>) -> Reading + Send + Sync>,
-    turns: Semaphore,
+struct PositionStoreInner {
+    read: Box<dyn Fn(String, Vec<String>) -> PositionsFuture + Send + Sync>,
+    read_permits: Semaphore,
     logged_at: Mutex<Option<Instant>>,
 }
 
@@ -48,13 +48,13 @@ impl PositionStore {
         F: Future<Output = Result<BTreeMap<String, Position>, E>> + Send + 'static,
         E: fmt::Display + 'static,
     {
-        let read = move |destination: String, interfaces: Vec<String>| -> Reading {
+        let read = move |destination: String, interfaces: Vec<String>| -> PositionsFuture {
             let reading = read(destination, interfaces);
             Box::pin(reading.map(|result| result.map_err(|error| error.to_string())))
         };
-        Self(Arc::new(Store {
+        Self(Arc::new(PositionStoreInner {
             read: Box::new(read),
-            turns: Semaphore::new(READS_MAX),
+            read_permits: Semaphore::new(READS_MAX),
             logged_at: Mutex::default(),
         }))
     }
@@ -63,11 +63,11 @@ impl PositionStore {
     /// panics or times out.
     async fn read(&self, destination: &str, interfaces: Vec<String>) -> Option<Positions> {
         let reading = async { (self.0.read)(destination.to_owned(), interfaces).await };
-        let error = match timeout(READ_WITHIN, AssertUnwindSafe(reading).catch_unwind()).await {
+        let error = match timeout(READ_TIMEOUT, AssertUnwindSafe(reading).catch_unwind()).await {
             Ok(Ok(Ok(positions))) => return Some(positions),
             Ok(Ok(Err(error))) => error,
             Ok(Err(_)) => "the store panicked".to_owned(),
-            Err(_) => format!("no result within {READ_WITHIN:?}"),
+            Err(_) => format!("no result within {READ_TIMEOUT:?}"),
         };
         let mut logged_at = self.0.logged_at.lock();
         if logged_at.is_none_or(|at| at.elapsed() >= FAILURE_LOGGED_EVERY) {
@@ -87,7 +87,7 @@ impl PositionStore {
         let to = &subscription.to;
         let mut pause = RETRY_PAUSE_MIN;
         let positions = loop {
-            let turn = self.0.turns.acquire().await;
+            let turn = self.0.read_permits.acquire().await;
             if shared.is_closing() || subscription.state().dropped {
                 return;
             }
@@ -99,10 +99,10 @@ impl PositionStore {
             sleep(pause).await;
             pause = RETRY_PAUSE_MAX.min(2 * pause);
         };
-        subscription.state().earlier = None;
+        subscription.state().position_before_restore = None;
         subscription.state().handled = positions.get(&to.interface).copied();
-        shared.wanted().subscribe.push(subscription);
-        shared.arrived.notify_one();
+        shared.requests().subscribe.push(subscription);
+        shared.wake_task.notify_one();
     }
 }
 
@@ -113,14 +113,14 @@ impl fmt::Debug for PositionStore {
 }
 
 /// The leader's position queries for one store and destination, which are answered with a single read.
-struct Batch {
+struct PositionQueryBatch {
     store: PositionStore,
     destination: String,
     /// For each query, its index in the leader's list and the interface name.
     queries: Vec<(usize, String)>,
 }
 
-impl Batch {
+impl PositionQueryBatch {
     /// Reads the store, and returns each query's index with its response. The result is empty if the store cannot be
     /// read.
     async fn read(self) -> Vec<(usize, StoredPosition)> {
@@ -154,7 +154,7 @@ pub(super) fn answer(
         is_unknown: true,
     };
     let mut answers = vec![unknown; queries.len()];
-    let mut batches: Vec<Batch> = Vec::new();
+    let mut batches: Vec<PositionQueryBatch> = Vec::new();
     let mut is_memory_current = false;
     for (index, query) in queries.into_iter().enumerate() {
         let Some(subscription) = subscriptions.get(&query.subscription) else {
@@ -165,24 +165,24 @@ pub(super) fn answer(
             if !std::mem::replace(&mut is_memory_current, true) {
                 subscriptions
                     .values()
-                    .for_each(|live| shared.remember(live));
+                    .for_each(|live| shared.remember_position(live));
             }
             answers[index] = known(shared.idle().get(destination, uuid_of(&query.interface_id)));
             continue;
         };
-        let fits = |batch: &Batch| {
+        let fits = |batch: &PositionQueryBatch| {
             Arc::ptr_eq(&batch.store.0, &store.0) && batch.destination == destination
         };
         match batches.iter().position(fits) {
             Some(batch) => batches[batch].queries.push((index, query.interface)),
-            None => batches.push(Batch {
+            None => batches.push(PositionQueryBatch {
                 store: store.clone(),
                 destination: destination.to_owned(),
                 queries: vec![(index, query.interface)],
             }),
         }
     }
-    let reads = join_all(batches.into_iter().map(Batch::read));
+    let reads = join_all(batches.into_iter().map(PositionQueryBatch::read));
     Box::pin(async move {
         for (index, answer) in reads.await.into_iter().flatten() {
             answers[index] = answer;

@@ -1,6 +1,6 @@
 //! A subscription to a prefix, which turns the leader's offers into subscriptions by name.
 
-use super::subscription_state::{SubscriptionState, prefix::Notice};
+use super::subscription_state::{SubscriptionState, prefix::PrefixNotice};
 use super::{Answer, ConsumerShared, Delivery, Position, SubscribeTo, Subscription};
 use crate::budget::within_budget;
 use crate::error::ConsumeError;
@@ -47,9 +47,9 @@ impl PrefixSubscription {
     pub async fn next(&mut self) -> Option<Result<PrefixEvent, ConsumeError>> {
         let notice = within_budget(self.0.next_notice()).await?;
         Some(notice.map(|notice| match notice {
-            Notice::Owned(habits) => PrefixEvent::Owned(habits),
-            Notice::StandingBy(owner) => PrefixEvent::StandingBy(owner),
-            Notice::Offer(wire) => PrefixEvent::Offer(Offer {
+            PrefixNotice::Owned(habits) => PrefixEvent::Owned(habits),
+            PrefixNotice::StandingBy(owner) => PrefixEvent::StandingBy(owner),
+            PrefixNotice::Offer(wire) => PrefixEvent::Offer(Offer {
                 wire,
                 prefix: Arc::clone(&self.0.inner),
                 shared: Arc::clone(&self.0.shared),
@@ -126,8 +126,8 @@ impl Offer {
     /// Declines the offer, leaving the destination to the owner of a shorter prefix or to a subscription by name. The
     /// destination is offered again after the next reconnect, if no consumer holds its grant by then.
     pub fn decline(self) {
-        self.shared.wanted().yields.push(self.wire.clone());
-        self.shared.arrived.notify_one();
+        self.shared.requests().yields.push(self.wire.clone());
+        self.shared.wake_task.notify_one();
     }
 }
 

@@ -2,14 +2,14 @@
 //! that stream and the subscriptions.
 
 use super::outbox::Outbox;
-use super::subscription_state::prefix::Notice;
-use super::subscription_state::{Ended, FlushHint, SubscriptionState};
+use super::subscription_state::prefix::PrefixNotice;
+use super::subscription_state::{FlushHint, SubscriptionEndAction, SubscriptionState};
 use super::{CheckpointObserver, ConsumerBuilder, ConsumerShared, positions};
 use crate::bytes_of;
 use crate::cluster::Cluster;
 use crate::error::Refusal;
 use crate::leader_finder::LeaderFinder;
-use crate::session::{self, Patience};
+use crate::session::{self, StreamStallTimeout};
 use ordo_wire::lease::{ABORT_WITHIN, BEGIN_WITHIN, HEARTBEAT_EVERY};
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::delivery_service_client::DeliveryServiceClient;
@@ -31,14 +31,14 @@ const HEARTBEAT_WITHOUT_LEASE: Duration = Duration::from_millis(200);
 /// another node before deliveries in flight must be aborted.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(4);
 /// Grace period for handlers to drop their deliveries after these are revoked.
-const LET_GO_WITHIN: Duration = Duration::from_secs(1);
+const ABORT_GRACE: Duration = Duration::from_secs(1);
 /// How long a consumer that closes while disconnected searches for a leader to which it can return its grants.
-const RETURN_WITHIN: Duration = Duration::from_secs(3);
+const RETURN_GRANTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long acknowledgments are batched while more deliveries are queued.
 const ACK_PAUSE: Duration = Duration::from_millis(2);
 
 /// Delay before resubscribing after a node has ended a subscription for a transient reason.
-const ASK_PAUSE: Duration = Duration::from_secs(2);
+const RESUBSCRIBE_PAUSE: Duration = Duration::from_secs(2);
 /// Delay before redelivering a message whose failure could not be recorded because the interface has reached its dead
 /// letter limit.
 const CAP_PAUSE: Duration = Duration::from_secs(60);
@@ -47,12 +47,12 @@ const LIMIT_LOGGED_EVERY: Duration = Duration::from_secs(60);
 const _: () = assert!(BEGIN_WITHIN.as_millis() < GIVE_UP_AFTER.as_millis());
 const _: () = assert!(GIVE_UP_AFTER.as_millis() < ABORT_WITHIN.as_millis());
 
-type Connection = session::Connection<DeliverRequest, DeliverResponse>;
+type Connection = session::OpenNodeStream<DeliverRequest, DeliverResponse>;
 
 pub(super) struct ConsumerTask {
     cluster: Cluster,
     leader_finder: LeaderFinder,
-    patience: Patience,
+    patience: StreamStallTimeout,
     shared: Arc<ConsumerShared>,
     close_max: Duration,
     subscriptions: BTreeMap<u32, Arc<SubscriptionState>>,
@@ -60,7 +60,7 @@ pub(super) struct ConsumerTask {
     lingering: Vec<Arc<SubscriptionState>>,
     /// New subscriptions that are held back while a dropped subscription of this consumer to the same destination still
     /// has a delivery in flight.
-    behind: Vec<Arc<SubscriptionState>>,
+    blocked: Vec<Arc<SubscriptionState>>,
     /// Subscriptions that the node has ended for a transient reason, each with the time at which to resubscribe,
     /// earliest first.
     postponed: VecDeque<(Instant, Arc<SubscriptionState>)>,
@@ -82,11 +82,11 @@ pub(super) struct ConsumerTask {
 
 impl ConsumerShared {
     /// Queues a subscription's answers for the consumer's task as `hint` directs, and wakes the task if needed.
-    pub(super) fn answers(&self, subscription: &Arc<SubscriptionState>, hint: FlushHint) {
+    pub(super) fn schedule_answers(&self, subscription: &Arc<SubscriptionState>, hint: FlushHint) {
         if hint == FlushHint::default() {
             return;
         }
-        let mut wanted = self.wanted();
+        let mut wanted = self.requests();
         if hint.list {
             wanted.answers.push(Arc::clone(subscription));
         }
@@ -94,7 +94,7 @@ impl ConsumerShared {
         wanted.urgent |= hint.urgent;
         drop(wanted);
         if news {
-            self.arrived.notify_one();
+            self.wake_task.notify_one();
         }
     }
 }
@@ -106,12 +106,12 @@ impl ConsumerTask {
         Self {
             leader_finder: LeaderFinder::new(settings.cluster.clone()),
             cluster: settings.cluster,
-            patience: Patience::new(GIVE_UP_AFTER),
+            patience: StreamStallTimeout::new(GIVE_UP_AFTER),
             shared,
             close_max: settings.close_max,
             subscriptions: BTreeMap::new(),
             lingering: Vec::new(),
-            behind: Vec::new(),
+            blocked: Vec::new(),
             postponed: VecDeque::new(),
             interrupted: BTreeSet::new(),
             handing_over: BTreeSet::new(),
@@ -128,13 +128,13 @@ impl ConsumerTask {
         tokio::select! {
             biased;
             () = self.keep_stream() => {}
-            never = shared.lease.notice_suspensions() => match never {},
+            never = shared.lease.watch_for_suspensions() => match never {},
         }
         drop(finished);
     }
 
     async fn keep_stream(&mut self) {
-        while self.subscribed().await {
+        while self.wait_until_stream_needed().await {
             let return_by = self.return_by;
             let connecting = async {
                 let address = self.leader_finder.next().await;
@@ -164,8 +164,8 @@ impl ConsumerTask {
             self.leader_finder.failed(&address, &refusal);
             if refusal.is_final() {
                 let subscriptions = mem::take(&mut self.subscriptions).into_values();
-                for subscription in subscriptions.chain(mem::take(&mut self.behind)) {
-                    subscription.failed(&refusal);
+                for subscription in subscriptions.chain(mem::take(&mut self.blocked)) {
+                    subscription.fail(&refusal);
                 }
             }
         }
@@ -175,10 +175,10 @@ impl ConsumerTask {
 
     /// Returns the deadline until which a closing consumer keeps trying to return its interrupted grants; `None` if
     /// there are none or the deadline has passed.
-    fn waits_to_return(&mut self, now: Instant) -> Option<Instant> {
+    fn return_deadline(&mut self, now: Instant) -> Option<Instant> {
         let by = *self
             .return_by
-            .get_or_insert(now + RETURN_WITHIN.min(self.close_max));
+            .get_or_insert(now + RETURN_GRANTS_TIMEOUT.min(self.close_max));
         let mut interrupted = self.interrupted.iter();
         (now < by && interrupted.any(|number| self.subscriptions.contains_key(number)))
             .then_some(by)
@@ -186,23 +186,23 @@ impl ConsumerTask {
 
     /// Waits until the consumer needs a stream, because it has a subscription. Returns false if the consumer is closing
     /// and has no grant left to return.
-    async fn subscribed(&mut self) -> bool {
+    async fn wait_until_stream_needed(&mut self) -> bool {
         loop {
             if self.shared.is_closing() {
-                return self.waits_to_return(Instant::now()).is_some();
+                return self.return_deadline(Instant::now()).is_some();
             }
-            self.take_wanted(Instant::now());
+            self.process_requests(Instant::now());
             if !self.subscriptions.is_empty() {
                 return true;
             }
-            self.shared.arrived.notified().await;
+            self.shared.wake_task.notified().await;
         }
     }
 
     /// Opens a delivery stream to `address`. The first frame carries a heartbeat and the first batch of subscriptions.
     async fn connect(&mut self, address: &str) -> Result<Connection, Refusal> {
         self.postponed.clear();
-        self.outbox.begin(self.subscriptions.values());
+        self.outbox.reset_for_stream(self.subscriptions.values());
         let first = self.outbox.next_frame(Instant::now());
         Connection::open(
             &self.cluster,
@@ -229,15 +229,15 @@ impl ConsumerTask {
         let mut queries: JoinSet<Vec<v1::StoredPosition>> = JoinSet::new();
         loop {
             let now = Instant::now();
-            self.take_wanted(now);
+            self.process_requests(now);
             self.hand_over();
-            self.ask_again(now);
+            self.resubscribe_postponed(now);
             let mut return_by = None;
             if self.shared.is_closing() {
-                return_by = self.waits_to_return(now);
+                return_by = self.return_deadline(now);
                 let revoked_at = now + self.close_max;
                 let (revoked_at, by) =
-                    *close_by.get_or_insert((revoked_at, revoked_at + LET_GO_WITHIN));
+                    *close_by.get_or_insert((revoked_at, revoked_at + ABORT_GRACE));
                 if now >= revoked_at {
                     self.shared.lease.end();
                 }
@@ -245,7 +245,7 @@ impl ConsumerTask {
                     || (return_by.is_none()
                         && self.subscriptions.values().all(|subscription| {
                             let state = subscription.state();
-                            state.in_hand == 0 && !state.is_under_way()
+                            state.in_flight == 0 && !state.is_under_way()
                         }))
                 {
                     self.leave(connection, by).await;
@@ -266,7 +266,7 @@ impl ConsumerTask {
                 .min();
             tokio::select! {
                 biased;
-                () = self.shared.arrived.notified() => {}
+                () = self.shared.wake_task.notified() => {}
                 () = sleep_until(silent_at.unwrap_or(now)), if silent_at.is_some() => {
                     return Err(self.patience.give_up(&connection.address, connection.opened_at));
                 }
@@ -300,8 +300,8 @@ impl ConsumerTask {
     }
 
     /// Takes and processes the pending requests from the consumer's handles.
-    fn take_wanted(&mut self, now: Instant) {
-        let wanted = mem::take(&mut *self.shared.wanted());
+    fn process_requests(&mut self, now: Instant) {
+        let wanted = mem::take(&mut *self.shared.requests());
         for number in wanted.unsubscribe {
             // `Consumer::run` drops its subscriptions when the consumer closes. Keep those with interrupted grants, so
             // that `leave` can return the grants on a new stream.
@@ -315,7 +315,7 @@ impl ConsumerTask {
                 .get(&number)
                 .is_some_and(|subscription| subscription.state().is_under_way())
             {
-                self.shared.wanted().unsubscribe.push(number);
+                self.shared.requests().unsubscribe.push(number);
                 continue;
             }
             self.interrupted.remove(&number);
@@ -327,18 +327,18 @@ impl ConsumerTask {
                     self.begin_hand_over(number);
                 }
             }
-            self.behind
+            self.blocked
                 .retain(|subscription| subscription.number != number);
         }
-        for (store, subscription) in wanted.unread {
+        for (store, subscription) in wanted.awaiting_position {
             tokio::spawn(store.subscribe(subscription, Arc::clone(&self.shared)));
         }
         self.outbox.check_positions |= wanted.check_positions;
         self.outbox.yields.extend(wanted.yields);
         self.lingering.extend(wanted.lingering);
         self.lingering
-            .retain(|other| other.lingers() && self.subscriptions.contains_key(&other.number));
-        let mut asked = mem::take(&mut self.behind);
+            .retain(|other| other.is_lingering() && self.subscriptions.contains_key(&other.number));
+        let mut asked = mem::take(&mut self.blocked);
         asked.extend(wanted.subscribe);
         // Skip subscriptions that were dropped before they were sent to the leader.
         asked.retain(|subscription| !subscription.state().dropped);
@@ -348,9 +348,9 @@ impl ConsumerTask {
             if self
                 .lingering
                 .iter()
-                .any(|other| other.is_to(&subscription))
+                .any(|other| other.has_same_target(&subscription))
             {
-                self.behind.push(subscription);
+                self.blocked.push(subscription);
             } else {
                 self.subscriptions
                     .insert(subscription.number, Arc::clone(&subscription));
@@ -398,7 +398,7 @@ impl ConsumerTask {
     }
 
     /// Resubscribes the postponed subscriptions whose delay has passed.
-    fn ask_again(&mut self, now: Instant) {
+    fn resubscribe_postponed(&mut self, now: Instant) {
         while let Some((_, subscription)) = self.postponed.pop_front_if(|(at, _)| *at <= now) {
             if self.subscriptions.contains_key(&subscription.number) {
                 self.outbox.subscribe(subscription);
@@ -410,20 +410,20 @@ impl ConsumerTask {
         if response.heartbeat > 0
             && let Some(sent_at) = self.outbox.heartbeat_answered(response.heartbeat)
         {
-            self.shared.lease.answered(sent_at);
+            self.shared.lease.renew(sent_at);
         }
         for state in response.states {
             self.on_state(state);
         }
         for offer in response.offers {
             if let Some(subscription) = self.subscriptions.get(&offer.subscription) {
-                subscription.notice(Notice::Offer(offer));
+                subscription.notice(PrefixNotice::Offer(offer));
             }
         }
         for update in response.updates {
             if let Some(subscription) = self.subscriptions.get(&update.subscription) {
                 self.shared
-                    .answers(subscription, subscription.updated(update));
+                    .schedule_answers(subscription, subscription.on_relay_update(update));
             }
         }
         for deliveries in response.deliveries {
@@ -440,8 +440,8 @@ impl ConsumerTask {
                     "the node sent a delivery without content",
                 ));
             }
-            let hint = subscription.received(deliveries.epoch, deliveries.deliveries);
-            self.shared.answers(subscription, hint);
+            let hint = subscription.on_deliveries(deliveries.epoch, deliveries.deliveries);
+            self.shared.schedule_answers(subscription, hint);
         }
         for result in response.results {
             self.on_result(&result)?;
@@ -471,34 +471,37 @@ impl ConsumerTask {
         // once.
         if matches!(&state.state, Some(State::Ended(ended)) if ended.reason() == Reason::Unspecified)
         {
-            self.shared.remember(subscription);
+            self.shared.remember_position(subscription);
         }
         match state.state {
             Some(State::Waiting(waiting)) => subscription.wait_for_grant(waiting.holder),
             Some(State::Owned(owned)) => {
-                subscription.notice(Notice::Owned(owned.habits.unwrap_or_default()))
+                subscription.notice(PrefixNotice::Owned(owned.habits.unwrap_or_default()))
             }
             Some(State::Granted(granted)) => {
-                subscription.granted(&granted);
+                subscription.on_granted(&granted);
                 // Overwrite any remembered position from before a restore, because the cluster has now seen it.
-                self.shared.remember(subscription);
-                self.checkpoints.tell(&subscription.to, granted.checkpoint);
+                self.shared.remember_position(subscription);
+                self.checkpoints
+                    .notify(&subscription.to, granted.checkpoint);
             }
             // A later subscription of this same consumer replaced this one. Do not resubscribe, or the two would take
             // the grant from each other forever.
             Some(State::Ended(ended))
                 if ended.reason() == Reason::Replaced && self.has_later(subscription) =>
             {
-                subscription.failed(&Refusal::of_item(ended.reason, ended.text, 0));
+                subscription.fail(&Refusal::of_item(ended.reason, ended.text, 0));
                 self.subscriptions.remove(&state.subscription);
             }
-            Some(State::Ended(ended)) => match subscription.ended(ended.reason(), ended.text) {
-                Ended::AskAgain => self.outbox.subscribe(Arc::clone(subscription)),
-                Ended::AskLater => {
-                    let at = Instant::now() + ASK_PAUSE;
+            Some(State::Ended(ended)) => match subscription.on_ended(ended.reason(), ended.text) {
+                SubscriptionEndAction::ResubscribeNow => {
+                    self.outbox.subscribe(Arc::clone(subscription))
+                }
+                SubscriptionEndAction::ResubscribeLater => {
+                    let at = Instant::now() + RESUBSCRIBE_PAUSE;
                     self.postponed.push_back((at, Arc::clone(subscription)));
                 }
-                Ended::ForGood => {
+                SubscriptionEndAction::Remove => {
                     self.subscriptions.remove(&state.subscription);
                 }
             },
@@ -510,7 +513,8 @@ impl ConsumerTask {
     fn has_later(&self, earlier: &SubscriptionState) -> bool {
         let mut all = self.subscriptions.values();
         all.any(|other| {
-            other.number.wrapping_sub(earlier.number).cast_signed() > 0 && other.is_to(earlier)
+            other.number.wrapping_sub(earlier.number).cast_signed() > 0
+                && other.has_same_target(earlier)
         })
     }
 
@@ -518,7 +522,7 @@ impl ConsumerTask {
     /// uncertain, so it is returned as an error that ends the stream. The next stream resumes after the last handled
     /// delivery.
     fn on_result(&mut self, result: &AnswerResult) -> Result<(), Refusal> {
-        let Some(answered) = self.outbox.answered() else {
+        let Some(answered) = self.outbox.pop_sent_answer() else {
             return Err(Refusal::local(
                 Code::Internal,
                 "the node sent more results than there were answers",
@@ -529,10 +533,14 @@ impl ConsumerTask {
             return Ok(());
         };
         if reason == Reason::Unspecified {
-            subscription.confirmed(result.checkpoint);
-            let hint = subscription.recorded(answered.epoch, answered.sequence, result.checkpoint);
-            self.shared.answers(subscription, hint);
-            self.checkpoints.tell(&subscription.to, result.checkpoint);
+            subscription.confirm_replies(result.checkpoint);
+            let hint = subscription.on_answer_recorded(
+                answered.epoch,
+                answered.sequence,
+                result.checkpoint,
+            );
+            self.shared.schedule_answers(subscription, hint);
+            self.checkpoints.notify(&subscription.to, result.checkpoint);
             return Ok(());
         }
         if !subscription.is_epoch(answered.epoch) {
@@ -549,14 +557,14 @@ impl ConsumerTask {
         if reason == Reason::CapReached {
             let text = result.text.clone();
             let hint = subscription.postpone(answered.sequence, CAP_PAUSE, text);
-            self.shared.answers(subscription, hint);
+            self.shared.schedule_answers(subscription, hint);
             return Ok(());
         }
         let refusal =
             Refusal::of_item(result.reason, format!("answer refused: {}", result.text), 0);
         if reason == Reason::PermissionDenied {
             // Roles are granted per interface, so only this subscription fails.
-            subscription.failed(&refusal);
+            subscription.fail(&refusal);
             self.subscriptions.remove(&answered.subscription);
             self.outbox.unsubscribe(answered.subscription);
             return Ok(());
@@ -587,7 +595,7 @@ impl ConsumerTask {
                 && let Ok(response) = connection.incoming.next().await
             {
                 for _ in &response.results {
-                    self.outbox.answered();
+                    self.outbox.pop_sent_answer();
                 }
                 self.outbox.heartbeat_answered(response.heartbeat);
             }

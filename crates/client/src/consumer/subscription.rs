@@ -1,8 +1,8 @@
 //! The application's handle to a subscription, which yields the deliveries of one destination of an interface.
 
-use super::lease::Watch;
+use super::lease::LeaseWatcher;
 use super::subscription_state::SubscriptionState;
-use super::subscription_state::prefix::Notice;
+use super::subscription_state::prefix::PrefixNotice;
 use super::{Answer, ConsumerShared, Delivery, GrantState, Offer, Standing};
 use crate::budget::within_budget;
 use crate::error::ConsumeError;
@@ -25,7 +25,7 @@ pub struct Subscription {
     /// The offer from which this subscription was made, if any. Holding the offer suppresses further offers for the
     /// interface until the subscription ends.
     pub(super) offer: Option<Box<Offer>>,
-    lease: Watch,
+    lease: LeaseWatcher,
     closing: watch::Receiver<bool>,
     /// True once the end of the subscription has been returned to the caller.
     end_reported: bool,
@@ -41,7 +41,7 @@ pub enum RelayEvent {
 }
 
 /// The condition that a subscription waits for before returning the next delivery.
-enum Wait {
+enum WaitCondition {
     Delivery,
     /// A delivery is queued, but cannot start until a heartbeat response renews the lease.
     Lease,
@@ -68,19 +68,19 @@ impl Subscription {
     /// Cancel-safe: no delivery is lost if the future is dropped. Like tokio's own futures, this one takes part in
     /// cooperative scheduling, and may be pending although a delivery is ready if the task has used up its budget.
     pub async fn next(&mut self) -> Option<Result<Delivery, ConsumeError>> {
-        within_budget(self.received(|delivery| delivery, |_| None)).await
+        within_budget(self.next_item(|delivery| delivery, |_| None)).await
     }
 
     /// Like [`Subscription::next`], but for a relay, which also needs to learn of changes to its grant and destination.
     pub async fn next_event(&mut self) -> Option<Result<RelayEvent, ConsumeError>> {
         let delivered = |delivery| RelayEvent::Delivery(Box::new(delivery));
-        within_budget(self.received(delivered, |standing| Some(RelayEvent::Changed(standing))))
+        within_budget(self.next_item(delivered, |standing| Some(RelayEvent::Changed(standing))))
             .await
     }
 
     /// Waits for the next delivery or change of a relay's standing, and converts it with `delivered` or `changed`. A
     /// change that `changed` maps to `None` is skipped.
-    async fn received<T>(
+    async fn next_item<T>(
         &mut self,
         delivered: fn(Delivery) -> T,
         changed: fn(Standing) -> Option<T>,
@@ -89,7 +89,7 @@ impl Subscription {
             if self.end_reported || self.shared.is_closing() {
                 return None;
             }
-            self.lease.seen();
+            self.lease.mark_seen();
             let wait = {
                 let mut state = self.inner.state();
                 if state.grant_state == GrantState::Ended {
@@ -102,7 +102,7 @@ impl Subscription {
                 }
                 // Check the lease only if a delivery is queued, because the check reads several clocks.
                 if state.has_next() && !self.shared.lease.may_begin() {
-                    Wait::Lease
+                    WaitCondition::Lease
                 } else if let Some(received) = SubscriptionState::take_next(&mut state) {
                     drop(state);
                     return Some(Ok(delivered(Delivery::new(
@@ -111,7 +111,7 @@ impl Subscription {
                         received,
                     ))));
                 } else {
-                    Wait::Delivery
+                    WaitCondition::Delivery
                 }
             };
             self.wait(wait).await;
@@ -119,7 +119,7 @@ impl Subscription {
     }
 
     /// Like [`Subscription::next`], but returns the next ownership change or offer of a prefix subscription.
-    pub(super) async fn next_notice(&mut self) -> Option<Result<Notice, ConsumeError>> {
+    pub(super) async fn next_notice(&mut self) -> Option<Result<PrefixNotice, ConsumeError>> {
         while !self.shared.is_closing() {
             {
                 let mut state = self.inner.state();
@@ -130,7 +130,7 @@ impl Subscription {
                     return Some(Ok(notice));
                 }
             }
-            self.wait(Wait::Delivery).await;
+            self.wait(WaitCondition::Delivery).await;
         }
         None
     }
@@ -202,23 +202,23 @@ impl Subscription {
             if self.shared.is_closing() {
                 return false;
             }
-            self.lease.seen();
+            self.lease.mark_seen();
             if self.shared.lease.may_begin() {
                 return true;
             }
-            self.wait(Wait::Lease).await;
+            self.wait(WaitCondition::Lease).await;
         }
     }
 
     /// Waits until the condition may have changed. The future is boxed so that a handler can be spawned: otherwise the
     /// compiler cannot prove that the future is `Send` for every lifetime. The allocation happens only when the
     /// subscription has nothing to do.
-    fn wait(&mut self, wait: Wait) -> BoxFuture<'_, ()> {
+    fn wait(&mut self, wait: WaitCondition) -> BoxFuture<'_, ()> {
         // Neither wait can fail, because `shared` owns the senders. Closing the consumer also wakes those who wait on
         // the lease.
         match wait {
-            Wait::Lease => Box::pin(self.lease.changed()),
-            Wait::Delivery => Box::pin(async {
+            WaitCondition::Lease => Box::pin(self.lease.changed()),
+            WaitCondition::Delivery => Box::pin(async {
                 tokio::select! {
                     biased;
                     () = self.inner.changed.notified() => {}
@@ -231,10 +231,13 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        if self.inner.dropped() {
-            self.shared.give_back(self.inner.number);
+        if self.inner.mark_dropped() {
+            self.shared.return_grant(self.inner.number);
         } else {
-            self.shared.wanted().lingering.push(Arc::clone(&self.inner));
+            self.shared
+                .requests()
+                .lingering
+                .push(Arc::clone(&self.inner));
         }
     }
 }
@@ -281,15 +284,15 @@ mod tests {
             let clock =
                 BootClock::new(move || Duration::from_secs(suspended.load(Ordering::Relaxed)));
             let shared = Arc::new(ConsumerShared {
-                wanted: Mutex::new(TaskRequests::default()),
+                requests: Mutex::new(TaskRequests::default()),
                 numbers: Mutex::default(),
                 idle: Mutex::default(),
-                arrived: Notify::new(),
+                wake_task: Notify::new(),
                 lease: Lease::new(clock),
                 closing: watch::Sender::new(false),
             });
             let inner = Arc::new(SubscriptionState::new(1, "orders".into()));
-            inner.granted(&SubscriptionGranted {
+            inner.on_granted(&SubscriptionGranted {
                 epoch: 1,
                 incarnation: 1,
                 ..SubscriptionGranted::default()
@@ -303,7 +306,7 @@ mod tests {
                 repeats: 0,
                 content: Some(Content::Skip(SkipMarker::default())),
             });
-            inner.received(1, deliveries.collect());
+            inner.on_deliveries(1, deliveries.collect());
             Self {
                 subscription: Subscription::new(inner, Arc::clone(&shared)),
                 shared,
@@ -320,7 +323,7 @@ mod tests {
 
         /// Answers a heartbeat that was sent just now.
         fn beat(&self) {
-            self.shared.lease.answered(self.shared.lease.now());
+            self.shared.lease.renew(self.shared.lease.now());
         }
     }
 
@@ -331,7 +334,7 @@ mod tests {
         assert!(world.next().is_none(), "no heartbeat was answered yet");
         let sent_at = world.shared.lease.now();
         advance(Duration::from_secs(2)).await;
-        world.shared.lease.answered(sent_at);
+        world.shared.lease.renew(sent_at);
         let first = world.next().unwrap();
         advance(Duration::from_secs(1) - MOMENT).await;
         assert!(first.may_begin());
@@ -368,7 +371,7 @@ mod tests {
         let mut context = Context::from_waker(&waker);
         let mut next = Box::pin(subscription.next());
         assert!(next.as_mut().poll(&mut context).is_pending());
-        shared.lease.answered(shared.lease.now());
+        shared.lease.renew(shared.lease.now());
         assert_eq!(wakes.0.load(Ordering::Relaxed), 0);
         shared.close();
         assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
@@ -424,7 +427,7 @@ mod tests {
             tokio::time::sleep(ABORT_WITHIN + MOMENT).await;
             assert_eq!(aborted.load(Ordering::Relaxed), 1);
             assert_eq!(*begun.lock(), [1]);
-            shared.lease.answered(shared.lease.now());
+            shared.lease.renew(shared.lease.now());
             tokio::time::sleep(MOMENT).await;
             shared.close();
         };
@@ -439,7 +442,7 @@ mod tests {
         world.beat();
         let delivery = world.next().unwrap();
         let shared = Arc::clone(&world.shared);
-        let noticed = tokio::spawn(async move { shared.lease.notice_suspensions().await });
+        let noticed = tokio::spawn(async move { shared.lease.watch_for_suspensions().await });
         let revoked = async {
             delivery.revoked().await;
             world.shared.lease.now()

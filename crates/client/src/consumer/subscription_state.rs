@@ -15,8 +15,8 @@ use ordo_wire::v1::{
     self, AnswerAck, AnswerUnavailable, Reason, ReceiverReply, Subscribe, SubscriptionGranted,
 };
 use parking_lot::{Mutex, MutexGuard};
-use prefix::{Notice, Prefix};
-use relay::Relay;
+use prefix::{PrefixNotice, PrefixState};
+use relay::RelayState;
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -41,7 +41,7 @@ pub(super) struct SubscriptionState {
 
 /// A consumer's exclusive right to a destination in one epoch, under which deliveries arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Grant {
+pub(super) struct DeliveryGrant {
     pub(super) epoch: u64,
     pub(super) interface_id: Uuid,
     pub(super) incarnation: u32,
@@ -51,8 +51,8 @@ pub(super) struct Grant {
 
 /// A delivery received from the leader, with the context needed to answer it.
 #[derive(Clone)]
-pub(super) struct Received {
-    pub(super) grant: Grant,
+pub(super) struct ReceivedDelivery {
+    pub(super) grant: DeliveryGrant,
     /// The sequence of the previous delivery under this grant, or the grant's checkpoint for the first delivery.
     pub(super) previous: u64,
     pub(super) wire: v1::Delivery,
@@ -60,20 +60,20 @@ pub(super) struct Received {
 
 pub(super) struct SubscriptionInner {
     pub(super) grant_state: GrantState,
-    grant: Option<Grant>,
+    grant: Option<DeliveryGrant>,
     /// Epoch of the most recent grant, kept after the stream ends, because a delivery may still be in flight under that
     /// epoch.
     epoch: u64,
     /// True after an answer other than an acknowledgment, which invalidates all later deliveries of this epoch. Any
     /// that still arrive are ignored.
     void: bool,
-    queue: VecDeque<Received>,
+    queue: VecDeque<ReceivedDelivery>,
     /// The position of the last delivery that the receiver has handled, either in this process or earlier, as passed
     /// when subscribing.
     pub(super) handled: Option<Position>,
     /// The receiver's position from before a restore, kept until a delivery is handled in the new incarnation. The
     /// restore may be repeated, and only this position then tells the cluster which messages the receiver has.
-    pub(super) earlier: Option<Position>,
+    pub(super) position_before_restore: Option<Position>,
     /// The last sequence received under this grant. `acked` is the last one for which an acknowledgment was sent. Both
     /// start at the grant's checkpoint.
     received: u64,
@@ -85,7 +85,7 @@ pub(super) struct SubscriptionInner {
     /// reply.
     answer: Option<(u64, Kind, Option<ReceiverReply>)>,
     /// Number of deliveries that were passed to the handler and have not been dropped yet.
-    pub(super) in_hand: usize,
+    pub(super) in_flight: usize,
     /// True if the `Subscription` handle was dropped. The grant is returned once no delivery is in flight.
     pub(super) dropped: bool,
     /// If this subscription was made from an offer, the number of the prefix subscription that got the offer.
@@ -97,8 +97,8 @@ pub(super) struct SubscriptionInner {
     listed: bool,
     /// The error that ended the subscription, until it has been returned to the handler.
     ended: Option<ConsumeError>,
-    relay: Option<Box<Relay>>,
-    pub(super) prefix: Option<Box<Prefix>>,
+    relay: Option<Box<RelayState>>,
+    pub(super) prefix: Option<Box<PrefixState>>,
 }
 
 /// Tells the consumer's task whether, and how urgently, a subscription's answers must be sent.
@@ -111,19 +111,19 @@ pub(super) struct FlushHint {
 }
 
 /// The action that the consumer's task takes after a node has ended a subscription.
-pub(super) enum Ended {
+pub(super) enum SubscriptionEndAction {
     /// Resubscribe at once, without the position that the node has refused.
-    AskAgain,
+    ResubscribeNow,
     /// Subscribe again after a pause.
-    AskLater,
+    ResubscribeLater,
     /// Remove the subscription permanently. The handler is told of the end, with the error if there is one.
-    ForGood,
+    Remove,
 }
 
 /// The status of a message that was answered with a hold under an earlier grant, which decides whether this consumer
 /// may resume it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stands {
+pub(super) enum HeldMessageStatus {
     /// This consumer holds a later grant, and the message is the next one to be delivered.
     Next,
     /// The grant that follows the hold is not known yet.
@@ -141,12 +141,12 @@ impl SubscriptionState {
             void: false,
             queue: VecDeque::new(),
             handled: to.position,
-            earlier: None,
+            position_before_restore: None,
             received: 0,
             acked: 0,
             replies: VecDeque::new(),
             answer: None,
-            in_hand: 0,
+            in_flight: 0,
             dropped: false,
             offered_by: None,
             is_handing_over: false,
@@ -196,7 +196,7 @@ impl SubscriptionState {
     }
 
     /// Discards the receiver's replies up to `checkpoint`, which the node has now stored.
-    pub(super) fn confirmed(&self, checkpoint: u64) {
+    pub(super) fn confirm_replies(&self, checkpoint: u64) {
         let replies = &mut self.state().replies;
         while replies
             .pop_front_if(|reply| reply.0 <= checkpoint)
@@ -207,7 +207,7 @@ impl SubscriptionState {
     /// Records that another consumer holds the grant.
     pub(super) fn wait_for_grant(&self, holder: String) {
         if self.to.is_prefix {
-            return self.notice(Notice::StandingBy(holder));
+            return self.notice(PrefixNotice::StandingBy(holder));
         }
         let mut state = self.state();
         self.revoke(&mut state);
@@ -216,9 +216,9 @@ impl SubscriptionState {
 
     /// Records a new grant or a higher epoch of the current one, and discards the deliveries queued under a lower
     /// epoch.
-    pub(super) fn granted(&self, granted: &SubscriptionGranted) {
+    pub(super) fn on_granted(&self, granted: &SubscriptionGranted) {
         let mut state = self.state();
-        let grant = Grant {
+        let grant = DeliveryGrant {
             epoch: granted.epoch,
             interface_id: uuid_of(&granted.interface_id),
             incarnation: granted.incarnation,
@@ -237,7 +237,8 @@ impl SubscriptionState {
         }
         if same.is_none() {
             let position = state.position();
-            state.earlier = position.filter(|it| it.interface_id == grant.interface_id);
+            state.position_before_restore =
+                position.filter(|it| it.interface_id == grant.interface_id);
         }
         self.drop_grant(&mut state);
         state.grant = Some(grant);
@@ -245,7 +246,7 @@ impl SubscriptionState {
         state.received = granted.checkpoint;
         state.acked = granted.checkpoint;
         if let Some(relay) = &mut state.relay {
-            relay.granted(granted, is_renewal);
+            relay.on_granted(granted, is_renewal);
         }
         state
             .replies
@@ -262,7 +263,7 @@ impl SubscriptionState {
 
     /// Queues the deliveries that arrived under `epoch`. Deliveries that were already handled are not queued but
     /// acknowledged again, and the returned hint says how urgently.
-    pub(super) fn received(&self, epoch: u64, deliveries: Vec<v1::Delivery>) -> FlushHint {
+    pub(super) fn on_deliveries(&self, epoch: u64, deliveries: Vec<v1::Delivery>) -> FlushHint {
         let mut state = self.state();
         let Some(grant) = state
             .grant
@@ -280,14 +281,16 @@ impl SubscriptionState {
             // Do not queue deliveries up to `handled`. They were handled under an earlier grant, but their
             // acknowledgment was lost.
             if wire.sequence > handled {
-                state.queue.push_back(Received {
+                state.queue.push_back(ReceivedDelivery {
                     grant,
                     previous,
                     wire,
                 });
             }
         }
-        let hint = state.repeat_kept().unwrap_or_else(|| state.list_answers());
+        let hint = state
+            .resend_unconfirmed()
+            .unwrap_or_else(|| state.list_answers());
         if state.queue.len() > before {
             drop(state);
             self.changed.notify_one();
@@ -296,19 +299,19 @@ impl SubscriptionState {
     }
 
     /// Takes the next delivery to handle, and counts it as in flight.
-    pub(super) fn take_next(state: &mut SubscriptionInner) -> Option<Received> {
+    pub(super) fn take_next(state: &mut SubscriptionInner) -> Option<ReceivedDelivery> {
         if !state.has_next() {
             return None;
         }
         let next = state.queue.pop_front()?;
-        state.in_hand += 1;
+        state.in_flight += 1;
         Some(next)
     }
 
     /// Marks all sequences up to and including `through` as handled. `note` and `reply` apply only to `through`.
     pub(super) fn ack(
         &self,
-        grant: Grant,
+        grant: DeliveryGrant,
         through: u64,
         note: Option<AnswerAck>,
         reply: Option<ReceiverReply>,
@@ -321,7 +324,7 @@ impl SubscriptionState {
             .filter(|handled| grant.covers(handled) && handled.sequence < through);
         if handled.is_some() {
             state.handled = Some(grant.position(through));
-            state.earlier = None;
+            state.position_before_restore = None;
             // A relay's acknowledgment is always queued as a reply, which keeps the position before this message until
             // the acknowledgment is recorded. If the position acknowledged the message instead, the cluster would not
             // count the relay's send.
@@ -344,7 +347,7 @@ impl SubscriptionState {
     /// `grant` has ended, or if the preceding delivery, `previous`, has not been handled.
     pub(super) fn answer(
         &self,
-        grant: Grant,
+        grant: DeliveryGrant,
         previous: u64,
         sequence: u64,
         kind: Kind,
@@ -362,7 +365,7 @@ impl SubscriptionState {
         }
         state.void = true;
         state.queue.clear();
-        Ok(state.give(sequence, kind, reply))
+        Ok(state.set_answer(sequence, kind, reply))
     }
 
     /// Answers `sequence` again, as unavailable, because the cluster cannot record the message's failure yet. The
@@ -374,50 +377,52 @@ impl SubscriptionState {
             reason: bounded_reason(reason),
             ..AnswerUnavailable::default()
         };
-        state.give(sequence, Kind::Unavailable(postponed), None)
+        state.set_answer(sequence, Kind::Unavailable(postponed), None)
     }
 
     /// Returns the status of message `sequence`, which was answered with a hold under `grant`.
-    pub(super) fn stands(&self, grant: Grant, sequence: u64) -> Stands {
+    pub(super) fn held_status(&self, grant: DeliveryGrant, sequence: u64) -> HeldMessageStatus {
         let state = self.state();
         let epoch = grant.epoch;
         // After a restore, the sequence may belong to a different message.
         let is_over = |last: Position| last.sequence >= sequence || !grant.covers(&last);
         match state.grant_state {
-            _ if state.dropped || state.handled.is_some_and(is_over) => Stands::Gone,
-            GrantState::Connecting => Stands::Unknown,
-            GrantState::Granted { epoch: now, .. } if now <= epoch => Stands::Unknown,
-            GrantState::Granted { checkpoint, .. } if checkpoint < sequence => Stands::Next,
+            _ if state.dropped || state.handled.is_some_and(is_over) => HeldMessageStatus::Gone,
+            GrantState::Connecting => HeldMessageStatus::Unknown,
+            GrantState::Granted { epoch: now, .. } if now <= epoch => HeldMessageStatus::Unknown,
+            GrantState::Granted { checkpoint, .. } if checkpoint < sequence => {
+                HeldMessageStatus::Next
+            }
             GrantState::Granted { .. } | GrantState::Waiting { .. } | GrantState::Ended => {
-                Stands::Gone
+                HeldMessageStatus::Gone
             }
         }
     }
 
     /// Records that a delivery is no longer in flight. Returns true if the subscription was dropped and its grant
     /// should now be returned.
-    pub(super) fn released(&self) -> bool {
+    pub(super) fn finish_delivery(&self) -> bool {
         let mut state = self.state();
-        state.in_hand -= 1;
-        state.dropped && state.in_hand == 0
+        state.in_flight -= 1;
+        state.dropped && state.in_flight == 0
     }
 
     /// Marks the subscription as dropped. Returns true if no delivery is in flight, so that the grant can be returned
     /// now.
-    pub(super) fn dropped(&self) -> bool {
+    pub(super) fn mark_dropped(&self) -> bool {
         let mut state = self.state();
         state.dropped = true;
-        state.in_hand == 0
+        state.in_flight == 0
     }
 
     /// Returns true if the subscription was dropped but still has a delivery in flight.
-    pub(super) fn lingers(&self) -> bool {
+    pub(super) fn is_lingering(&self) -> bool {
         let state = self.state();
-        state.dropped && state.in_hand > 0
+        state.dropped && state.in_flight > 0
     }
 
     /// Returns true if `other` subscribes to the same destination of the same interface or prefix.
-    pub(super) fn is_to(&self, other: &Self) -> bool {
+    pub(super) fn has_same_target(&self, other: &Self) -> bool {
         (&self.to.interface, &self.to.destination) == (&other.to.interface, &other.to.destination)
             && self.to.is_prefix == other.to.is_prefix
     }
@@ -425,7 +430,7 @@ impl SubscriptionState {
     /// Requeues an aborted delivery at the front and increments its repeat count, if this consumer still holds the
     /// delivery's grant. A relay's count is left unchanged, because the relay compares it with the cluster's count to
     /// tell whether an answer was recorded.
-    pub(super) fn put_back(&self, received: &Received) {
+    pub(super) fn put_back(&self, received: &ReceivedDelivery) {
         let mut state = self.state();
         let handled = state.handled.map_or(0, |handled| handled.sequence);
         let current = state.grant == Some(received.grant) && !state.void;
@@ -453,7 +458,7 @@ impl SubscriptionState {
     fn revoke(&self, state: &mut SubscriptionInner) {
         self.drop_grant(state);
         if let Some(relay) = &mut state.relay {
-            relay.revoked();
+            relay.on_revoked();
         }
         let epoch = state.epoch;
         self.revoked.send_if_modified(|revoked_epoch| {
@@ -481,7 +486,7 @@ impl SubscriptionState {
     /// Appends the answers that are ready to `answers`, in order: one acknowledgment per receiver's reply, a cumulative
     /// acknowledgment of everything handled, then any other answer. Returns true if the limit on replies was reached,
     /// so that another call is needed.
-    pub(super) fn answers(&self, answers: &mut Vec<v1::Answer>) -> bool {
+    pub(super) fn take_answers(&self, answers: &mut Vec<v1::Answer>) -> bool {
         let mut state = self.state();
         state.listed = false;
         let Some(grant) = state.grant else {
@@ -544,7 +549,7 @@ impl SubscriptionState {
     }
 
     /// Handles the node's ending of this subscription, and returns whether and when to resubscribe.
-    pub(super) fn ended(&self, reason: Reason, text: String) -> Ended {
+    pub(super) fn on_ended(&self, reason: Reason, text: String) -> SubscriptionEndAction {
         let refusal = if self.to.is_prefix && reason == Reason::UnknownInterface {
             let text = "subscribing to a prefix needs feature level 8, and the leader is older than version 0.7";
             Refusal::of_item(Reason::FeatureLevel.into(), text.to_owned(), 0)
@@ -557,12 +562,12 @@ impl SubscriptionState {
         // The grant was returned for a prefix handover. Resubscribe after a pause; if the prefix has another owner by
         // then, the leader ends the new subscription too.
         if std::mem::take(&mut state.is_handing_over) && reason == Reason::Unspecified {
-            return Ended::AskLater;
+            return SubscriptionEndAction::ResubscribeLater;
         }
         if reason == Reason::Unspecified && self.to.idle_after.is_some() {
             state.grant_state = GrantState::Ended;
             self.changed.notify_one();
-            return Ended::ForGood;
+            return SubscriptionEndAction::Remove;
         }
         // A position that is only remembered in memory is invalid once the interface has been recreated, so drop it and
         // resubscribe. A position that the receiver has stored is for the receiver to correct, so that case returns the
@@ -572,23 +577,23 @@ impl SubscriptionState {
             && self.to.store.is_none()
             && state.handled.take().is_some()
         {
-            state.earlier = None;
-            return Ended::AskAgain;
+            state.position_before_restore = None;
+            return SubscriptionEndAction::ResubscribeNow;
         }
         // `Epoch`: this consumer missed its heartbeats, for example on a suspended machine. `Replaced`: an abandoned
         // stream reached the leader late, and was taken for the newest. Another consumer cannot be the cause, because
         // each has its own random id.
         let was_late = matches!(reason, Reason::Epoch | Reason::Replaced);
         if was_late || refusal.is_transient() {
-            return Ended::AskLater;
+            return SubscriptionEndAction::ResubscribeLater;
         }
         drop(state);
-        self.failed(&refusal);
-        Ended::ForGood
+        self.fail(&refusal);
+        SubscriptionEndAction::Remove
     }
 
     /// Ends the subscription permanently, with `refusal` as the error for the handler.
-    pub(super) fn failed(&self, refusal: &Refusal) {
+    pub(super) fn fail(&self, refusal: &Refusal) {
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Ended;
@@ -604,10 +609,11 @@ impl SubscriptionInner {
     /// redelivered, and acknowledged with its reply without being handled again.
     pub(super) fn position(&self) -> Option<Position> {
         let before_reply = self.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
-        self.earlier.or(self.handled.map(|handled| Position {
-            sequence: handled.sequence.min(before_reply),
-            ..handled
-        }))
+        self.position_before_restore
+            .or(self.handled.map(|handled| Position {
+                sequence: handled.sequence.min(before_reply),
+                ..handled
+            }))
     }
 
     fn owns_prefix(&self) -> bool {
@@ -622,7 +628,7 @@ impl SubscriptionInner {
 
     /// Returns true if the subscription holds a grant, and has no delivery in flight and no answer left to send.
     pub(super) fn can_return_grant(&self) -> bool {
-        self.grant.is_some() && self.in_hand == 0 && !self.is_under_way() && !self.has_answers()
+        self.grant.is_some() && self.in_flight == 0 && !self.is_under_way() && !self.has_answers()
     }
 
     /// Takes the error that ended the subscription, if any. Later calls return `None`.
@@ -636,7 +642,7 @@ impl SubscriptionInner {
     }
 
     /// Stores an answer other than an acknowledgment, and returns the hint to send it at once.
-    fn give(&mut self, sequence: u64, kind: Kind, reply: Option<ReceiverReply>) -> FlushHint {
+    fn set_answer(&mut self, sequence: u64, kind: Kind, reply: Option<ReceiverReply>) -> FlushHint {
         self.answer = Some((sequence, kind, reply));
         self.list_urgently()
     }
@@ -672,7 +678,7 @@ impl SubscriptionInner {
     }
 }
 
-impl Grant {
+impl DeliveryGrant {
     fn position(&self, sequence: u64) -> Position {
         Position {
             interface_id: self.interface_id,

@@ -6,7 +6,7 @@ use super::{ProducerBuilder, ProducerShared};
 use crate::admin::Admin;
 use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;
-use crate::session::{self, Patience};
+use crate::session::{self, StreamStallTimeout};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -24,23 +24,23 @@ use tonic::Code;
 /// Minimum interval between two warnings that ingest is being refused.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 /// Maximum number of concurrent queries for interfaces' `dedup_messages`.
-const QUESTIONS_MAX: usize = 16;
+const LIMIT_QUERIES_MAX: usize = 16;
 /// Delay before querying an interface's `dedup_messages` again after access was denied. The delay is long because nodes
 /// count and audit every denial.
 const DENIED_PAUSE: Duration = Duration::from_secs(10);
 
 /// The result of querying an interface's `dedup_messages`.
-type Limit = Result<Option<u32>, CallError>;
-type Connection = session::Connection<IngestRequest, IngestResponse>;
+type DedupQueryResult = Result<Option<u32>, CallError>;
+type Connection = session::OpenNodeStream<IngestRequest, IngestResponse>;
 
 pub(super) struct ProducerTask {
     settings: ProducerBuilder,
     shared: Arc<ProducerShared>,
     queues: SendQueues,
     leader_finder: LeaderFinder,
-    patience: Patience,
+    patience: StreamStallTimeout,
     /// Pending queries for interfaces' `dedup_messages`. Each resolves to the index of the send queue and the result.
-    questions: FuturesUnordered<BoxFuture<'static, (u32, Limit)>>,
+    limit_queries: FuturesUnordered<BoxFuture<'static, (u32, DedupQueryResult)>>,
     /// The send queues whose `dedup_messages` query was denied, as (earliest time to retry, queue index), oldest first.
     denied: VecDeque<(Instant, u32)>,
     /// Time of the last warning that ingest is being refused, for rate limiting.
@@ -51,16 +51,16 @@ impl ProducerTask {
     pub(super) fn new(settings: ProducerBuilder, shared: Arc<ProducerShared>) -> Self {
         let session = settings.cluster.random_number();
         let queues = SendQueues::new(settings.name.clone(), session, settings.on_refusal)
-            .knowing(settings.dedup_messages);
+            .with_dedup_messages(settings.dedup_messages);
         let leader_finder = LeaderFinder::new(settings.cluster.clone());
-        let patience = Patience::new(settings.stall_max);
+        let patience = StreamStallTimeout::new(settings.stall_max);
         Self {
             settings,
             shared,
             queues,
             leader_finder,
             patience,
-            questions: FuturesUnordered::new(),
+            limit_queries: FuturesUnordered::new(),
             denied: VecDeque::new(),
             warned_at: None,
         }
@@ -68,7 +68,7 @@ impl ProducerTask {
 
     /// Runs until the producer is closed and every message has a result, then drops `finished` to signal the end.
     pub(super) async fn run(mut self, finished: watch::Sender<()>) {
-        while self.work_arrived().await {
+        while self.wait_for_messages().await {
             let address = self.leader_finder.next().await;
             let end = match self.connect(&address).await {
                 Ok(connection) => self.exchange_frames(connection).await,
@@ -82,7 +82,7 @@ impl ProducerTask {
     }
 
     /// Waits until there is a message to send. Returns false if the producer is closed and has none left.
-    async fn work_arrived(&mut self) -> bool {
+    async fn wait_for_messages(&mut self) -> bool {
         loop {
             if self.is_done() {
                 return false;
@@ -90,7 +90,7 @@ impl ProducerTask {
             if !self.queues.is_empty() {
                 return true;
             }
-            self.shared.arrived.notified().await;
+            self.shared.wake_task.notified().await;
         }
     }
 
@@ -118,22 +118,22 @@ impl ProducerTask {
             self.queues.add_queue(name);
         }
         while let Some((_, queue)) = self.denied.pop_front_if(|(at, _)| *at <= Instant::now()) {
-            self.queues.learned(queue, None);
+            self.queues.on_limit_result(queue, None);
         }
         for (queue, entry) in entries {
             self.queues.push(queue, entry);
         }
-        self.ask();
+        self.start_limit_queries();
     }
 
-    fn ask(&mut self) {
-        while self.questions.len() < QUESTIONS_MAX {
-            let Some((queue, interface)) = self.queues.unasked() else {
+    fn start_limit_queries(&mut self) {
+        while self.limit_queries.len() < LIMIT_QUERIES_MAX {
+            let Some((queue, interface)) = self.queues.next_limit_query() else {
                 return;
             };
             let admin = self.settings.cluster.admin();
             let question = async move { (queue, dedup_messages(admin, &interface).await) };
-            self.questions.push(Box::pin(question));
+            self.limit_queries.push(Box::pin(question));
         }
     }
 
@@ -163,7 +163,7 @@ impl ProducerTask {
             let waits_for_answers = self.queues.has_in_flight();
             tokio::select! {
                 biased;
-                () = self.shared.arrived.notified() => {
+                () = self.shared.wake_task.notified() => {
                     if self.is_done() {
                         return Ok(());
                     }
@@ -189,14 +189,14 @@ impl ProducerTask {
                         return Ok(());
                     }
                 }
-                Some((queue, known)) = self.questions.next(), if !self.questions.is_empty() => {
+                Some((queue, known)) = self.limit_queries.next(), if !self.limit_queries.is_empty() => {
                     match known {
                         Err(error) if error.refusal().is_about_credentials() => {
                             self.denied.push_back((Instant::now() + DENIED_PAUSE, queue));
                         }
-                        known => self.queues.learned(queue, known.unwrap_or_default()),
+                        known => self.queues.on_limit_result(queue, known.unwrap_or_default()),
                     }
-                    self.ask();
+                    self.start_limit_queries();
                 }
                 () = sleep_until(opening.unwrap_or(received_at)), if opening.is_some() => {}
                 () = sleep_until(received_at + self.patience.current()), if waits_for_answers => {
@@ -217,7 +217,7 @@ impl ProducerTask {
             })?;
         }
         self.warn_of_refusal(now);
-        self.give_back();
+        self.release_capacity();
         Ok(())
     }
 
@@ -242,7 +242,7 @@ impl ProducerTask {
     }
 
     /// Returns the capacity of completed messages to the queue, and wakes `flush` if none are outstanding.
-    fn give_back(&mut self) {
+    fn release_capacity(&mut self) {
         let freed = self.queues.take_freed();
         if freed.messages > 0 {
             self.shared.capacity.add_permits(freed.bytes);
@@ -266,8 +266,8 @@ impl ProducerTask {
         if too_long || ends_every_stream(refusal) {
             self.queues
                 .fail_all(&self.leader_finder.cause(refusal.clone()));
-            self.leader_finder.gave_up();
-            self.give_back();
+            self.leader_finder.reset_search();
+            self.release_capacity();
         }
     }
 }
@@ -280,7 +280,7 @@ fn ends_every_stream(refusal: &Refusal) -> bool {
 }
 
 /// Queries an interface's `dedup_messages`. Returns `None` if the response has no configuration.
-async fn dedup_messages(admin: Admin, interface: &str) -> Limit {
+async fn dedup_messages(admin: Admin, interface: &str) -> DedupQueryResult {
     let found = admin.get_interface(interface).await.inspect_err(|error| {
         tracing::debug!(
             interface,

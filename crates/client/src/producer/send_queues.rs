@@ -30,7 +30,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A message that the producer has queued, and that has no result yet.
-pub(super) struct Entry {
+pub(super) struct PendingIngest {
     pub(super) message: IngestMessage,
     /// The producer name to which the message's producer sequence belongs, if not this producer's own.
     pub(super) producer: Option<String>,
@@ -46,8 +46,8 @@ pub(super) struct Entry {
 
 struct SendQueue {
     name: Arc<str>,
-    waiting: VecDeque<Entry>,
-    refused: VecDeque<Entry>,
+    waiting: VecDeque<PendingIngest>,
+    refused: VecDeque<PendingIngest>,
     in_flight: usize,
     /// Maximum number of messages in flight, derived from the interface's `dedup_messages`; `None` while that is
     /// unknown.
@@ -57,7 +57,7 @@ struct SendQueue {
     /// The sequence of the most recently accepted message, sent in every batch to tell the node that the producer has
     /// the results of all earlier messages. This is not necessarily the highest sequence seen, because a recreated
     /// interface starts over at 1.
-    received: u64,
+    last_accepted: u64,
     /// The node's number for the latest transient refusal on this stream; 0 for none. The number is sent in every
     /// batch, because the node refuses the interface's messages until the producer names that refusal.
     latest_refusal: u64,
@@ -68,7 +68,7 @@ struct SendQueue {
     /// True if this queue is in `SendQueues::ready`.
     listed: bool,
     /// True while a query for the interface's `dedup_messages` is pending.
-    asking: bool,
+    is_querying_limit: bool,
 }
 
 impl SendQueue {
@@ -80,7 +80,7 @@ impl SendQueue {
 
 /// The number of messages that have completed, and the queue capacity that they free.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Freed {
+pub(super) struct FreedCapacity {
     pub(super) messages: usize,
     pub(super) bytes: usize,
 }
@@ -91,7 +91,7 @@ pub(super) struct SendQueues {
     /// Indexes of the queues that may send, in round-robin order.
     ready: VecDeque<u32>,
     /// The messages in flight, each with the index of its queue, in the order sent. Results arrive in the same order.
-    in_flight: VecDeque<(u32, Entry)>,
+    in_flight: VecDeque<(u32, PendingIngest)>,
     /// Closed queues that have nothing in flight and only wait for their pause to end: a min-heap of (end of pause,
     /// queue index).
     pausing: BinaryHeap<Reverse<(Instant, u32)>>,
@@ -100,13 +100,13 @@ pub(super) struct SendQueues {
     /// The in-flight limit for all interfaces, if the program declared their `dedup_messages`.
     limit: Option<usize>,
     /// Indexes of the queues whose interface's `dedup_messages` must be queried.
-    unasked: Vec<u32>,
+    limits_to_query: Vec<u32>,
     producer: String,
     /// A random number that identifies this producer across reconnects, so that nodes can track which messages it may
     /// replay, independently of other producers.
     session: u64,
     on_refusal: OnRefusal,
-    freed: Freed,
+    freed: FreedCapacity,
     /// The latest transient refusal with the name of its interface, kept for logging.
     refusal: Option<(Arc<str>, Refusal)>,
 }
@@ -124,17 +124,17 @@ impl SendQueues {
             pausing: BinaryHeap::new(),
             unanswered: 0,
             limit: None,
-            unasked: Vec::new(),
+            limits_to_query: Vec::new(),
             producer,
             session,
             on_refusal,
-            freed: Freed::default(),
+            freed: FreedCapacity::default(),
             refusal: None,
         }
     }
 
     /// Sets the `dedup_messages` that the program has declared for all interfaces, so that none needs to be queried.
-    pub(super) fn knowing(mut self, dedup_messages: Option<u32>) -> Self {
+    pub(super) fn with_dedup_messages(mut self, dedup_messages: Option<u32>) -> Self {
         self.limit = dedup_messages.map(unanswered_max);
         self
     }
@@ -147,43 +147,43 @@ impl SendQueues {
             in_flight: 0,
             limit: self.limit,
             allowance: usize::MAX,
-            received: 0,
+            last_accepted: 0,
             latest_refusal: 0,
             closed_until: None,
             pauses: 0,
             listed: false,
-            asking: false,
+            is_querying_limit: false,
         });
     }
 
-    pub(super) fn push(&mut self, queue: u32, entry: Entry) {
+    pub(super) fn push(&mut self, queue: u32, entry: PendingIngest) {
         self.unanswered += 1;
         let state = &mut self.queues[queue as usize];
         state.waiting.push_back(entry);
         // Query the limit only once a second message is pending. A quiet interface sends one at a time, which is always
         // allowed.
         let unanswered = state.waiting.len() + state.in_flight + state.refused.len();
-        if state.limit.is_none() && !state.asking && unanswered > IN_FLIGHT_UNKNOWN {
-            state.asking = true;
-            self.unasked.push(queue);
+        if state.limit.is_none() && !state.is_querying_limit && unanswered > IN_FLIGHT_UNKNOWN {
+            state.is_querying_limit = true;
+            self.limits_to_query.push(queue);
         }
-        self.list(queue);
+        self.mark_ready(queue);
     }
 
     /// Takes the index and name of an interface whose `dedup_messages` must be queried.
-    pub(super) fn unasked(&mut self) -> Option<(u32, Arc<str>)> {
-        let queue = self.unasked.pop()?;
+    pub(super) fn next_limit_query(&mut self) -> Option<(u32, Arc<str>)> {
+        let queue = self.limits_to_query.pop()?;
         Some((queue, Arc::clone(&self.queues[queue as usize].name)))
     }
 
     /// Records the result of querying an interface's `dedup_messages`. `None` means that the query failed, and it is
     /// then repeated when the next message is queued.
-    pub(super) fn learned(&mut self, queue: u32, dedup_messages: Option<u32>) {
+    pub(super) fn on_limit_result(&mut self, queue: u32, dedup_messages: Option<u32>) {
         let state = &mut self.queues[queue as usize];
-        state.asking = false;
+        state.is_querying_limit = false;
         if let Some(known) = dedup_messages {
             state.limit = Some(unanswered_max(known));
-            self.list(queue);
+            self.mark_ready(queue);
         }
     }
 
@@ -218,7 +218,7 @@ impl SendQueues {
             queue.closed_until = None;
             mem::swap(&mut queue.waiting, &mut queue.refused);
             queue.waiting.append(&mut queue.refused);
-            self.list(index);
+            self.mark_ready(index);
         }
     }
 
@@ -245,7 +245,7 @@ impl SendQueues {
                 producer: numbered_by.clone().unwrap_or_else(own_name),
                 after_refusal: queue.latest_refusal,
                 session: self.session,
-                heard_sequence: queue.received,
+                heard_sequence: queue.last_accepted,
             };
             while queue.may_send() && messages < FRAME_ITEMS_MAX {
                 let (next, next_headers) = queue.waiting.front().map_or((0, 0), |entry| {
@@ -256,7 +256,7 @@ impl SendQueues {
                 if messages > 0 && full {
                     break;
                 }
-                let of_batch = |entry: &mut Entry| entry.producer == numbered_by;
+                let of_batch = |entry: &mut PendingIngest| entry.producer == numbered_by;
                 let Some(mut entry) = queue.waiting.pop_front_if(of_batch) else {
                     break;
                 };
@@ -276,7 +276,7 @@ impl SendQueues {
             if sent {
                 frame.batches.push(batch);
             }
-            self.list(index);
+            self.mark_ready(index);
             if !sent {
                 break;
             }
@@ -296,7 +296,7 @@ impl SendQueues {
         match result.result {
             Some(Item::Accepted(accepted)) => {
                 queue.pauses = 0;
-                queue.received = accepted.sequence;
+                queue.last_accepted = accepted.sequence;
                 queue.allowance = queue.allowance.saturating_add(1);
                 let original = Original {
                     is_discarded: accepted.original_discarded,
@@ -364,7 +364,7 @@ impl SendQueues {
             }
         }
         self.pause_when_drained(index);
-        self.list(index);
+        self.mark_ready(index);
         Ok(())
     }
 
@@ -381,7 +381,7 @@ impl SendQueues {
         for index in 0..self.queues.len() {
             self.queues[index].latest_refusal = 0;
             // A closed queue keeps its pause, and refused messages stay ahead of waiting ones.
-            self.list(u32::try_from(index).expect("queues are numbered in u32"));
+            self.mark_ready(u32::try_from(index).expect("queues are numbered in u32"));
         }
     }
 
@@ -416,11 +416,11 @@ impl SendQueues {
     }
 
     /// Takes the queue capacity that was freed since the last call.
-    pub(super) fn take_freed(&mut self) -> Freed {
+    pub(super) fn take_freed(&mut self) -> FreedCapacity {
         mem::take(&mut self.freed)
     }
 
-    fn answer(&mut self, entry: Entry, result: Result<Acceptance, SendError>) {
+    fn answer(&mut self, entry: PendingIngest, result: Result<Acceptance, SendError>) {
         self.unanswered -= 1;
         self.freed.messages += 1;
         self.freed.bytes += entry.cost as usize;
@@ -440,7 +440,7 @@ impl SendQueues {
     }
 
     /// Appends a queue to `ready` if it may send and is not there yet.
-    fn list(&mut self, index: u32) {
+    fn mark_ready(&mut self, index: u32) {
         let queue = &mut self.queues[index as usize];
         if !queue.listed && queue.may_send() {
             queue.listed = true;

@@ -1,6 +1,6 @@
 //! Runs an assignment with chained stages: computes each stage's input, and decides where the chain stops.
 
-use super::{Assignment, Frame, Outcome, Stage, extend_every};
+use super::{Assignment, AssignmentFrame, Outcome, RegisteredStage, extend_every};
 use bytes::Bytes;
 use ordo_wire::limits::{BODY_BYTES_MAX, CHAIN_BYTES_TARGET, FRAME_PARTS_MAX};
 use ordo_wire::request::check_headers;
@@ -12,13 +12,13 @@ use tokio::time::Instant;
 /// The changes that the earlier stages of a chain have made to the message. A field is `None` if that part is still as
 /// assigned.
 #[derive(Clone, Default)]
-pub(super) struct Changes {
+pub(super) struct ChainChanges {
     pub(super) payload: Option<Bytes>,
     pub(super) key: Option<Bytes>,
     pub(super) headers: Option<Vec<Header>>,
 }
 
-impl Changes {
+impl ChainChanges {
     /// Applies a stage's completion in the same way as a node would. An existing header keeps its position, and an
     /// empty value removes the header. `assigned` holds the headers as originally assigned.
     fn apply(&mut self, complete: &WorkComplete, assigned: &[Header]) {
@@ -70,11 +70,11 @@ pub(super) struct StageOutcome {
 }
 
 /// The progress of an assignment whose chained stages this worker runs one after another.
-pub(super) struct Chain {
-    pub(super) frame: Arc<Frame>,
+pub(super) struct ChainProgress {
+    pub(super) frame: Arc<AssignmentFrame>,
     /// Index of the assignment in `frame.assignments`.
     index: usize,
-    changes: Option<Arc<Changes>>,
+    changes: Option<Arc<ChainChanges>>,
     /// The outcomes of the stages that have finished, starting with the assigned stage.
     outcomes: Vec<StageOutcome>,
     /// The size of the report so far: the body bytes, and the number of parts (headers, destinations and chained
@@ -88,10 +88,10 @@ pub(super) struct Chain {
     pub(super) is_extended: bool,
 }
 
-impl Chain {
+impl ChainProgress {
     /// Starts the chain of assignment `index` in `frame`, with `stage` as the first stage. Returns `None` if the
     /// assignment has no chained stages.
-    pub(super) fn begin(frame: &Arc<Frame>, index: usize, stage: usize) -> Option<Self> {
+    pub(super) fn begin(frame: &Arc<AssignmentFrame>, index: usize, stage: usize) -> Option<Self> {
         let assignment = &frame.assignments[index];
         if assignment.chain.is_empty() {
             return None;
@@ -122,7 +122,7 @@ impl Chain {
     pub(super) fn advance(
         &mut self,
         outcome: Outcome,
-        stages: &[Stage],
+        stages: &[RegisteredStage],
         token: u64,
     ) -> Option<Assignment> {
         let now = Instant::now();

@@ -2,9 +2,10 @@
 
 mod reports;
 
-use super::chain::{Chain, CurrentStage};
+use super::chain::{ChainProgress, CurrentStage};
 use super::{
-    Assignment, Counters, Extensions, Frame, Handler, Outcome, Stage, Working, extend_every,
+    Assignment, AssignmentFrame, Counters, HandlerFuture, LeaseExtensionRequests, Outcome,
+    RegisteredStage, StageHandler, extend_every,
 };
 use crate::budget::poll_budget;
 use crate::{bytes_of, uuid_of};
@@ -13,7 +14,7 @@ use futures_util::{FutureExt, StreamExt};
 use ordo_wire::limits::{FRAME_EXTENDS_MAX, FRAME_ITEMS_MAX};
 use ordo_wire::v1::{WorkAssignment, WorkExtend};
 use parking_lot::Mutex;
-use reports::Report;
+use reports::PendingReport;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::iter;
@@ -26,7 +27,7 @@ use uuid::Uuid;
 
 /// The fields that identify an assignment to the node. They borrow nothing from the assignment's frame, so the frame's
 /// memory can be reused as soon as the handlers finish, without waiting for the results of their reports.
-struct Held {
+struct AssignmentIdentity {
     interface_id: Uuid,
     sequence: u64,
     /// Index of the assigned stage in the worker's list of registered stages.
@@ -39,8 +40,8 @@ struct Held {
     current: Option<CurrentStage>,
 }
 
-impl Held {
-    fn name(&self, stages: &[Stage]) -> WorkExtend {
+impl AssignmentIdentity {
+    fn to_work_extend(&self, stages: &[RegisteredStage]) -> WorkExtend {
         let current = self.current.as_ref();
         WorkExtend {
             interface_id: bytes_of(self.interface_id),
@@ -55,18 +56,18 @@ impl Held {
 }
 
 /// An assignment for which a handler is running.
-struct Running {
-    held: Held,
-    chain: Option<Chain>,
+struct RunningAssignment {
+    held: AssignmentIdentity,
+    chain: Option<ChainProgress>,
 }
 
 /// A handler's future, tagged with the token of its assignment.
-struct Work {
+struct TaggedHandlerFuture {
     token: u64,
-    working: Working,
+    working: HandlerFuture,
 }
 
-impl Future for Work {
+impl Future for TaggedHandlerFuture {
     type Output = (u64, Outcome);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -86,9 +87,9 @@ impl Future for Work {
 /// long again.
 ///
 /// In a chain, earlier stages have already used part of the lease, so the first extension is due at `extend_at`.
-async fn extended(
-    mut working: Working,
-    frame: Arc<Frame>,
+async fn run_with_extensions(
+    mut working: HandlerFuture,
+    frame: Arc<AssignmentFrame>,
     index: usize,
     token: u64,
     extend_at: Option<Instant>,
@@ -116,24 +117,28 @@ async fn extended(
 }
 
 pub(super) struct InFlightWork {
-    stages: Vec<Stage>,
+    stages: Vec<RegisteredStage>,
     extend_max: Duration,
     next_token: u64,
     /// The assignments whose handlers are still running, by token.
-    held: BTreeMap<u64, Running>,
-    working: FuturesUnordered<Work>,
+    held: BTreeMap<u64, RunningAssignment>,
+    working: FuturesUnordered<TaggedHandlerFuture>,
     /// Reports of finished assignments that have yet to be sent.
-    outbox: VecDeque<Report>,
+    outbox: VecDeque<PendingReport>,
     /// Reports sent on the current stream that await their results, which arrive in the same order.
-    unanswered: VecDeque<Report>,
+    unanswered: VecDeque<PendingReport>,
     /// Reports that got a transient refusal, and are resent after a pause.
-    postponed: Vec<Report>,
-    pub(super) extensions: Arc<Extensions>,
+    postponed: Vec<PendingReport>,
+    pub(super) extensions: Arc<LeaseExtensionRequests>,
     counters: Arc<Counters>,
 }
 
 impl InFlightWork {
-    pub(super) fn new(stages: Vec<Stage>, extend_max: Duration, counters: Arc<Counters>) -> Self {
+    pub(super) fn new(
+        stages: Vec<RegisteredStage>,
+        extend_max: Duration,
+        counters: Arc<Counters>,
+    ) -> Self {
         Self {
             stages,
             extend_max,
@@ -154,8 +159,8 @@ impl InFlightWork {
 
     /// Starts the handlers for the assignments of one frame. A handler that finishes immediately is reported without
     /// being added to the set of running futures.
-    pub(super) fn take(&mut self, assignments: Vec<WorkAssignment>) {
-        let frame = Arc::new(Frame {
+    pub(super) fn start_assignments(&mut self, assignments: Vec<WorkAssignment>) {
+        let frame = Arc::new(AssignmentFrame {
             assignments,
             extensions: Arc::clone(&self.extensions),
             extended: Mutex::default(),
@@ -165,7 +170,7 @@ impl InFlightWork {
         }
     }
 
-    fn begin(&mut self, frame: &Arc<Frame>, index: usize) {
+    fn begin(&mut self, frame: &Arc<AssignmentFrame>, index: usize) {
         Counters::count(&self.counters.assigned);
         let assignment = &frame.assignments[index];
         let Some(stage) = self
@@ -183,8 +188,8 @@ impl InFlightWork {
             return;
         };
         let token = self.new_token();
-        let chain = Chain::begin(frame, index, stage);
-        let held = Held {
+        let chain = ChainProgress::begin(frame, index, stage);
+        let held = AssignmentIdentity {
             interface_id: uuid_of(&assignment.interface_id),
             sequence: assignment.sequence,
             stage,
@@ -200,7 +205,7 @@ impl InFlightWork {
             changes: None,
         };
         let extend_at = chain.as_ref().map(|chain| chain.extend_at);
-        let running = Running { held, chain };
+        let running = RunningAssignment { held, chain };
         match self.call(stage, assignment, frame, extend_at) {
             Some(outcome) => self.on_outcome(running, outcome),
             None => {
@@ -222,14 +227,14 @@ impl InFlightWork {
         &mut self,
         stage: usize,
         assignment: Assignment,
-        frame: &Arc<Frame>,
+        frame: &Arc<AssignmentFrame>,
         extend_at: Option<Instant>,
     ) -> Option<Outcome> {
         let index = assignment.index;
         let token = assignment.token;
         let mut working = match &self.stages[stage].handler {
-            Handler::Call(handler) => return Some(handler(assignment)),
-            Handler::Future(handler) => handler(assignment),
+            StageHandler::Call(handler) => return Some(handler(assignment)),
+            StageHandler::Future(handler) => handler(assignment),
         };
         // This first poll uses a no-op waker. A pending future is polled again in `working`, which registers a real
         // one.
@@ -239,20 +244,20 @@ impl InFlightWork {
         let extend_max = self.extend_max;
         if !extend_max.is_zero() {
             let frame = Arc::clone(frame);
-            working = Box::pin(extended(
+            working = Box::pin(run_with_extensions(
                 working, frame, index, token, extend_at, extend_max,
             ));
         }
-        self.working.push(Work { token, working });
+        self.working.push(TaggedHandlerFuture { token, working });
         None
     }
 
     /// Handles a stage's outcome. Runs the following chained stages until one is pending, and queues the report if the
     /// assignment is finished.
-    fn on_outcome(&mut self, running: Running, mut outcome: Outcome) {
-        let Running { mut held, chain } = running;
+    fn on_outcome(&mut self, running: RunningAssignment, mut outcome: Outcome) {
+        let RunningAssignment { mut held, chain } = running;
         let Some(mut chain) = chain else {
-            self.outbox.push_back(Report::new(held, outcome));
+            self.outbox.push_back(PendingReport::new(held, outcome));
             return;
         };
         loop {
@@ -266,15 +271,15 @@ impl InFlightWork {
             let extend_at = Some(chain.extend_at);
             let Some(next) = self.call(stage, assignment, &chain.frame, extend_at) else {
                 let chain = Some(chain);
-                self.held.insert(token, Running { held, chain });
+                self.held.insert(token, RunningAssignment { held, chain });
                 return;
             };
             outcome = next;
         }
         let (outcome, chain) = chain.into_outcomes();
-        self.outbox.push_back(Report {
+        self.outbox.push_back(PendingReport {
             chain,
-            ..Report::new(held, outcome)
+            ..PendingReport::new(held, outcome)
         });
     }
 
@@ -284,7 +289,7 @@ impl InFlightWork {
 
     /// Waits for a handler to finish, then processes the outcomes of all finished handlers, up to about one frame's
     /// worth. Call this only while [`InFlightWork::is_working`]. Cancel-safe.
-    pub(super) async fn finished(&mut self) {
+    pub(super) async fn collect_outcomes(&mut self) {
         let mut next = self.working.next().await;
         for _ in 0..FRAME_ITEMS_MAX {
             let Some((token, outcome)) = next else { return };
@@ -314,7 +319,7 @@ impl InFlightWork {
             .values()
             .map(|running| &running.held)
             .chain(reports)
-            .map(|held| held.name(&self.stages))
+            .map(|held| held.to_work_extend(&self.stages))
             .collect()
     }
 
@@ -329,7 +334,7 @@ impl InFlightWork {
                 if let Some(chain) = &mut running.chain {
                     chain.is_extended = true;
                 }
-                Some(running.held.name(&self.stages))
+                Some(running.held.to_work_extend(&self.stages))
             })
             .collect();
         if !wanted.is_empty() {
@@ -347,21 +352,21 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use ordo_wire::codec::decode;
-    use ordo_wire::encoded::Encoded;
+    use ordo_wire::encoded::EncodedMessage;
     use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
     use ordo_wire::v1::work_report::Outcome as Kind;
     use ordo_wire::v1::{WorkComplete, WorkReport, WorkRequest, WorkUnavailable};
 
-    fn in_flight(handler: Handler) -> InFlightWork {
-        let stage = Stage {
+    fn in_flight(handler: StageHandler) -> InFlightWork {
+        let stage = RegisteredStage {
             name: "parse".to_owned(),
             handler,
         };
         InFlightWork::new(vec![stage], Duration::from_secs(120), Arc::default())
     }
 
-    fn held(sequence: u64) -> Held {
-        Held {
+    fn held(sequence: u64) -> AssignmentIdentity {
+        AssignmentIdentity {
             interface_id: Uuid::nil(),
             sequence,
             stage: 0,
@@ -373,7 +378,7 @@ mod tests {
 
     /// The next reports, as a node reads them.
     pub(super) fn next_reports(in_flight: &mut InFlightWork) -> Vec<WorkReport> {
-        let mut frame = Encoded::default();
+        let mut frame = EncodedMessage::default();
         in_flight.next_reports(&mut frame);
         let request: WorkRequest = decode(frame.0.into()).expect("it is a request");
         request.reports
@@ -381,7 +386,7 @@ mod tests {
 
     #[test]
     fn a_report_is_sent_with_all_of_its_fields() {
-        let mut in_flight = in_flight(Handler::Call(Box::new(|_| Outcome::complete())));
+        let mut in_flight = in_flight(StageHandler::Call(Box::new(|_| Outcome::complete())));
         let complete = WorkComplete {
             payload: Some("payload".into()),
             key: "patient".into(),
@@ -404,7 +409,7 @@ mod tests {
             ),
         ];
         for (outcome, sent) in outcomes {
-            let held = Held {
+            let held = AssignmentIdentity {
                 interface_id: Uuid::from_u128(1),
                 sequence: 2,
                 stage: 0,
@@ -412,7 +417,9 @@ mod tests {
                 stage_generation: 4,
                 current: None,
             };
-            in_flight.outbox.push_back(Report::new(held, outcome));
+            in_flight
+                .outbox
+                .push_back(PendingReport::new(held, outcome));
             let report = WorkReport {
                 interface_id: bytes_of(Uuid::from_u128(1)),
                 sequence: 2,
@@ -427,20 +434,20 @@ mod tests {
 
     #[test]
     fn a_frame_holds_no_more_than_a_node_takes() {
-        let mut in_flight = in_flight(Handler::Call(Box::new(|_| Outcome::complete())));
+        let mut in_flight = in_flight(StageHandler::Call(Box::new(|_| Outcome::complete())));
         let headers = |count| {
             (0..count).fold(Outcome::complete(), |outcome, n| {
                 outcome.with_header(format!("h{n}"), "v")
             })
         };
         for sequence in 1..=6 {
-            let report = Report::new(held(sequence), headers(FRAME_PARTS_MAX / 3));
+            let report = PendingReport::new(held(sequence), headers(FRAME_PARTS_MAX / 3));
             in_flight.outbox.push_back(report);
         }
         assert_eq!(next_reports(&mut in_flight).len(), 3);
         assert_eq!(next_reports(&mut in_flight).len(), 3);
         let tokens = 0..FRAME_EXTENDS_MAX as u64 + 1;
-        let running = |token| Running {
+        let running = |token| RunningAssignment {
             held: held(token),
             chain: None,
         };
@@ -455,9 +462,11 @@ mod tests {
     }
 
     /// Gives a worker an assignment whose handler does not end at once.
-    fn at_work(handler: impl Fn(Assignment) -> Working + Send + Sync + 'static) -> InFlightWork {
-        let mut in_flight = in_flight(Handler::Future(Box::new(handler)));
-        in_flight.take(vec![WorkAssignment {
+    fn at_work(
+        handler: impl Fn(Assignment) -> HandlerFuture + Send + Sync + 'static,
+    ) -> InFlightWork {
+        let mut in_flight = in_flight(StageHandler::Future(Box::new(handler)));
+        in_flight.start_assignments(vec![WorkAssignment {
             stage: "parse".to_owned(),
             lease_ms: 30_000,
             ..WorkAssignment::default()
@@ -469,10 +478,10 @@ mod tests {
     async fn a_lease_is_extended_while_its_handler_runs_and_one_that_hangs_is_a_failed_attempt() {
         let mut in_flight = at_work(|_| Box::pin(std::future::pending()));
         let begun = Instant::now();
-        let minute = timeout(Duration::from_secs(60), in_flight.finished());
+        let minute = timeout(Duration::from_secs(60), in_flight.collect_outcomes());
         assert!(minute.await.is_err());
         assert_eq!(in_flight.next_extends().len(), 1);
-        in_flight.finished().await;
+        in_flight.collect_outcomes().await;
         assert_eq!(begun.elapsed().as_secs(), 120);
         assert_eq!(in_flight.next_extends().len(), 0, "it is not held any more");
         let outcome = format!("{:?}", next_reports(&mut in_flight)[0].outcome);
@@ -493,16 +502,16 @@ mod tests {
                 Outcome::complete()
             })
         });
-        in_flight.finished().await;
+        in_flight.collect_outcomes().await;
         let outcome = format!("{:?}", next_reports(&mut in_flight)[0].outcome);
         assert!(outcome.contains("Complete"), "{outcome}");
     }
 
     #[test]
     fn a_report_keeps_nothing_of_the_frame_that_its_assignment_came_with() {
-        let mut in_flight = in_flight(Handler::Call(Box::new(|_| Outcome::complete())));
+        let mut in_flight = in_flight(StageHandler::Call(Box::new(|_| Outcome::complete())));
         let frame = Bytes::from(vec![7; 16]);
-        in_flight.take(vec![WorkAssignment {
+        in_flight.start_assignments(vec![WorkAssignment {
             interface_id: frame.clone(),
             stage: "parse".to_owned(),
             ..WorkAssignment::default()
@@ -517,7 +526,11 @@ mod tests {
     fn what_no_frame_takes_is_reported_as_a_failed_attempt() {
         let many: Vec<String> = (0..=FRAME_PARTS_MAX).map(|n| n.to_string()).collect();
         let outcome = Outcome::complete().for_destinations(many);
-        let reported = |outcome| Report::new(held(1), outcome).outcome.refusable();
+        let reported = |outcome| {
+            PendingReport::new(held(1), outcome)
+                .outcome
+                .refusable_name()
+        };
         assert_eq!(reported(outcome), None);
         let large = vec![0; BODY_BYTES_MAX + 1];
         assert_eq!(reported(Outcome::complete_with(large.clone())), None);

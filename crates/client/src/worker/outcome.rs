@@ -166,7 +166,7 @@ impl Outcome {
 
     /// Returns a name for the outcome ("completion" or "deferral") if it carries data that a node may refuse
     /// permanently; `None` for the other outcomes.
-    pub(super) fn refusable(&self) -> Option<&'static str> {
+    pub(super) fn refusable_name(&self) -> Option<&'static str> {
         match self.kind.as_deref() {
             None | Some(Kind::Complete(_)) => Some("completion"),
             Some(Kind::Defer(_)) => Some("deferral"),

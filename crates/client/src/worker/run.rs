@@ -7,9 +7,9 @@ use crate::bytes_of;
 use crate::cluster::Cluster;
 use crate::error::{Refusal, WorkError};
 use crate::leader_finder::LeaderFinder;
-use crate::session::{self, Patience};
+use crate::session::{self, StreamStallTimeout};
 use ordo_wire::clients::work_service_client::WorkServiceClient;
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::EncodedMessage;
 use ordo_wire::limits::{RESPONSE_BYTES_MAX, WORKER_HEARTBEAT_EVERY, WORKER_SILENCE_MAX};
 use ordo_wire::v1::{WorkHello, WorkRequest, WorkResponse};
 use std::future::Future;
@@ -22,14 +22,14 @@ use tonic::Code;
 use uuid::Uuid;
 
 /// Delay before resending a report that got a transient refusal.
-const POSTPONED: Duration = Duration::from_millis(50);
+const REPORT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-type Connection = session::Connection<Encoded, WorkResponse>;
+type Connection = session::OpenNodeStream<EncodedMessage, WorkResponse>;
 
 pub(super) struct WorkerTask {
     cluster: Cluster,
     leader_finder: LeaderFinder,
-    patience: Patience,
+    patience: StreamStallTimeout,
     in_flight: InFlightWork,
     hello: WorkHello,
     drain_max: Duration,
@@ -37,14 +37,14 @@ pub(super) struct WorkerTask {
 
 /// The items that a worker's next frame must carry besides reports: lease extensions, a heartbeat, or the drain flag.
 #[derive(Default)]
-struct Pending {
+struct PendingControl {
     extends: bool,
     /// Number of a heartbeat to send; 0 for none.
     heartbeat: u64,
     drain: bool,
 }
 
-impl Pending {
+impl PendingControl {
     fn any(&self) -> bool {
         self.extends || self.heartbeat > 0 || self.drain
     }
@@ -68,7 +68,7 @@ impl WorkerTask {
         Self {
             cluster: settings.cluster,
             leader_finder,
-            patience: Patience::new(WORKER_SILENCE_MAX),
+            patience: StreamStallTimeout::new(WORKER_SILENCE_MAX),
             in_flight,
             hello,
             drain_max: settings.drain_max,
@@ -80,7 +80,7 @@ impl WorkerTask {
         let mut drain_by = None;
         loop {
             if is_draining(&drain) {
-                if self.in_flight.is_clear() {
+                if self.in_flight.is_idle() {
                     return Ok(());
                 }
                 drain_by.get_or_insert_with(|| Instant::now() + self.drain_max);
@@ -96,7 +96,7 @@ impl WorkerTask {
                 return Err(WorkError::Refused(Box::new(refusal)));
             }
             if drain_by.is_some_and(|by| Instant::now() >= by) {
-                let count = self.in_flight.reports_open();
+                let count = self.in_flight.pending_report_count();
                 return Err(WorkError::ReportsUnanswered {
                     count,
                     last: Box::new(self.leader_finder.cause(refusal)),
@@ -116,7 +116,7 @@ impl WorkerTask {
         if draining {
             hello.credits = 0;
         }
-        let mut first = Encoded::default();
+        let mut first = EncodedMessage::default();
         first.fields_of(&WorkRequest {
             hello: Some(hello),
             ..WorkRequest::default()
@@ -151,7 +151,7 @@ impl WorkerTask {
         let mut heartbeats = interval_at(first, WORKER_HEARTBEAT_EVERY);
         heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut heartbeat = 0;
-        let mut pending = Pending::default();
+        let mut pending = PendingControl::default();
         // Number of the heartbeat sent with the drain flag. Once that heartbeat is answered, no further assignment can
         // arrive.
         let mut last_word: Option<u64> = None;
@@ -159,11 +159,11 @@ impl WorkerTask {
         let mut postponed_until = None;
         let extensions = Arc::clone(&self.in_flight.extensions);
         loop {
-            if no_more && self.in_flight.is_clear() {
+            if no_more && self.in_flight.is_idle() {
                 return Ok(());
             }
             if self.in_flight.has_postponed() {
-                postponed_until.get_or_insert_with(|| Instant::now() + POSTPONED);
+                postponed_until.get_or_insert_with(|| Instant::now() + REPORT_RETRY_PAUSE);
             }
             tokio::select! {
                 biased;
@@ -196,7 +196,7 @@ impl WorkerTask {
                     no_more |= last_word.is_some_and(|number| response.heartbeat >= number);
                     self.on_response(response)?;
                 }
-                () = self.in_flight.finished(), if self.in_flight.is_working() => {}
+                () = self.in_flight.collect_outcomes(), if self.in_flight.is_working() => {}
             }
         }
     }
@@ -215,16 +215,16 @@ impl WorkerTask {
                 ));
             }
         }
-        self.in_flight.take(response.assignments);
+        self.in_flight.start_assignments(response.assignments);
         Ok(())
     }
 }
 
 /// Builds a worker's next frame from the queued reports, and from the extensions, heartbeat and drain flag in
 /// `pending`.
-fn frame(in_flight: &mut InFlightWork, pending: &mut Pending) -> Encoded {
+fn frame(in_flight: &mut InFlightWork, pending: &mut PendingControl) -> EncodedMessage {
     let pending = std::mem::take(pending);
-    let mut frame = Encoded::default();
+    let mut frame = EncodedMessage::default();
     in_flight.next_reports(&mut frame);
     frame.fields_of(&WorkRequest {
         extends: if pending.extends {
@@ -246,7 +246,7 @@ async fn while_working<T>(in_flight: &mut InFlightWork, what: impl Future<Output
         tokio::select! {
             biased;
             result = &mut what => return result,
-            () = in_flight.finished(), if in_flight.is_working() => {}
+            () = in_flight.collect_outcomes(), if in_flight.is_working() => {}
         }
     }
 }

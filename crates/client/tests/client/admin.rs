@@ -1,6 +1,6 @@
 use crate::support::create;
 use ordo_client::{CallError, Cluster, ConnectError, Reason};
-use ordo_test_support::scripted_node::{Node, within};
+use ordo_test_support::scripted_node::{ScriptedNode, within};
 use ordo_test_support::waiting::until;
 use ordo_wire::status::Failure;
 use std::net::TcpListener;
@@ -8,8 +8,8 @@ use std::time::Duration;
 
 #[tokio::test]
 async fn a_follower_names_the_leader_and_the_call_goes_there() {
-    let leader = Node::start().await;
-    let follower = Node::start().await;
+    let leader = ScriptedNode::start().await;
+    let follower = ScriptedNode::start().await;
     follower
         .script(|script| script.refuses = Some(Failure::not_leader(Some(leader.address.clone()))));
     let admin = follower.cluster().admin();
@@ -23,7 +23,7 @@ async fn a_follower_names_the_leader_and_the_call_goes_there() {
 
 #[tokio::test]
 async fn without_a_hint_the_nodes_are_tried_in_turn_until_one_leads() {
-    let nodes = [Node::start().await, Node::start().await];
+    let nodes = [ScriptedNode::start().await, ScriptedNode::start().await];
     let gone = "127.0.0.1:1".to_owned();
     for node in &nodes {
         node.script(|script| script.refuses = Some(Failure::not_leader(None)));
@@ -32,7 +32,7 @@ async fn without_a_hint_the_nodes_are_tried_in_turn_until_one_leads() {
     let admin = Cluster::connect(addresses).unwrap().admin();
     let call = admin.get_interface("orders");
     let elect = async {
-        let was_tried = |node: &Node| node.script(|script| script.calls) >= 3;
+        let was_tried = |node: &ScriptedNode| node.script(|script| script.calls) >= 3;
         until("three tries each", || nodes.iter().all(was_tried)).await;
         nodes[1].script(|script| script.refuses = None);
     };
@@ -42,7 +42,7 @@ async fn without_a_hint_the_nodes_are_tried_in_turn_until_one_leads() {
 
 #[tokio::test]
 async fn a_change_with_an_unknown_outcome_is_not_repeated_and_a_read_is() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let admin = node.cluster().admin();
     let unknown = || Failure::new(Reason::OutcomeUnknown, "the leader stepped down");
     node.script(|script| script.fails_once = vec![unknown()]);
@@ -64,8 +64,8 @@ async fn a_change_with_an_unknown_outcome_is_not_repeated_and_a_read_is() {
 
 #[tokio::test]
 async fn a_leader_that_does_not_answer_is_not_taken_for_it_any_more() {
-    let leader = Node::start().await;
-    let follower = Node::start().await;
+    let leader = ScriptedNode::start().await;
+    let follower = ScriptedNode::start().await;
     // Accepts connections and never answers.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = listener.local_addr().unwrap().to_string();
@@ -88,7 +88,7 @@ async fn a_leader_that_does_not_answer_is_not_taken_for_it_any_more() {
 
 #[tokio::test]
 async fn a_refusal_keeps_reason_text_field_and_delay() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let failure =
         Failure::field("config.window", "0 is not allowed").retry_after(Duration::from_millis(70));
     node.script(|script| script.refuses = Some(failure));
@@ -143,7 +143,7 @@ async fn a_failure_to_connect_names_the_address_and_the_cause() {
 
 #[tokio::test]
 async fn tokens_and_grants_are_collected_from_all_pages() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     node.script(|script| script.identities = ["a", "b", "c"].map(str::to_owned).into());
     let admin = node.cluster().admin();
     let tokens = within(admin.all_tokens()).await.unwrap();
@@ -159,7 +159,7 @@ async fn tokens_and_grants_are_collected_from_all_pages() {
 
 #[tokio::test]
 async fn a_filtered_audit_trail_cannot_be_verified() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let admin = node.cluster().admin();
     assert_eq!(
         within(admin.verify_audit_rows()).await.unwrap().broken,

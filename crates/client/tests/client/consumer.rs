@@ -4,7 +4,7 @@ use ordo_client::{
     Answer, AnswerError, ConsumeError, Consumer, Delivery, GrantState, Position, PositionStore,
     PrefixEvent, Reason, SkipReason, SubscribeTo, Subscription, Uuid,
 };
-use ordo_test_support::scripted_node::{Deliver, Node, within};
+use ordo_test_support::scripted_node::{Deliver, ScriptedNode, within};
 use ordo_test_support::waiting::until;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::answer::Answer as Kind;
@@ -139,7 +139,7 @@ struct Side {
 }
 
 impl Side {
-    async fn open(node: &mut Node) -> (Self, DeliverRequest) {
+    async fn open(node: &mut ScriptedNode) -> (Self, DeliverRequest) {
         let mut stream = node.deliver().await;
         let first = stream.next().await;
         stream.send(heartbeat(first.heartbeat));
@@ -272,8 +272,8 @@ impl Side {
     }
 }
 
-async fn start() -> (Node, Consumer) {
-    let node = Node::start().await;
+async fn start() -> (ScriptedNode, Consumer) {
+    let node = ScriptedNode::start().await;
     let consumer = node.cluster().consumer().name("lab").start().unwrap();
     (node, consumer)
 }
@@ -281,7 +281,7 @@ async fn start() -> (Node, Consumer) {
 /// Starts a consumer with subscriptions that are numbered from 1, and opens its stream.
 async fn subscribed<const N: usize>(
     interfaces: [&str; N],
-) -> (Node, Consumer, [Subscription; N], Side) {
+) -> (ScriptedNode, Consumer, [Subscription; N], Side) {
     let (mut node, consumer) = start().await;
     let subscriptions = interfaces.map(|interface| consumer.subscribe(interface));
     let (side, _) = Side::open(&mut node).await;
@@ -375,7 +375,7 @@ async fn a_retry_acknowledges_what_was_before_and_voids_what_was_behind() {
 
 #[tokio::test]
 async fn checkpoints_are_reported_with_the_grant_and_once_they_are_recorded() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let reported = Arc::new(Mutex::new(Vec::new()));
     let report = Arc::clone(&reported);
     let builder = node.cluster().consumer().on_checkpoint(move |at| {
@@ -765,7 +765,7 @@ async fn a_grant_is_given_back_only_after_what_is_in_hand_was_let_go_of() {
 
 #[tokio::test]
 async fn what_is_in_hand_when_closing_takes_too_long_falls_silent() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let close_max = Duration::from_millis(50);
     let consumer = node.cluster().consumer().close_max(close_max);
     let consumer = consumer.start().unwrap();
@@ -785,7 +785,7 @@ async fn what_is_in_hand_when_closing_takes_too_long_falls_silent() {
 
 #[tokio::test]
 async fn closing_waits_for_whoever_lets_go_of_what_takes_too_long() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let close_max = Duration::from_millis(50);
     let consumer = node.cluster().consumer().close_max(close_max);
     let consumer = consumer.start().unwrap();
@@ -839,7 +839,7 @@ async fn heartbeats_follow_quickly_until_one_is_answered() {
 
 #[tokio::test]
 async fn a_denied_subscription_or_answer_ends_only_its_own_subscription() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let consumer = node.cluster().consumer().start().unwrap();
     let [mut never, mut revoked, mut allowed] =
         ["a", "b", "c"].map(|name| consumer.subscribe(name));

@@ -7,7 +7,7 @@ use ordo_client::{
     CallError, Cluster, Connect, ConnectError, ConsumeError, Credentials, Message, Producer,
     Reason, Secret, SendError, TcpConnector, WorkError,
 };
-use ordo_test_support::scripted_node::{Node, within};
+use ordo_test_support::scripted_node::{ScriptedNode, within};
 use ordo_test_support::waiting::until;
 use ordo_wire::status::Failure;
 use std::sync::Arc;
@@ -35,14 +35,14 @@ fn failure(reason: Reason) -> Failure {
 
 /// A node, and a client whose token file holds token 1.
 struct Setup {
-    node: Node,
+    node: ScriptedNode,
     cluster: Cluster,
     file: NamedTempFile,
 }
 
 impl Setup {
     async fn new() -> Self {
-        let node = Node::start().await;
+        let node = ScriptedNode::start().await;
         let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, secret(1).expose()).unwrap();
         let builder = Cluster::builder().addresses([&node.address]);
@@ -101,7 +101,7 @@ fn event(cursor: &str) -> WatchResponse {
 
 #[tokio::test]
 async fn a_client_for_one_caller_sends_only_that_token_and_shares_the_connection() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let dialed = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&dialed);
     let connector = move |address: &str| {
@@ -134,7 +134,7 @@ async fn a_client_for_one_caller_sends_only_that_token_and_shares_the_connection
 
 #[tokio::test]
 async fn a_callers_token_is_not_sent_in_plaintext_beyond_loopback() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     // Not a loopback address, although a connection to it would reach this test's own node.
     let cluster = Cluster::connect([node.address.replace("127.0.0.1", "0.0.0.0")]).unwrap();
     let called = within(cluster.with_token(secret(1)).admin().caller()).await;
@@ -145,7 +145,7 @@ async fn a_callers_token_is_not_sent_in_plaintext_beyond_loopback() {
 #[tokio::test]
 async fn the_token_is_on_every_call_and_stream_also_with_a_custom_connector() {
     for is_custom in [false, true] {
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let mut builder = Cluster::builder().addresses([&node.address]);
         if is_custom {
             builder = builder.connector(|address: &str| TcpConnector.channel(address));
@@ -310,7 +310,7 @@ async fn a_producer_that_was_refused_works_again_once_its_token_is_replaced() {
 
 #[tokio::test]
 async fn a_denied_batch_fails_alone_and_stays_in_doubt_if_it_was_sent_before() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let producer = producer(&node.cluster());
     let replayed = producer.send("other", Message::new("a"));
     let mut ingest = node.ingest().await;
@@ -338,7 +338,7 @@ async fn a_denied_batch_fails_alone_and_stays_in_doubt_if_it_was_sent_before() {
 #[tokio::test]
 async fn a_producer_that_may_not_read_the_interface_sends_without_asking_for_each_message() {
     const MESSAGES: u64 = 50;
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     node.script(|script| {
         script.fails_once = vec![failure(Reason::PermissionDenied); MESSAGES as usize]
     });
@@ -360,7 +360,7 @@ async fn a_producer_that_may_not_read_the_interface_sends_without_asking_for_eac
 
 #[tokio::test]
 async fn a_rate_limited_change_is_repeated() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let limited = failure(Reason::RateLimited).retry_after(Duration::from_millis(5));
     node.script(|script| script.fails_once = vec![limited]);
     create(&node.cluster().admin()).await.unwrap();
@@ -370,7 +370,7 @@ async fn a_rate_limited_change_is_repeated() {
 #[tokio::test]
 async fn a_token_is_not_sent_in_plaintext_beyond_loopback() {
     let mut setup = Setup::new().await;
-    let leader = Node::start().await;
+    let leader = ScriptedNode::start().await;
     // Not a loopback address, although a connection to it would reach this test's own node.
     let remote = leader.address.replace("127.0.0.1", "0.0.0.0");
     let builder = |address: &str| {

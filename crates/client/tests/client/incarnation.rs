@@ -1,11 +1,11 @@
 use crate::support::create;
 use ordo_client::proto::{WatchEvent, WatchResponse};
 use ordo_client::{CallError, Cluster, Reason};
-use ordo_test_support::scripted_node::{Node, within};
+use ordo_test_support::scripted_node::{ScriptedNode, within};
 use ordo_wire::status::Failure;
 
-async fn node_of(incarnation: Option<u32>) -> Node {
-    let node = Node::start().await;
+async fn node_of(incarnation: Option<u32>) -> ScriptedNode {
+    let node = ScriptedNode::start().await;
     node.script(|script| script.incarnation = incarnation);
     node
 }

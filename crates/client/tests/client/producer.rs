@@ -4,7 +4,7 @@ use ordo_client::{
     Accepted, Cluster, Message, OnRefusal, Producer, ProducerBuilder, Reason, Refusal, SendError,
     Uuid,
 };
-use ordo_test_support::scripted_node::{Ingest, Node, within};
+use ordo_test_support::scripted_node::{Ingest, ScriptedNode, within};
 use ordo_test_support::waiting::until;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::ingest_result::Result as Item;
@@ -14,8 +14,10 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 /// Starts a node, and a producer with the settings that `configure` makes.
-async fn start(configure: impl FnOnce(ProducerBuilder) -> ProducerBuilder) -> (Node, Producer) {
-    let node = Node::start().await;
+async fn start(
+    configure: impl FnOnce(ProducerBuilder) -> ProducerBuilder,
+) -> (ScriptedNode, Producer) {
+    let node = ScriptedNode::start().await;
     let producer = configure(node.cluster().producer()).start().unwrap();
     (node, producer)
 }
@@ -50,7 +52,7 @@ async fn refusal_of(send: impl Future<Output = Result<Accepted, SendError>>) -> 
 }
 
 /// Returns the next stream, after a first frame that has only message 1.
-async fn stream_after_first(node: &mut Node) -> Ingest {
+async fn stream_after_first(node: &mut ScriptedNode) -> Ingest {
     let mut stream = node.ingest().await;
     assert_eq!(ids(&stream.next().await), [1]);
     stream
@@ -129,8 +131,8 @@ async fn no_more_than_half_of_what_an_interface_recognizes_is_unanswered() {
 
 #[tokio::test]
 async fn a_cut_stream_is_replayed_in_order_from_the_first_unanswered_message_on_the_new_leader() {
-    let mut old = Node::start().await;
-    let mut new = Node::start().await;
+    let mut old = ScriptedNode::start().await;
+    let mut new = ScriptedNode::start().await;
     let producer = old.cluster().producer().start().unwrap();
     let sends = send_all(&producer, 1..=5);
     let mut stream = old.ingest().await;
@@ -168,8 +170,8 @@ async fn a_cut_stream_is_replayed_in_order_from_the_first_unanswered_message_on_
 
 #[tokio::test]
 async fn a_node_that_dies_without_a_word_is_replaced_by_another() {
-    let mut first = Node::start().await;
-    let mut second = Node::start().await;
+    let mut first = ScriptedNode::start().await;
+    let mut second = ScriptedNode::start().await;
     second.script(|script| script.refuses = Some(Failure::not_leader(Some(first.address.clone()))));
     let cluster = Cluster::connect([first.address.clone(), second.address.clone()]).unwrap();
     let producer = cluster.producer().start().unwrap();

@@ -2,9 +2,9 @@
 
 use crate::support::{create, worker};
 use ordo_client::{CallError, Cluster, Connect, ConnectError, Credentials, Reason, TcpConnector};
-use ordo_test_support::scripted_node::{Node, within};
+use ordo_test_support::scripted_node::{ScriptedNode, within};
 use ordo_test_support::waiting::until;
-use ordo_tls::issue::{Authority, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, valid_for};
 use ordo_tls::{Acceptor, Mode, Protocol, Reload, Settings};
 use ordo_wire::status::Failure;
 use std::path::PathBuf;
@@ -29,12 +29,12 @@ impl Pki {
             directory: tempfile::tempdir().unwrap(),
         };
         own.write(pki.directory.path(), "ca").unwrap();
-        pki.issue(&Subject::node(1, &["127.0.0.1"]), "node");
-        pki.issue(&Subject::client("lab"), "client");
+        pki.issue(&CertificateSubject::node(1, &["127.0.0.1"]), "node");
+        pki.issue(&CertificateSubject::client("lab"), "client");
         pki
     }
 
-    fn issue(&self, subject: &Subject, stem: &str) {
+    fn issue(&self, subject: &CertificateSubject, stem: &str) {
         let issued = self.authority.issue(subject, valid_for(DAY)).unwrap();
         issued.write(self.directory.path(), stem).unwrap();
     }
@@ -69,7 +69,7 @@ struct Front {
 }
 
 impl Front {
-    async fn start(pki: &Pki, node: &Node) -> Self {
+    async fn start(pki: &Pki, node: &ScriptedNode) -> Self {
         let settings = Settings {
             mode: Mode::Required,
             certificate: Some(pki.file("node.crt")),
@@ -128,7 +128,7 @@ async fn call(cluster: &Cluster) -> Result<(), CallError> {
 #[tokio::test]
 async fn a_client_presents_its_certificate_and_checks_the_host_or_the_given_name() {
     let pki = Pki::new();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let front = Front::start(&pki, &node).await;
     call(&cluster(&[&front.address], pki.client()))
         .await
@@ -149,7 +149,7 @@ async fn a_client_presents_its_certificate_and_checks_the_host_or_the_given_name
 async fn a_call_fails_early_with_the_cause_and_the_address_if_every_handshake_fails() {
     let pki = Pki::new();
     let other = Pki::new();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let front = Front::start(&pki, &node).await;
     let foreign = pki
         .trust()
@@ -197,7 +197,7 @@ async fn a_call_fails_early_with_the_cause_and_the_address_if_every_handshake_fa
 async fn a_failed_handshake_at_one_node_does_not_stop_a_change_that_another_accepts() {
     let pki = Pki::new();
     let other = Pki::new();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let good = Front::start(&pki, &node).await;
     let bad = Front::start(&other, &node).await;
     // The hint makes sure that the bad one is tried.
@@ -211,7 +211,7 @@ async fn a_failed_handshake_at_one_node_does_not_stop_a_change_that_another_acce
 async fn a_worker_retries_failed_handshakes_until_its_ca_file_is_replaced() {
     let pki = Pki::new();
     let old = Pki::new();
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let front = Front::start(&pki, &node).await;
     let cluster = cluster(&[&front.address], pki.client().ca(old.file("ca.crt")));
     let _worker = worker(&cluster);
@@ -227,12 +227,12 @@ async fn a_worker_retries_failed_handshakes_until_its_ca_file_is_replaced() {
 async fn a_shared_channel_takes_a_replaced_certificate_after_a_refusal_and_keeps_it_if_the_next_is_bad()
  {
     let pki = Pki::new();
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let front = Front::start(&pki, &node).await;
     let cluster = cluster(&[&front.address], pki.client());
     call(&cluster).await.unwrap();
 
-    pki.issue(&Subject::client("renewed"), "client");
+    pki.issue(&CertificateSubject::client("renewed"), "client");
     node.script(|script| {
         script.fails_once = vec![Failure::new(Reason::CredentialsExpired, "expired")]
     });
@@ -249,7 +249,7 @@ async fn a_shared_channel_takes_a_replaced_certificate_after_a_refusal_and_keeps
 async fn a_call_that_failed_in_the_handshake_works_after_the_node_has_reloaded() {
     let pki = Pki::new();
     let served = Pki::new();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let front = Front::start(&served, &node).await;
     let cluster = cluster(&[&front.address], pki.client());
     call(&cluster).await.unwrap_err();

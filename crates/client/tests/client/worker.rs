@@ -1,6 +1,6 @@
 use crate::support::worker;
 use ordo_client::{Assignment, ConfigError, Outcome, Reason, WorkError, Worker, WorkerBuilder};
-use ordo_test_support::scripted_node::{Node, Work, within};
+use ordo_test_support::scripted_node::{ScriptedNode, Work, within};
 use ordo_test_support::waiting::until;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::work_report::Outcome as Reported;
@@ -55,24 +55,26 @@ fn record(stream: &Work, reasons: impl IntoIterator<Item = Reason>) {
 }
 
 /// Starts a node, and a worker with `handler` for the stage `check`. Returns its stream after the greeting.
-async fn start<F>(handler: impl Fn(Assignment) -> F + Send + Sync + 'static) -> (Node, Worker, Work)
+async fn start<F>(
+    handler: impl Fn(Assignment) -> F + Send + Sync + 'static,
+) -> (ScriptedNode, Worker, Work)
 where
     F: Future<Output = Outcome> + Send + 'static,
 {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let builder = node.cluster().worker().stage("check", handler);
     let (worker, stream, _) = greeted(&mut node, builder).await;
     (node, worker, stream)
 }
 
 /// Starts a worker and returns it with its stream, after the greeting.
-async fn greeted(node: &mut Node, builder: WorkerBuilder) -> (Worker, Work, WorkRequest) {
+async fn greeted(node: &mut ScriptedNode, builder: WorkerBuilder) -> (Worker, Work, WorkRequest) {
     let worker = builder.start().unwrap();
     let (stream, hello) = greet(node).await;
     (worker, stream, hello)
 }
 
-async fn greet(node: &mut Node) -> (Work, WorkRequest) {
+async fn greet(node: &mut ScriptedNode) -> (Work, WorkRequest) {
     let mut stream = node.work().await;
     let hello = stream.next().await;
     stream.send(WorkResponse {
@@ -101,7 +103,7 @@ async fn reports(stream: &mut Work, count: usize) -> Vec<WorkReport> {
 
 #[tokio::test]
 async fn every_outcome_is_reported_as_the_handler_said() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let builder = node
         .cluster()
         .worker()
@@ -189,7 +191,7 @@ fn kind(report: &WorkReport) -> String {
 
 #[tokio::test]
 async fn synchronous_and_spawned_handlers_work_alike() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let sync = |assignment: Assignment| match assignment.sequence() {
         1 => Outcome::complete(),
         _ => panic!("as the test wants"),
@@ -210,8 +212,8 @@ async fn synchronous_and_spawned_handlers_work_alike() {
 
 #[tokio::test]
 async fn after_a_leader_change_it_names_what_it_holds_and_reports_again_what_was_not_recorded() {
-    let mut old = Node::start().await;
-    let mut new = Node::start().await;
+    let mut old = ScriptedNode::start().await;
+    let mut new = ScriptedNode::start().await;
     let go_on = Arc::new(Notify::new());
     let waiting = Arc::clone(&go_on);
     let builder = old
@@ -463,7 +465,7 @@ async fn a_handler_may_extend_its_lease_itself() {
 
 #[tokio::test]
 async fn handlers_go_on_at_once_up_to_the_credits() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let busy = Arc::new(AtomicUsize::new(0));
     let peak = Arc::new(AtomicUsize::new(0));
     let all = Arc::new(tokio::sync::Barrier::new(8));
@@ -491,7 +493,7 @@ async fn handlers_go_on_at_once_up_to_the_credits() {
 
 #[tokio::test]
 async fn a_worker_refused_for_good_stops_with_the_reason() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     node.script(|script| script.refuses = Some(Failure::field("hello.stages", "no such name")));
     let mut worker = node
         .cluster()
@@ -509,7 +511,7 @@ async fn a_worker_refused_for_good_stops_with_the_reason() {
 
 #[tokio::test]
 async fn a_worker_comes_back_after_a_stream_that_it_had_given_up_took_its_place() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let builder = node
         .cluster()
         .worker()
@@ -523,7 +525,7 @@ async fn a_worker_comes_back_after_a_stream_that_it_had_given_up_took_its_place(
 
 #[tokio::test]
 async fn wrong_settings_are_named() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let complete = |_: Assignment| Outcome::complete();
     for (builder, wrong) in [
         (node.cluster().worker(), "stages"),
@@ -551,7 +553,7 @@ async fn wrong_settings_are_named() {
 
 #[tokio::test]
 async fn a_denied_report_is_dropped_without_costing_an_attempt_and_the_worker_goes_on() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let worker = worker(&node.cluster());
     let (mut stream, _) = greet(&mut node).await;
     assign(&stream, [1]);
@@ -570,7 +572,7 @@ async fn a_chain_passes_every_kind_of_handler_and_a_drain_waits_for_its_report()
     let entered = Arc::new(Notify::new());
     let gate = Arc::new(Notify::new());
     let signals = (Arc::clone(&entered), Arc::clone(&gate));
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let builder = node.cluster().worker();
     let builder = builder
         .stage("check", move |it| async move { append(&it) })

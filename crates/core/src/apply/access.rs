@@ -36,12 +36,12 @@ impl CommandContext<'_> {
             AccessChange::Grant { identity, grant } => self.grant_role(&identity, grant)?,
             AccessChange::Revoke { identity, grant } => self.revoke_role(&identity, &grant, now)?,
             AccessChange::SetDenied { serial, denied } => self.set_denied(serial, denied)?,
-            AccessChange::FirstAdmins { admins } => self.first_admins(&admins, now)?,
+            AccessChange::FirstAdmins { admins } => self.create_first_admins(&admins, now)?,
             AccessChange::Recover {
                 identity,
                 hash,
                 expires,
-            } => self.recover(&identity, new_token(hash, now, Some(expires)))?,
+            } => self.recover_admin(&identity, new_token(hash, now, Some(expires)))?,
             AccessChange::SetAuditRetention { days } => return self.set_audit_retention(days),
         };
         Ok(Reply::AccessChanged { changed })
@@ -83,7 +83,7 @@ impl CommandContext<'_> {
 
     fn grant_role(&mut self, identity: &str, grant: RoleGrant) -> Result<bool, Refusal> {
         let access = &self.state.access;
-        check_known(access, identity)?;
+        check_token_identity(access, identity)?;
         let grants = grants_of(access, identity);
         if grants.contains(&grant) {
             return Ok(false);
@@ -144,7 +144,7 @@ impl CommandContext<'_> {
     /// already has an admin.
     ///
     /// The limits on tokens and identities do not apply, because a cluster must always be able to get an admin.
-    fn first_admins(
+    fn create_first_admins(
         &mut self,
         admins: &[(String, Option<TokenHash>)],
         now: WallTime,
@@ -156,7 +156,7 @@ impl CommandContext<'_> {
         let mut owners = BTreeMap::new();
         for (identity, hash) in admins {
             let Some(hash) = hash else {
-                check_known(access, identity)?;
+                check_token_identity(access, identity)?;
                 continue;
             };
             let owner = access.token_with(hash).map(|(owner, _)| &**owner);
@@ -176,7 +176,7 @@ impl CommandContext<'_> {
 
     /// Restores admin access by giving `identity` a new token and the admin role. Even a valid token of that identity
     /// is replaced, because the secret of that token may be the one that was lost.
-    fn recover(&mut self, identity: &str, token: Token) -> Result<bool, Refusal> {
+    fn recover_admin(&mut self, identity: &str, token: Token) -> Result<bool, Refusal> {
         match self.state.access.token_with(&token.hash) {
             Some((owner, _)) if **owner == *identity => Ok(false),
             Some(_) => Err(Refusal::SecretInUse(identity.to_owned())),
@@ -230,7 +230,7 @@ fn grants_of<'a>(access: &'a Access, identity: &str) -> &'a [RoleGrant] {
 
 /// Refuses a token identity if the token does not exist or is revoked. An expired token is accepted, because it can be
 /// renewed and keeps its role grants.
-fn check_known(access: &Access, identity: &str) -> Result<(), Refusal> {
+fn check_token_identity(access: &Access, identity: &str) -> Result<(), Refusal> {
     match access.token(identity) {
         Some(token) if token.revoked => Err(Refusal::TokenRevoked(identity.to_owned())),
         None if identity.starts_with(TOKEN_PREFIX) => {
@@ -258,7 +258,10 @@ fn check_admin_remains(access: &Access, identity: &str, now: WallTime) -> Result
 
 /// Returns the action name and the detail text for the audit row of a change that is about to be applied. Neither
 /// contains a token hash.
-pub(super) fn action_of(access: &Access, command: &ChangeAccess) -> (&'static str, String) {
+pub(super) fn describe_access_change(
+    access: &Access,
+    command: &ChangeAccess,
+) -> (&'static str, String) {
     match &command.change {
         AccessChange::CreateToken {
             identity, expires, ..

@@ -8,13 +8,13 @@
 //! starts epoch 4. Its acknowledgment of 8 still carries epoch 3 and is refused. Acknowledgments are cumulative, so
 //! accepting it would move the checkpoint past 7, which the receiver has not accepted.
 
-use super::dead_letter::Failure;
+use super::dead_letter::MessageFailure;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Answer, AnswerKind, ReceiverReply};
 use crate::config::OnFailure;
 use crate::ids::{DeadLetterKey, DestinationNumber, Epoch, Sequence};
-use crate::interface::{Decider, Destination, FailCause, Refused, ReplyKind, Status, TryKind};
-use crate::invariants::UNFINISHED;
+use crate::interface::{Decider, Destination, FailCause, HeadRefusal, ReplyKind, Status, TryKind};
+use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_MS, SCREENED_AHEAD, TRIES_MAX};
 use crate::mutation::{EventKind, EventRow};
@@ -31,13 +31,13 @@ pub const GIVEN_UP_AFTER_SENDING: &str =
 
 /// What caused a destination to give up on its head, the first unacknowledged message.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum RejectedBy {
+pub(super) enum RejectionTrigger {
     /// The receiver or the consumer rejected the message, or the delivery failed too often.
     Failure,
     /// The receiver rejected the message under `on_reject = final`, which leaves no dead letter.
     FinalRejection,
     /// A timed failure hold expired without an operator's decision.
-    Time,
+    HoldExpiry,
     Operator,
 }
 
@@ -49,8 +49,8 @@ impl CommandContext<'_> {
         context.check_answer(number, command.epoch, sequence)?;
         let reply = command.reply.take();
         match &command.kind {
-            AnswerKind::Ack => context.ack(number, sequence, reply, command.began_index),
-            kind => context.interrupt(number, sequence, kind.clone(), reply)?,
+            AnswerKind::Ack => context.apply_ack(number, sequence, reply, command.began_index),
+            kind => context.interrupt_delivery(number, sequence, kind.clone(), reply)?,
         }
         Ok(Reply::Answered {
             checkpoint: context.destination(number).checkpoint,
@@ -70,7 +70,7 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
     ) -> Result<(), Refusal> {
         let destination = self.known_destination(number)?;
-        if !self.rules.holds(destination.epoch, given) || destination.holder.is_none() {
+        if !self.rules.is_current_epoch(destination.epoch, given) || destination.holder.is_none() {
             return Err(Refusal::WrongEpoch {
                 given,
                 current: destination.epoch,
@@ -106,7 +106,7 @@ impl InterfaceContext<'_> {
         let slot = self.interface.slot(given);
         let status = slot.map(|slot| slot.status_for(number));
         if status.is_none() {
-            self.broken(UNFINISHED);
+            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         }
         match status {
             Some(Status::Ready) => Ok(()),
@@ -114,7 +114,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    fn ack(
+    fn apply_ack(
         &mut self,
         number: DestinationNumber,
         through: Sequence,
@@ -122,7 +122,7 @@ impl InterfaceContext<'_> {
         began_index: u64,
     ) {
         let checkpoint = self.destination(number).checkpoint;
-        let moved = self.rules.checkpoint(checkpoint, through);
+        let moved = self.rules.checkpoint_after_ack(checkpoint, through);
         if moved == checkpoint {
             return;
         }
@@ -136,7 +136,7 @@ impl InterfaceContext<'_> {
 
     /// Applies a consumer's answer other than an acknowledgment, and counts the delivery attempt that the answer
     /// describes.
-    fn interrupt(
+    fn interrupt_delivery(
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
@@ -188,7 +188,13 @@ impl InterfaceContext<'_> {
         {
             self.check_message_at_head(number, sequence)?;
             let failure = (FailCause::DeliveryRejected, reason.clone());
-            return self.reject_delivery(number, sequence, failure, 0, RejectedBy::FinalRejection);
+            return self.reject_delivery(
+                number,
+                sequence,
+                failure,
+                0,
+                RejectionTrigger::FinalRejection,
+            );
         }
         if self.excuse_answer(number, sequence, &kind, reply)? {
             return Ok(());
@@ -210,7 +216,7 @@ impl InterfaceContext<'_> {
                 self.check_message_at_head(number, sequence)?;
                 let cause = FailCause::DeliveryRejected;
                 let attempts = self.destination(number).attempts + 1;
-                self.refuse_delivery(number, sequence, (cause, reason), attempts)
+                self.handle_delivery_failure(number, sequence, (cause, reason), attempts)
             }
             AnswerKind::Unavailable {
                 after_ms,
@@ -223,10 +229,10 @@ impl InterfaceContext<'_> {
                 } else {
                     TryKind::Unavailable
                 };
-                self.postpone(number, after_ms, kind, reason);
+                self.suspend_destination(number, after_ms, kind, reason);
                 self.count_unavailable_at(number, sequence, after_ms, reply);
                 if after_ms == HOLD_MS {
-                    self.tell_held(sequence, Some(number));
+                    self.emit_watch_held(sequence, Some(number));
                 }
                 Ok(())
             }
@@ -243,7 +249,7 @@ impl InterfaceContext<'_> {
         reply: Option<&ReceiverReply>,
     ) {
         self.settle_acknowledged(number, through, by, reply);
-        self.note_repeats(number);
+        self.record_repeats(number);
         // Reset the count of consecutive failures only if a real message was acknowledged. Skip markers say nothing
         // about the receiver's health.
         if self.destination(number).extension.failures_in_a_row > 0
@@ -253,7 +259,7 @@ impl InterfaceContext<'_> {
         {
             self.set_failures_in_a_row(number, 0);
         }
-        self.advance(number, through, by);
+        self.advance_checkpoint(number, through, by);
     }
 
     pub(super) fn set_failures_in_a_row(&mut self, number: DestinationNumber, failures: u32) {
@@ -265,7 +271,7 @@ impl InterfaceContext<'_> {
 
     /// If the head that is being acknowledged was sent repeatedly, adds an event to the message's history saying that
     /// the receiver may have got it more than once.
-    fn note_repeats(&mut self, number: DestinationNumber) {
+    fn record_repeats(&mut self, number: DestinationNumber) {
         let destination = self.destination(number);
         if destination.repeats == 0 {
             return;
@@ -276,7 +282,7 @@ impl InterfaceContext<'_> {
             destination.repeats, destination.reason
         );
         let place = self.interface.destination_name(number).to_owned();
-        self.event(head, EventKind::DeliveryRepeated, place, reason);
+        self.record_event(head, EventKind::DeliveryRepeated, place, reason);
     }
 
     /// Writes the unanswered delivery attempts of a destination's head to the message's history. Called just before the
@@ -284,7 +290,7 @@ impl InterfaceContext<'_> {
     ///
     /// An outage can cause any number of such attempts, so they are not written as they happen. The destination
     /// remembers its last `TRIES_MAX` attempts, and only the unanswered ones among those are written.
-    pub(super) fn note_attempts(&mut self, number: DestinationNumber) {
+    pub(super) fn record_unanswered_attempts(&mut self, number: DestinationNumber) {
         let interface = &*self.interface;
         let destination = &interface.destinations[usize::from(number.0)];
         if destination.tries.is_empty() || self.level < FeatureLevel::UNANSWERED_ATTEMPTS {
@@ -338,12 +344,12 @@ impl InterfaceContext<'_> {
         let attempts = self.destination(number).attempts + 1;
         if attempts >= self.interface.config.destinations[usize::from(number.0)].max_attempts {
             let cause = FailCause::DeliveryAttempts;
-            return self.refuse_delivery(number, sequence, (cause, reason), attempts);
+            return self.handle_delivery_failure(number, sequence, (cause, reason), attempts);
         }
         self.destination(number).attempts = attempts;
         let place = self.interface.destination_name(number).to_owned();
-        self.event(sequence, EventKind::DeliveryRetried, place, reason.clone());
-        self.postpone(number, after_ms, TryKind::Retry, reason);
+        self.record_event(sequence, EventKind::DeliveryRetried, place, reason.clone());
+        self.suspend_destination(number, after_ms, TryKind::Retry, reason);
         Ok(())
     }
 
@@ -351,7 +357,7 @@ impl InterfaceContext<'_> {
     ///
     /// The stored reason is never empty, because a non-empty reason tells a later leader that the head (checkpoint + 1)
     /// was already tried and must be sent alone.
-    pub(super) fn postpone(
+    pub(super) fn suspend_destination(
         &mut self,
         number: DestinationNumber,
         after_ms: u64,
@@ -370,7 +376,7 @@ impl InterfaceContext<'_> {
         destination.repeats = destination
             .repeats
             .saturating_add(u32::from(kind == TryKind::Sent));
-        destination.tried(kind, at, &reason);
+        destination.record_try(kind, at, &reason);
         destination.reason = reason;
         destination.change_details(|details| details.refused = None);
         self.begin_epoch(number);
@@ -388,7 +394,7 @@ impl InterfaceContext<'_> {
 
     /// Applies the destination's `on_failure` policy to a head whose delivery has failed. Either the message becomes a
     /// dead letter, or the destination is held until an operator decides or the hold expires.
-    pub(super) fn refuse_delivery(
+    pub(super) fn handle_delivery_failure(
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
@@ -398,18 +404,18 @@ impl InterfaceContext<'_> {
         let config = &self.interface.config.destinations[usize::from(number.0)];
         let goes_on = matches!(config.on_failure, OnFailure::Skip | OnFailure::HoldKey);
         if goes_on && !self.interface.halts_under(&self.interface.config, number) {
-            let by = RejectedBy::Failure;
+            let by = RejectionTrigger::Failure;
             return self.reject_delivery(number, sequence, (cause, reason), attempts, by);
         }
         self.count_failure_at(number, sequence, cause, &reason);
         let at_ms = self.interface.time_ms(self.clock.cluster_time);
         let place = self.interface.destination_name(number).to_owned();
-        self.event(sequence, EventKind::DeliveryHeld, place, reason.clone());
-        self.postpone(number, HOLD_MS, TryKind::Rejected, reason);
+        self.record_event(sequence, EventKind::DeliveryHeld, place, reason.clone());
+        self.suspend_destination(number, HOLD_MS, TryKind::Rejected, reason);
         let destination = self.destination(number);
         destination.attempts = attempts;
-        destination.change_details(|details| details.refused = Some(Refused { cause, at_ms }));
-        self.tell_held(sequence, Some(number));
+        destination.change_details(|details| details.refused = Some(HeadRefusal { cause, at_ms }));
+        self.emit_watch_held(sequence, Some(number));
         Ok(())
     }
 
@@ -443,7 +449,7 @@ impl InterfaceContext<'_> {
             head,
             (cause, reason.to_owned()),
             attempts,
-            RejectedBy::Operator,
+            RejectionTrigger::Operator,
         )
     }
 
@@ -458,27 +464,27 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         (cause, reason): (FailCause, String),
         attempts: u32,
-        by: RejectedBy,
+        by: RejectionTrigger,
     ) -> Result<(), Refusal> {
-        let is_final = by == RejectedBy::FinalRejection;
+        let is_final = by == RejectionTrigger::FinalRejection;
         if !is_final && self.interface.dead_letters_full() {
             let count = self.interface.dead_letters.len();
             let bytes = self.interface.dead_letter_bytes;
             return Err(Refusal::DeadLettersFull { count, bytes });
         }
-        if by == RejectedBy::Failure {
+        if by == RejectionTrigger::Failure {
             self.count_failure_at(number, sequence, cause, &reason);
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
-            self.broken(UNFINISHED);
+            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             return Ok(());
         };
-        slot.set_back(|by| by.rejected.insert(number));
+        slot.change_setbacks(|by| by.rejected.insert(number));
         let key = DeadLetterKey {
             sequence,
             destination: Some(number),
         };
-        let failure = Failure {
+        let failure = MessageFailure {
             cause,
             reason: reason.clone(),
         };
@@ -489,12 +495,12 @@ impl InterfaceContext<'_> {
             self.keep_dead_letter(key, failure, attempts, losses);
         }
         match by {
-            RejectedBy::FinalRejection => self.set_failures_in_a_row(number, 0),
-            RejectedBy::Failure | RejectedBy::Time => {
+            RejectionTrigger::FinalRejection => self.set_failures_in_a_row(number, 0),
+            RejectionTrigger::Failure | RejectionTrigger::HoldExpiry => {
                 self.set_failures_in_a_row(number, failures.saturating_add(1));
                 self.hold_refused_key(number, sequence);
             }
-            RejectedBy::Operator => {
+            RejectionTrigger::Operator => {
                 self.set_failures_in_a_row(number, 0);
                 self.breakers.forget_failure((self.interface.id, key));
                 // As in a stage, skipping a message that has not failed yet only makes it fail, which can start a key
@@ -506,16 +512,20 @@ impl InterfaceContext<'_> {
         }
         let has_replied = self.destination(number).head_attempts().is_refused();
         let by = match by {
-            RejectedBy::Operator => Decider::Operator,
-            RejectedBy::Time => Decider::TimeLimit,
-            RejectedBy::Failure if cause != FailCause::DeliveryRejected => Decider::AttemptLimit,
-            RejectedBy::Failure | RejectedBy::FinalRejection if has_replied => Decider::Receiver,
-            RejectedBy::Failure | RejectedBy::FinalRejection => Decider::Consumer,
+            RejectionTrigger::Operator => Decider::Operator,
+            RejectionTrigger::HoldExpiry => Decider::TimeLimit,
+            RejectionTrigger::Failure if cause != FailCause::DeliveryRejected => {
+                Decider::AttemptLimit
+            }
+            RejectionTrigger::Failure | RejectionTrigger::FinalRejection if has_replied => {
+                Decider::Receiver
+            }
+            RejectionTrigger::Failure | RejectionTrigger::FinalRejection => Decider::Consumer,
         };
         self.settle_head(number, by);
         self.interface.touch_slot(sequence);
         let place = self.interface.destination_name(number).to_owned();
-        self.event(sequence, EventKind::DeliveryRejected, place, reason.clone());
+        self.record_event(sequence, EventKind::DeliveryRejected, place, reason.clone());
         if is_final {
             self.note_final_rejection_at(number, sequence, &reason);
         }
@@ -523,7 +533,7 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         destination.turn = destination.turn.next();
         destination.epoch = rules.next_epoch(destination.epoch);
-        self.advance(number, sequence, by);
+        self.advance_checkpoint(number, sequence, by);
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ impl CommandContext<'_> {
         let was_quarantined = is_quarantined(self.state);
         let mut row = AuditRow {
             actor: std::mem::take(&mut operated.actor),
-            ..self.action_of(&operated.command)
+            ..self.describe_command(&operated.command)
         };
         self.why = std::mem::take(&mut operated.why);
         let reply = self.run(&mut operated.command);
@@ -62,8 +62,8 @@ impl CommandContext<'_> {
         if let Some(interface) = self.state.interfaces.get(&id) {
             row.interface = interface.name.to_string();
         }
-        row.detail += &came_of(&reply);
-        if self.rules.keeps_action(self.index) {
+        row.detail += &describe_result(&reply);
+        if self.rules.writes_audit_row(self.index) {
             self.add_audit_row(row);
         }
         reply
@@ -119,7 +119,9 @@ impl CommandContext<'_> {
     /// Deletes expired audit rows, and returns true if there were any. The caller must then save the audit chain.
     fn forget_audit_rows(&mut self) -> bool {
         let state = &mut *self.state;
-        let has_forgotten = state.audit.forget(state.clock.cluster_time, self.level);
+        let has_forgotten = state
+            .audit
+            .drop_expired_days(state.clock.cluster_time, self.level);
         if has_forgotten {
             let (anchor, _) = state.audit.anchor();
             let old = Mutation::DeleteRange(Key::Audit(0), Key::Audit(anchor + 1));
@@ -148,7 +150,7 @@ impl CommandContext<'_> {
 
     /// Builds the audit row for a command that is about to run: the action, the interface and the details. Message keys
     /// are left out, because they may identify a patient.
-    fn action_of(&self, command: &Command) -> AuditRow {
+    fn describe_command(&self, command: &Command) -> AuditRow {
         let interface = self.state.interfaces.get(&command.interface());
         let name = |number: DestinationNumber| {
             interface.map_or("", |interface| interface.destination_name(number))
@@ -167,7 +169,7 @@ impl CommandContext<'_> {
             _ => "no dead letter".to_owned(),
         };
         let (action, detail) = match command {
-            Command::CreateInterface(c) => ("create", listed(start(c.start))),
+            Command::CreateInterface(c) => ("create", format_changes(describe_start(c.start))),
             Command::UpdateInterface(c) => {
                 let changes = interface.map(|interface| interface.config.changes(&c.config));
                 let mut changes = changes.unwrap_or_default();
@@ -177,7 +179,7 @@ impl CommandContext<'_> {
                         "discarding what removed destinations have not received".to_owned(),
                     );
                 }
-                (update(interface, c), listed(changes))
+                (update_action(interface, c), format_changes(changes))
             }
             Command::DeleteInterface(c) if c.discard => {
                 ("delete", "with everything that it had".to_owned())
@@ -196,7 +198,7 @@ impl CommandContext<'_> {
             }
             Command::RedriveDeadLetter(c) => ("redrive", dead_letters(&[c.key])),
             Command::RedriveDeadLetters(c) => ("redrive", dead_letters(&c.keys)),
-            Command::Resolve(c) => (decision(&c.decision), at(c.sequence, c.destination)),
+            Command::Resolve(c) => (decision_action(&c.decision), at(c.sequence, c.destination)),
             Command::ResolveKey(c) => {
                 let held =
                     interface.and_then(|interface| interface.holds(c.destination).get(&c.key));
@@ -205,7 +207,7 @@ impl CommandContext<'_> {
                     "the key that is held since {} failed",
                     at(failed, c.destination)
                 );
-                (decision(&c.decision), detail)
+                (decision_action(&c.decision), detail)
             }
             Command::Cancel(c) => ("cancel", at(c.sequence, c.destination)),
             Command::Resend(c) => {
@@ -273,7 +275,7 @@ impl CommandContext<'_> {
             Command::HoldDelivery(c) => ("hold-delivery", format!("{}; ", c.reason)),
             Command::EndDeliveryHold(c) => (
                 "end-delivery-hold",
-                listed(c.reason.clone().into_iter().collect::<Vec<_>>()),
+                format_changes(c.reason.clone().into_iter().collect::<Vec<_>>()),
             ),
             Command::SetFirstSequence(c) => {
                 let old = interface.map_or(Sequence::ZERO, |interface| interface.first_sequence);
@@ -299,7 +301,9 @@ impl CommandContext<'_> {
             Command::FinishOrder(c) => ("finish", format!("order {}", c.order)),
             Command::AbandonOrder(c) => ("abandon", format!("order {}", c.order)),
             Command::RaiseLevel(c) => ("raise", format!("feature level {}", c.level)),
-            Command::ChangeAccess(c) => super::access::action_of(&self.state.access, c),
+            Command::ChangeAccess(c) => {
+                super::access::describe_access_change(&self.state.access, c)
+            }
             _ => ("change", String::new()),
         };
         AuditRow {
@@ -313,7 +317,7 @@ impl CommandContext<'_> {
 
 /// Joins up to `CHANGES_MAX` changes into the first part of an audit row's detail. Unless empty, the text ends with a
 /// separator, so that the command's result can be appended.
-fn listed(mut changes: Vec<String>) -> String {
+fn format_changes(mut changes: Vec<String>) -> String {
     let more = changes.len().saturating_sub(CHANGES_MAX);
     changes.truncate(CHANGES_MAX);
     if more > 0 {
@@ -327,7 +331,7 @@ fn listed(mut changes: Vec<String>) -> String {
 }
 
 /// Lists the start options of a new interface that differ from the defaults, for the audit row.
-fn start(start: InterfaceStart) -> Vec<String> {
+fn describe_start(start: InterfaceStart) -> Vec<String> {
     let held = start.held.then(|| "held".to_owned());
     let first = start.first_sequence;
     let first = (first != Sequence::first()).then(|| format!("first sequence {first}"));
@@ -338,7 +342,7 @@ fn start(start: InterfaceStart) -> Vec<String> {
 }
 
 /// Returns the audit action for a configuration update: `pause`, `drain`, `resume`, or otherwise `update`.
-fn update(interface: Option<&Interface>, command: &UpdateInterface) -> &'static str {
+fn update_action(interface: Option<&Interface>, command: &UpdateInterface) -> &'static str {
     let Some(interface) = interface else {
         return "update";
     };
@@ -352,7 +356,7 @@ fn update(interface: Option<&Interface>, command: &UpdateInterface) -> &'static 
     }
 }
 
-const fn decision(decision: &Decision) -> &'static str {
+const fn decision_action(decision: &Decision) -> &'static str {
     match decision {
         Decision::Retry => "retry",
         Decision::Skip => "skip",
@@ -429,7 +433,7 @@ fn repair_action<N: ToString>(
 
 /// Returns the text that describes a command's result at the end of its audit row. The text is empty if the reply only
 /// says that the command succeeded.
-fn came_of(reply: &Reply) -> String {
+fn describe_result(reply: &Reply) -> String {
     match reply {
         Reply::Configured { config_version, .. } => {
             format!("configuration version {config_version}")

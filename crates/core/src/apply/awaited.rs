@@ -4,7 +4,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{DismissOverdue, ReplyChanges, TrackReplies};
 use crate::ids::{DestinationNumber, Sequence};
-use crate::interface::{AwaitedReplies, AwaitedReply, Pace};
+use crate::interface::{AwaitedReplies, AwaitedReply, ReplyPace};
 use crate::level::FeatureLevel;
 use crate::limits::{OWED_REPLIES_MAX, UNOWED_REPLIES_MAX};
 use crate::reply::{Refusal, Reply};
@@ -29,7 +29,7 @@ impl CommandContext<'_> {
         }
         let now = context.clock.cluster_time;
         let unowed_max =
-            (UNOWED_REPLIES_MAX / context.interfaces.max(1)).clamp(1, OWED_REPLIES_MAX);
+            (UNOWED_REPLIES_MAX / context.interface_count.max(1)).clamp(1, OWED_REPLIES_MAX);
         let changes = &command.changes;
         let has_receiver_habits = context.level >= FeatureLevel::RECEIVER_HABITS;
         let next_by = now.after_ms(changes.extension.next_within_ms.into());
@@ -43,7 +43,7 @@ impl CommandContext<'_> {
                 let reached = owed
                     .filter_map(|closed| Some(awaited.get(*closed)?.due))
                     .max();
-                pace = reached.map(|reached| Pace { reached, next_by });
+                pace = reached.map(|reached| ReplyPace { reached, next_by });
                 if let Some(pace) = pace {
                     awaited.extension.pace.advance(pace);
                 }
@@ -52,7 +52,7 @@ impl CommandContext<'_> {
             } else {
                 awaited.set_habits(changes);
             }
-            awaited.change(changes);
+            awaited.apply_changes(changes);
             awaited.abandoned_through = awaited.abandoned_through.min(checkpoint);
             // Await the reply only if the checkpoint covers the message. The message's acknowledgment, earlier in this
             // entry, may have been refused.
@@ -70,7 +70,7 @@ impl CommandContext<'_> {
             }
         });
         if let Some(pace) = pace {
-            context.troubled(dependency).pace.advance(pace);
+            context.touch_breaker(dependency).pace.advance(pace);
         }
         Ok(Reply::Done)
     }
@@ -206,7 +206,7 @@ impl AwaitedReplies {
         }
     }
 
-    fn change(&mut self, changes: &ReplyChanges) {
+    fn apply_changes(&mut self, changes: &ReplyChanges) {
         self.abandoned_through = self.abandoned_through.max(changes.abandoned_through);
         for sequence in &changes.doubtful {
             if let Some((list, place)) = self.find(*sequence) {

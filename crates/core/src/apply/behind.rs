@@ -8,7 +8,7 @@
 
 use super::InterfaceContext;
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Decider, Gap, GapPhase, Slot, TryKind};
+use crate::interface::{Decider, GapPhase, ReceiverGap, Slot, TryKind};
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE, SCREENED_AHEAD};
 
@@ -60,22 +60,27 @@ impl InterfaceContext<'_> {
         incarnation: Incarnation,
         stored: Sequence,
     ) {
-        let resent = self.destination(number).resent();
+        let resent = self.destination(number).resent_gap();
         let is_current = incarnation == self.interface.incarnation;
         if let Some(gap) = resent
             && is_current
             && (gap.from..=gap.checkpoint).contains(&stored)
         {
-            return self.pass_regained(number, gap.from, stored);
+            return self.skip_recovered_copies(number, gap.from, stored);
         }
         let stored = self.interface.shared_through(incarnation, stored);
         let reason = format!("the receiver has stored only position {stored}");
         let last = self.destination(number).last_acknowledged;
         if stored >= last {
             // Nothing is missing. The delivery named as its predecessor a message that was canceled while in flight.
-            return self.postpone(number, COMPARE_AGAIN_MS, TryKind::Unavailable, reason);
+            return self.suspend_destination(
+                number,
+                COMPARE_AGAIN_MS,
+                TryKind::Unavailable,
+                reason,
+            );
         }
-        self.postpone(number, HOLD_MS, TryKind::Unavailable, reason);
+        self.suspend_destination(number, HOLD_MS, TryKind::Unavailable, reason);
         let regained_from = self.destination(number).extension.gap.and_then(|earlier| {
             let from = earlier.regained_from.unwrap_or(earlier.from);
             (from..=earlier.checkpoint)
@@ -87,7 +92,7 @@ impl InterfaceContext<'_> {
         // store.
         let is_queried = !is_current && self.destination(number).stores_positions;
         self.destination(number).is_acknowledged_before_restore |= is_queried;
-        let gap = Gap {
+        let gap = ReceiverGap {
             checkpoint: resent.map_or(checkpoint, |gap| gap.checkpoint),
             from: stored.next().max(self.interface.first_sequence),
             through: resent.map_or(last, |gap| gap.through),
@@ -100,7 +105,7 @@ impl InterfaceContext<'_> {
             phase: GapPhase::Missing,
         };
         self.set_gap(number, Some(gap));
-        self.tell_held(checkpoint.next(), Some(number));
+        self.emit_watch_held(checkpoint.next(), Some(number));
     }
 
     /// Handles a receiver that has recovered the lost messages `from..=stored` by itself after a repair appended copies
@@ -108,7 +113,12 @@ impl InterfaceContext<'_> {
     ///
     /// If the head is one of these copies or a skip marker, it is acknowledged without being sent. Any other head
     /// closes the gap, and the unneeded copies behind it are canceled.
-    fn pass_regained(&mut self, number: DestinationNumber, from: Sequence, stored: Sequence) {
+    fn skip_recovered_copies(
+        &mut self,
+        number: DestinationNumber,
+        from: Sequence,
+        stored: Sequence,
+    ) {
         let head = self.destination(number).checkpoint.next();
         let is_regained = |slot: &Slot| {
             let source = slot.details.as_ref().and_then(|details| details.resend_of);
@@ -136,10 +146,10 @@ impl InterfaceContext<'_> {
     }
 
     fn close_gap(&mut self, number: DestinationNumber) {
-        if let Some(gap) = self.destination(number).resent() {
+        if let Some(gap) = self.destination(number).resent_gap() {
             self.set_gap(
                 number,
-                Some(Gap {
+                Some(ReceiverGap {
                     phase: GapPhase::Closed,
                     ..gap
                 }),
@@ -167,7 +177,7 @@ impl InterfaceContext<'_> {
         let last = destination.last_acknowledged;
         self.set_gap(
             number,
-            gap.map(|gap| Gap {
+            gap.map(|gap| ReceiverGap {
                 stored: gap.stored.min(last),
                 ..gap
             }),
@@ -176,12 +186,12 @@ impl InterfaceContext<'_> {
 
     /// Marks a destination's gap as resent and resumes delivery, after a repair has appended copies of all messages
     /// that the receiver had lost.
-    pub(super) fn note_resent(&mut self, number: DestinationNumber) {
+    pub(super) fn mark_gap_resent(&mut self, number: DestinationNumber) {
         if let Some(gap) = self.destination(number).extension.gap {
             self.destination(number).last_acknowledged = gap.stored;
             self.set_gap(
                 number,
-                Some(Gap {
+                Some(ReceiverGap {
                     phase: GapPhase::Resent,
                     ..gap
                 }),
@@ -199,14 +209,14 @@ impl InterfaceContext<'_> {
             // the restore does not invalidate it.
             None if destination.is_acknowledged_before_restore => {}
             None
-            | Some(Gap {
+            | Some(ReceiverGap {
                 phase: GapPhase::Resent | GapPhase::Closed,
                 ..
             }) => self.forget_acknowledged(number),
             Some(gap) if through >= gap.through => self.end_behind_hold(number),
             Some(gap) => {
                 let from = gap.from.max(through.next());
-                self.set_gap(number, Some(Gap { from, ..gap }));
+                self.set_gap(number, Some(ReceiverGap { from, ..gap }));
             }
         }
     }
@@ -236,7 +246,7 @@ impl InterfaceContext<'_> {
         self.set_gap(number, None);
     }
 
-    fn set_gap(&mut self, number: DestinationNumber, gap: Option<Gap>) {
+    fn set_gap(&mut self, number: DestinationNumber, gap: Option<ReceiverGap>) {
         self.destination(number)
             .change_details(|details| details.extension.gap = gap);
         self.destination_changed(number);

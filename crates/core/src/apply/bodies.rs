@@ -5,8 +5,8 @@
 use super::InterfaceContext;
 use crate::command::Edit;
 use crate::ids::{BodyId, Sequence};
-use crate::interface::{Contents, KeptBody, Slot, header_bytes};
-use crate::invariants::COUNTED;
+use crate::interface::{BodyRef, KeptBody, Slot, header_bytes};
+use crate::invariants::DEAD_LETTERS_ARE_COUNTED;
 use crate::level::FeatureLevel;
 use crate::limits::{EDITS_MAX, FORGOTTEN_AT_ONCE, STAGES_MAX};
 use crate::mutation::{Key, Mutation, PayloadRow, Row};
@@ -27,25 +27,25 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         origin: Sequence,
         edit: Edit,
-    ) -> Result<Contents, Refusal> {
+    ) -> Result<BodyRef, Refusal> {
         let id = self.interface.id;
         let edits = self.interface.edits.get(&origin).map_or(1, |last| last + 1);
         if edits > EDITS_MAX {
             return Err(Refusal::EditsFull(EDITS_MAX));
         }
-        self.interface.rare.edits.insert(origin, edits);
+        self.interface.extras.edits.insert(origin, edits);
         self.put(Key::Edits(id, origin), Row::Edits(edits));
         let body = BodyId::of(origin).edited(edits);
         let incarnation = self.interface.incarnation;
         if self.interface.incarnation_of(body) != incarnation {
             // Record the incarnation of this edit, because a history lost in a restore may have used the same edit
             // number for different contents.
-            let later = self.interface.rare.later_edits.entry(origin).or_default();
+            let later = self.interface.extras.later_edits.entry(origin).or_default();
             later.push((edits, incarnation));
             let row = Row::LaterEdits(later.clone());
             self.put(Key::LaterEdits(id, origin), row);
         }
-        let contents = Contents {
+        let contents = BodyRef {
             body,
             payload_bytes: u32::try_from(edit.payload.len())
                 .expect("a payload is within its limit when proposed"),
@@ -78,9 +78,9 @@ impl InterfaceContext<'_> {
     /// Decrements the reference count of an origin's bodies. At zero, the bodies are deleted unless something else
     /// still needs them.
     pub(super) fn release_body(&mut self, origin: Sequence, header_rows: u64) {
-        let bodies = &mut self.interface.rare.bodies;
+        let bodies = &mut self.interface.extras.body_refs;
         let Some(count) = bodies.get_mut(&origin) else {
-            return self.broken(COUNTED);
+            return self.mark_broken(DEAD_LETTERS_ARE_COUNTED);
         };
         *count -= 1;
         if *count == 0 {
@@ -107,7 +107,7 @@ impl InterfaceContext<'_> {
             delivered_as: sequence,
             header_rows: slot.header_rows | before.map_or(0, |kept| kept.header_rows),
         };
-        self.interface.rare.kept_bodies.insert(origin, kept);
+        self.interface.extras.kept_bodies.insert(origin, kept);
         self.put(
             Key::KeptBody(self.interface.id, origin),
             Row::KeptBody(kept),
@@ -156,9 +156,9 @@ impl InterfaceContext<'_> {
 
     fn forget_edits(&mut self, origin: Sequence) {
         let id = self.interface.id;
-        self.interface.rare.edits.remove(&origin);
+        self.interface.extras.edits.remove(&origin);
         self.delete(Key::Edits(id, origin));
-        if self.interface.rare.later_edits.remove(&origin).is_some() {
+        if self.interface.extras.later_edits.remove(&origin).is_some() {
             self.delete(Key::LaterEdits(id, origin));
         }
     }
@@ -179,14 +179,14 @@ impl InterfaceContext<'_> {
             let through = self.interface.finished_through();
             self.forget_bodies(through);
             if self.interface.bodies_forgotten_through < through {
-                self.leave_work();
+                self.request_continue();
             }
         }
     }
 
     /// Lowers `through` so that at most `FORGOTTEN_AT_ONCE` of the sequences in `ascending` are at or below it. This
     /// bounds the work of a command that must visit each of those sequences. There is no bound below feature level 3.
-    pub(super) fn within_reach(
+    pub(super) fn limit_to_batch(
         &self,
         through: Sequence,
         mut ascending: impl Iterator<Item = Sequence>,
@@ -211,7 +211,7 @@ impl InterfaceContext<'_> {
         if through < from {
             return;
         }
-        let used = || interface.bodies.range(from..).map(|(origin, _)| *origin);
+        let used = || interface.body_refs.range(from..).map(|(origin, _)| *origin);
         let dead_letters = || {
             interface
                 .dead_letters
@@ -221,12 +221,12 @@ impl InterfaceContext<'_> {
         let kept = || interface.kept_bodies.origins_from(from);
         let deliveries = || interface.kept_bodies.by_delivery();
         let rejected = || interface.rejected_messages.origins_from(from);
-        through = self.within_reach(through, rejected());
-        through = self.within_reach(through, used());
-        through = self.within_reach(through, dead_letters());
-        through = self.within_reach(through, kept());
-        through = self.within_reach(through, deliveries().map(|(sequence, _)| sequence));
-        through = self.within_reach(
+        through = self.limit_to_batch(through, rejected());
+        through = self.limit_to_batch(through, used());
+        through = self.limit_to_batch(through, dead_letters());
+        through = self.limit_to_batch(through, kept());
+        through = self.limit_to_batch(through, deliveries().map(|(sequence, _)| sequence));
+        through = self.limit_to_batch(
             through,
             interface.edits.range(from..).map(|(origin, _)| *origin),
         );
@@ -263,7 +263,7 @@ impl InterfaceContext<'_> {
         }
         self.interface.bodies_forgotten_through = through;
         for origin in over {
-            if let Some(kept) = self.interface.rare.kept_bodies.remove(origin) {
+            if let Some(kept) = self.interface.extras.kept_bodies.remove(origin) {
                 self.delete(Key::KeptBody(self.interface.id, origin));
                 self.delete_unused_body(origin, kept.header_rows);
             }

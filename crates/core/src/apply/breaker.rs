@@ -7,10 +7,12 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, EarlierTries, Listing, Overtaking};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
-use crate::interface::{RejectionAlarm, Slot, Standing, Trouble, normalize_reason};
+use crate::interface::{
+    DependencyHealth, RejectionAlarm, Slot, UncountedFailure, normalize_reason,
+};
 use crate::level::FeatureLevel;
 use crate::mutation::Key;
 use xxhash_rust::xxh3::xxh3_64;
@@ -20,7 +22,7 @@ struct FailedTry {
     dependency: DependencyId,
     message: DeadLetterKey,
     earlier: EarlierTries,
-    overtaking: Overtaking,
+    overtaking: OvertakeCounts,
     max_attempts: u32,
 }
 
@@ -55,12 +57,12 @@ impl InterfaceContext<'_> {
 
     /// Returns a dependency's breaker for updating, and refreshes its last-activity time. If the breaker has to be
     /// created, an idle one may be evicted.
-    pub(super) fn troubled(&mut self, dependency: DependencyId) -> &mut Breaker {
+    pub(super) fn touch_breaker(&mut self, dependency: DependencyId) -> &mut Breaker {
         let now = self.clock.cluster_time;
         if let Some(removed) = self.breakers.make_room(dependency, now) {
             self.delete(Key::Breaker(removed));
         }
-        self.breakers.troubled(dependency, now)
+        self.breakers.touch(dependency, now)
     }
 
     /// Returns true if the message is a redrive. A redrive has failed before, so another failure says nothing about the
@@ -73,7 +75,7 @@ impl InterfaceContext<'_> {
 
     /// Records a failed try in the dependency's breaker. Returns true if the failure is excused, which means that the
     /// breaker is open and the message waits without using up an attempt.
-    fn is_excused(&mut self, failed: &FailedTry, reason: &str) -> bool {
+    fn count_failed_try(&mut self, failed: &FailedTry, reason: &str) -> bool {
         let message = (self.interface.id, failed.message);
         let is_first = failed.earlier == EarlierTries::None;
         let mut is_evidence = !self.is_redrive(failed.message.sequence);
@@ -90,7 +92,7 @@ impl InterfaceContext<'_> {
             );
         }
         let now = self.clock.cluster_time;
-        let breaker = self.troubled(failed.dependency);
+        let breaker = self.touch_breaker(failed.dependency);
         if !is_first && breaker.extension.doubt.clear_overtaken(rules, now) {
             breaker.close();
         }
@@ -98,10 +100,11 @@ impl InterfaceContext<'_> {
             if breaker.evidence.is_empty() {
                 breaker.extension.doubt.drop_unless_excused();
             }
-            is_evidence = breaker
-                .extension
-                .doubt
-                .fail(failed.earlier, failed.overtaking, index);
+            is_evidence =
+                breaker
+                    .extension
+                    .doubt
+                    .count_failure(failed.earlier, failed.overtaking, index);
         }
         if is_evidence {
             breaker.evidence.add(message, is_first, index);
@@ -110,9 +113,9 @@ impl InterfaceContext<'_> {
         if is_excused {
             breaker.has_had_waiters = true;
             if clears_failures {
-                breaker.presume_outage(hash_of(reason));
+                breaker.presume_outage(hash_reason(reason));
             } else {
-                breaker.note_outage(hash_of(reason));
+                breaker.note_outage(hash_reason(reason));
             }
         } else if clears_failures && matches!(failed.earlier, EarlierTries::Excused(_)) {
             breaker.extension.has_bad_waiter = true;
@@ -130,15 +133,15 @@ impl InterfaceContext<'_> {
         &mut self,
         dependency: DependencyId,
         sequence: Sequence,
-        overtaking: Overtaking,
+        overtaking: OvertakeCounts,
     ) {
         if self.clears_failures() && !self.is_redrive(sequence) {
             let interface = self.interface.id;
             let now = self.clock.cluster_time;
-            let extension = &mut self.troubled(dependency).extension;
+            let extension = &mut self.touch_breaker(dependency).extension;
             extension
                 .first_tries
-                .fail(interface, overtaking.is_clear(), now);
+                .count_failure(interface, overtaking.is_overtaken(), now);
             extension.rejections.count_others(1);
         }
     }
@@ -149,7 +152,7 @@ impl InterfaceContext<'_> {
         &mut self,
         dependency: DependencyId,
         key: DeadLetterKey,
-        overtaking: Overtaking,
+        overtaking: OvertakeCounts,
         alarm: RejectionAlarm,
     ) {
         let message = (self.interface.id, key);
@@ -157,14 +160,14 @@ impl InterfaceContext<'_> {
         let index = self.index;
         let clustered = self.clustered_rejections(key, &alarm.place);
         let rules = self.rules;
-        let breaker = self.troubled(dependency);
-        let is_overtaken = overtaking.is_clear();
+        let breaker = self.touch_breaker(dependency);
+        let is_overtaken = overtaking.is_overtaken();
         breaker
             .extension
             .first_tries
-            .fail(message.0, is_overtaken, now);
-        breaker.failures.count(message, now);
-        let fails_many = breaker.fails_many(now);
+            .count_failure(message.0, is_overtaken, now);
+        breaker.failures.count_in_rate(message, now);
+        let fails_many = breaker.has_many_failures(now);
         let rejections = &mut breaker.extension.rejections;
         // An overtaken rejection must not start a listing. Slow rejections arrive together after the valid messages of
         // their batch, and would look like a run of failures.
@@ -172,7 +175,7 @@ impl InterfaceContext<'_> {
             rejections.count_others(1);
             Vec::new()
         } else {
-            let rejection = (message, hash_of(&alarm.reason));
+            let rejection = (message, hash_reason(&alarm.reason));
             rejections.add(rules, rejection, fails_many, (index, now))
         };
         if rules.lists_rejection(!clustered.is_empty()) {
@@ -180,7 +183,7 @@ impl InterfaceContext<'_> {
             listed.extend(clustered);
         }
         if !listed.is_empty() {
-            let listing = Listing::Add(dependency, alarm, listed);
+            let listing = ListingChange::Add(dependency, alarm, listed);
             self.breakers.listings.push(listing);
         }
     }
@@ -198,7 +201,7 @@ impl InterfaceContext<'_> {
             || clears_failures && slot.is_some_and(Slot::is_sent_again);
         let now = self.clock.cluster_time;
         let message = (self.interface.id, key);
-        let breaker = self.troubled(dependency);
+        let breaker = self.touch_breaker(dependency);
         let has_recovered = clears_failures && breaker.failures.have_stopped();
         if is_sent_again && (has_recovered || !breaker.is_failing(now)) {
             if has_recovered && is_in_place {
@@ -206,8 +209,8 @@ impl InterfaceContext<'_> {
             }
             return;
         }
-        let reason_hash = hash_of(reason);
-        breaker.failures.fail(message, reason_hash, now);
+        let reason_hash = hash_reason(reason);
+        breaker.failures.count_failure(message, reason_hash, now);
         if breaker.is_failing(now) {
             breaker.note_outage(reason_hash);
         } else {
@@ -235,7 +238,7 @@ impl InterfaceContext<'_> {
         }
         breaker.evidence.accept(self.rules, messages, began_index);
         let doubt = &mut breaker.extension.doubt;
-        if clears_failures && doubt.pass(self.rules, messages, began_index, now) {
+        if clears_failures && doubt.count_passes(self.rules, messages, began_index, now) {
             breaker.close();
         }
         breaker
@@ -254,20 +257,24 @@ impl InterfaceContext<'_> {
         let Some(breaker) = self.breakers.get_mut(dependency) else {
             return;
         };
-        breaker.failures.pass(messages, now);
+        breaker.failures.count_passes(messages, now);
         if clears_failures && messages > 0 {
             let extension = &mut breaker.extension;
-            extension.first_tries.pass(self.interface.id, messages, now);
-            let ordinary = extension.rejections.pass(messages, began_index, now);
+            extension
+                .first_tries
+                .count_passes(self.interface.id, messages, now);
+            let ordinary = extension
+                .rejections
+                .count_passes(messages, began_index, now);
             if !ordinary.is_empty() {
-                self.breakers.listings.push(Listing::Remove(ordinary));
+                self.breakers.listings.push(ListingChange::Remove(ordinary));
             }
         }
     }
 
     fn wake_waiters(&mut self, dependency: DependencyId) {
         let interface = self.interface.id;
-        self.effect(Effect::Passed {
+        self.emit_effect(Effect::Passed {
             interface,
             dependency,
         });
@@ -281,7 +288,7 @@ impl InterfaceContext<'_> {
     /// and 7 is not blamed.
     fn count_unavailable(
         &mut self,
-        standing: &mut Standing,
+        standing: &mut DependencyHealth,
         dependency: DependencyId,
         sequence: Sequence,
         reason: &str,
@@ -292,7 +299,7 @@ impl InterfaceContext<'_> {
             .filter(|trouble| trouble.sequence == sequence);
         let index = self.index;
         let is_first = self.clears_failures() && earlier.is_none();
-        let breaker = self.troubled(dependency);
+        let breaker = self.touch_breaker(dependency);
         if is_first {
             breaker.extension.rejections.count_others(1);
         }
@@ -303,19 +310,20 @@ impl InterfaceContext<'_> {
             breaker.unavailable_index = Some(index);
         }
         standing.others_pass = breaker.unavailable_index.is_none();
-        standing.unavailable = Some(self.trouble(earlier.as_ref(), dependency, sequence, reason));
+        standing.unavailable =
+            Some(self.describe_uncounted_failure(earlier.as_ref(), dependency, sequence, reason));
     }
 
     /// Describes a failure that used up no attempt, for the status. The start time is taken from `earlier` if there is
     /// one.
-    fn trouble(
+    fn describe_uncounted_failure(
         &self,
-        earlier: Option<&Trouble>,
+        earlier: Option<&UncountedFailure>,
         dependency: DependencyId,
         sequence: Sequence,
         reason: &str,
-    ) -> Trouble {
-        Trouble {
+    ) -> UncountedFailure {
+        UncountedFailure {
             sequence,
             dependency,
             since: earlier.map_or(self.clock.wall_time, |earlier| earlier.since),
@@ -333,7 +341,7 @@ impl InterfaceContext<'_> {
 }
 
 /// Hashes a failure reason. Reasons that differ only in numbers and ids get the same hash.
-fn hash_of(reason: &str) -> u64 {
+fn hash_reason(reason: &str) -> u64 {
     let mut normalized = Vec::new();
     normalize_reason(reason, |part| normalized.extend_from_slice(part));
     xxh3_64(&normalized)

@@ -3,12 +3,12 @@
 //! Sequences have no gaps, so the message stays and becomes a skip marker. A released outcome is final (guarantee 5),
 //! so a released message can be canceled only for a single destination, or while it is part of a key hold.
 
-use super::report::Assigned;
+use super::report::AssignmentRef;
 use super::{CommandContext, InterfaceContext};
 use crate::command::Cancel;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
-use crate::interface::{Decider, Details, GivenUp, ReplyKind, Status};
-use crate::invariants::{COUNTED, UNFINISHED};
+use crate::interface::{Decider, GiveUpCause, MessageDetails, ReplyKind, Status};
+use crate::invariants::{DEAD_LETTERS_ARE_COUNTED, SLOTS_ARE_THE_UNFINISHED};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 use crate::watch::WatchKind;
@@ -22,7 +22,7 @@ impl CommandContext<'_> {
             destination: command.destination,
         };
         match command.destination {
-            _ if context.waits_for_its_key(at) => context.cancel_kept(at),
+            _ if context.is_in_key_hold(at) => context.cancel_in_key_hold(at),
             Some(number) => context.cancel_delivery(number, sequence, command.is_in_flight)?,
             None => context.cancel_unreleased(sequence)?,
         }
@@ -33,39 +33,39 @@ impl CommandContext<'_> {
 impl InterfaceContext<'_> {
     /// Returns true if `at` is a dead letter that belongs to a key hold, either as the failed message or as a parked
     /// one.
-    fn waits_for_its_key(&mut self, at: DeadLetterKey) -> bool {
+    fn is_in_key_hold(&mut self, at: DeadLetterKey) -> bool {
         let dead_letter = self.dead_letter(at);
         dead_letter.is_ok_and(|dead_letter| self.interface.held_key_of(at, &dead_letter).is_some())
     }
 
     /// Cancels a message that belongs to a key hold, and removes the message's dead letter. Ends the hold if no other
     /// message is left in the hold.
-    fn cancel_kept(&mut self, at: DeadLetterKey) {
+    fn cancel_in_key_hold(&mut self, at: DeadLetterKey) {
         let sequence = at.sequence;
         let scope = at.destination;
-        self.cancelled(at);
+        self.record_cancellation(at);
         let Ok(dead_letter) = self.dead_letter(at) else {
-            return self.broken(COUNTED);
+            return self.mark_broken(DEAD_LETTERS_ARE_COUNTED);
         };
         self.retain_id(dead_letter.body.origin());
         let mut event = self.dead_letter_event(sequence, &dead_letter, WatchKind::Cancelled);
         self.remove_dead_letter(at);
         // The message may still be delivered through another dead letter or copy of the same origin, for example one
         // that another destination rejected.
-        event.may_come = self.has_others(sequence, event.origin);
-        self.tell(scope, &[event]);
+        event.may_come = self.has_other_versions(sequence, event.origin);
+        self.emit_watch_events(scope, &[event]);
         if let Some(key) = dead_letter.key() {
             self.end_empty_hold(scope, key.clone());
         }
         self.release();
     }
 
-    fn cancelled(&mut self, at: DeadLetterKey) {
+    fn record_cancellation(&mut self, at: DeadLetterKey) {
         self.note_withdrawal(at);
         let place = at
             .destination
             .map_or("", |number| self.interface.destination_name(number));
-        self.event(
+        self.record_event(
             at.sequence,
             EventKind::Cancelled,
             place.to_owned(),
@@ -78,7 +78,7 @@ impl InterfaceContext<'_> {
     fn cancel_unreleased(&mut self, sequence: Sequence) -> Result<(), Refusal> {
         self.check_unreleased(sequence)?;
         let Some(slot) = self.interface.slot_mut(sequence) else {
-            self.broken(UNFINISHED);
+            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             return Ok(());
         };
         let status = slot.status;
@@ -87,7 +87,7 @@ impl InterfaceContext<'_> {
         match status {
             Status::Cancelled => return Ok(()),
             Status::Filtered | Status::Parked => return Err(Refusal::SkipMarker(sequence)),
-            Status::Failed(_) if slot.given_up() == Some(GivenUp::Rejected) => {
+            Status::Failed(_) if slot.given_up() == Some(GiveUpCause::Rejected) => {
                 return Err(Refusal::FinallyRejected(sequence));
             }
             Status::Pending | Status::Ready | Status::Failed(_) => {}
@@ -100,13 +100,13 @@ impl InterfaceContext<'_> {
             self.stage_changed(stage);
         }
         self.interface.touch_slot(sequence);
-        self.end_probe(Assigned {
+        self.end_probe(AssignmentRef {
             sequence,
             stage,
             turn,
             source: Default::default(),
         });
-        self.cancelled(DeadLetterKey::of(sequence));
+        self.record_cancellation(DeadLetterKey::of(sequence));
         if matches!(status, Status::Failed(_)) {
             self.remove_dead_letter(DeadLetterKey::of(sequence));
         }
@@ -135,7 +135,7 @@ impl InterfaceContext<'_> {
             });
         }
         let Some(slot) = self.interface.slot(sequence) else {
-            self.broken(UNFINISHED);
+            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             return Ok(());
         };
         if !slot.is_message_for(number) {
@@ -145,13 +145,13 @@ impl InterfaceContext<'_> {
             self.count_attempt(number, true, ReplyKind::None);
         }
         self.withdraw_delivery(number, sequence, |details| &mut details.cancelled_for);
-        self.cancelled(DeadLetterKey {
+        self.record_cancellation(DeadLetterKey {
             sequence,
             destination: Some(number),
         });
         // Screening for held keys (`destination_keys.rs`) may have been blocked at the canceled message, and can now
         // continue.
-        if self.interface.screens(number) {
+        if self.interface.needs_screening(number) {
             self.release();
         }
         Ok(())
@@ -163,17 +163,17 @@ impl InterfaceContext<'_> {
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
-        set: fn(&mut Details) -> &mut DestinationSet,
+        set: fn(&mut MessageDetails) -> &mut DestinationSet,
     ) {
         if sequence == self.destination(number).checkpoint.next() {
-            self.note_attempts(number);
+            self.record_unanswered_attempts(number);
             self.settle_head(number, Decider::Operator);
             // Reset the head's pause and attempts, because the skip marker that replaces the message has not been tried
             // yet.
             let now = self.clock.cluster_time;
             let destination = self.destination(number);
             destination.end_suspension(now);
-            destination.head_is_done();
+            destination.reset_head();
         }
         if let Some(slot) = self.interface.slot_mut(sequence) {
             set(slot.details_mut()).insert(number);

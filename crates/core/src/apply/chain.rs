@@ -5,7 +5,7 @@
 //! (guarantee 11).
 
 use super::InterfaceContext;
-use super::report::Assigned;
+use super::report::AssignmentRef;
 use crate::command::{ChainedOutcome, Outcome};
 use crate::ids::WallTime;
 use crate::interface::Status;
@@ -14,9 +14,9 @@ use crate::reply::{Refusal, Reply};
 
 /// Extra context for applying a stage's outcome that was reported as part of a chain.
 #[derive(Clone, Copy)]
-pub(super) struct InChain {
+pub(super) struct ChainContext {
     /// When the stage that produced this outcome finished.
-    pub(super) ended: WallTime,
+    pub(super) ended_at: WallTime,
     /// Index in `InterfaceContext::mutations` of the first mutation that the chain wrote.
     first_mutation: usize,
 }
@@ -26,20 +26,20 @@ impl InterfaceContext<'_> {
     /// refused or is not `complete`, or when the next outcome is not for the message's next chained stage.
     pub(super) fn report_chain(
         &mut self,
-        mut assigned: Assigned,
+        mut assigned: AssignmentRef,
         outcome: &mut Outcome,
         chain: &mut [ChainedOutcome],
     ) -> Result<Reply, Refusal> {
         let now = self.clock.wall_time;
         let first_mutation = self.mutations.len();
-        let in_chain = |later_ms: u64| InChain {
-            ended: WallTime(now.0.saturating_sub(later_ms)),
+        let in_chain = |later_ms: u64| ChainContext {
+            ended_at: WallTime(now.0.saturating_sub(later_ms)),
             first_mutation,
         };
         let mut later_ms: u64 = chain.iter().map(|next| u64::from(next.took_ms)).sum();
         let mut completed = outcome.is_complete();
         let first = self.record_outcome(assigned, outcome, Some(in_chain(later_ms)));
-        completed &= self.rules.chain_goes_on(first.is_ok());
+        completed &= self.rules.continues_chain(first.is_ok());
         let mut recorded = 0;
         for next in chain {
             let Some(slot) = self.interface.slot(assigned.sequence) else {
@@ -63,14 +63,14 @@ impl InterfaceContext<'_> {
         }
         let slot = self.interface.slot(assigned.sequence);
         if completed && slot.is_some_and(|slot| slot.status == Status::Pending) {
-            self.work(assigned.sequence);
+            self.emit_work(assigned.sequence);
         }
         first.map(|()| Reply::Chained { recorded })
     }
 
     /// Stores the payload that a stage produced. If an earlier stage of the same chain has queued a write of this
     /// payload, that write is replaced, so that only the last payload is stored.
-    pub(super) fn put_payload(&mut self, key: Key, row: Row, in_chain: Option<InChain>) {
+    pub(super) fn put_payload(&mut self, key: Key, row: Row, in_chain: Option<ChainContext>) {
         if let Some(in_chain) = in_chain {
             for mutation in &mut self.mutations[in_chain.first_mutation..] {
                 if let Mutation::Put(written_key, earlier) = mutation
@@ -88,7 +88,7 @@ impl InterfaceContext<'_> {
     /// on. No loss is counted, because any stage of the chain may have been the cause.
     pub(super) fn lose_chain(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         reason: String,
         timed_out: bool,
     ) -> Result<(), Refusal> {
@@ -100,6 +100,6 @@ impl InterfaceContext<'_> {
         };
         let reason =
             format!("{reason}; a chain counts no loss, and the message now runs stage by stage");
-        self.excuse(assigned, kind, reason)
+        self.reassign_without_counting(assigned, kind, reason)
     }
 }

@@ -6,8 +6,8 @@
 
 use super::InterfaceContext;
 use crate::ids::{BodyId, DestinationNumber, Sequence};
-use crate::interface::{Decider, Saved, Slot, Status, Unlisted};
-use crate::invariants::UNFINISHED;
+use crate::interface::{Decider, ImpliedSettlement, Slot, SlotRowState, Status};
+use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::PASSED_AT_ONCE;
 use crate::mutation::{EventKind, Key, Record, Row};
@@ -18,20 +18,25 @@ use std::collections::BTreeSet;
 impl InterfaceContext<'_> {
     /// Moves a destination's checkpoint to the released sequence `through`. The checkpoint moves immediately, however
     /// far. Reporting and finishing the messages that it passes may continue in later log entries.
-    pub(super) fn advance(&mut self, number: DestinationNumber, through: Sequence, by: Decider) {
+    pub(super) fn advance_checkpoint(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        by: Decider,
+    ) {
         if !self.report_outcomes(number, through, Some(by)) {
             return;
         }
-        self.note_attempts(number);
+        self.record_unanswered_attempts(number);
         let now = self.clock.cluster_time;
         let destination = self.destination(number);
         destination.checkpoint = through;
         destination.end_suspension(now);
-        destination.head_is_done();
+        destination.reset_head();
         self.pass_over_up_to(number, PASSED_AT_ONCE);
         self.pass_over(number);
         self.destination_changed(number);
-        self.finish();
+        self.finish_messages();
         self.release();
     }
 
@@ -52,7 +57,7 @@ impl InterfaceContext<'_> {
         let mut outcomes: SmallVec<[WatchEvent; 4]> = SmallVec::new();
         for sequence in (from.0 + 1..=from.0 + count).map(Sequence) {
             let Some(slot) = self.interface.slot(sequence) else {
-                self.broken(UNFINISHED);
+                self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
                 return false;
             };
             let outcome = self.outcome_of(sequence, slot, number);
@@ -64,9 +69,9 @@ impl InterfaceContext<'_> {
             }
             outcomes.extend(outcome);
             if slot.destinations.contains(number)
-                && let Some(entry) = self.interface.redelivered_as(sequence, slot)
+                && let Some(entry) = self.interface.destination_redrive_entry(sequence, slot)
             {
-                self.interface.rare.redelivered.remove(&entry);
+                self.interface.extras.destination_redrives.remove(&entry);
             }
         }
         self.settle_reported(number, (from, Sequence(from.0 + count), checkpoint), by);
@@ -78,7 +83,7 @@ impl InterfaceContext<'_> {
             self.interface.activity.delivered_at = self.clock.wall_time;
         }
         self.close_replaced_rejections(number, &outcomes);
-        self.tell(Some(number), &outcomes);
+        self.emit_watch_events(Some(number), &outcomes);
         self.timings.delivered += delivered;
         let destination = self.destination(number);
         destination.delivered += delivered;
@@ -133,7 +138,7 @@ impl InterfaceContext<'_> {
         let passed = self.pass_over_up_to(number, left);
         self.take_steps(passed);
         if passed == left {
-            self.leave_work();
+            self.request_continue();
         }
     }
 
@@ -148,7 +153,7 @@ impl InterfaceContext<'_> {
         let mut checkpoint = before;
         while checkpoint < last {
             let Some(slot) = interface.slot(checkpoint.next()) else {
-                self.broken(UNFINISHED);
+                self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
                 return 0;
             };
             if slot.destinations.contains(number) {
@@ -165,7 +170,7 @@ impl InterfaceContext<'_> {
 
     /// Finishes the messages that every destination has passed, as far as the step budget allows: removes their slots
     /// from memory and writes their records.
-    pub(super) fn finish(&mut self) {
+    pub(super) fn finish_messages(&mut self) {
         let through = self.interface.slowest_reported();
         let count = through
             .0
@@ -175,16 +180,16 @@ impl InterfaceContext<'_> {
             // Lifting a quarantine calls this function on a possibly corrupt state that may have a surplus slot. In
             // that case `sequence` does not directly follow the last message remembered for deduplication.
             if !self.interface.remembered.precedes(sequence) {
-                return self.broken(UNFINISHED);
+                return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             }
             let Some(slot) = self.interface.slots.pop_front() else {
-                return self.broken(UNFINISHED);
+                return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             };
             self.finish_one(sequence, slot);
         }
         // Free spare capacity now, because most interfaces are idle most of the time and would otherwise hold on to it.
         self.interface.slots.release_memory();
-        self.interface.release_ids();
+        self.interface.shrink_id_index();
     }
 
     fn finish_one(&mut self, sequence: Sequence, slot: Slot) {
@@ -220,14 +225,14 @@ impl InterfaceContext<'_> {
         } else {
             self.delete_unused_body(sequence, slot.header_rows);
         }
-        if slot.saved != Saved::Never {
+        if slot.saved != SlotRowState::Absent {
             self.delete(Key::Slot(id, sequence));
         }
         let mut status = slot.status;
         if self.interface.is_dropped(sequence, &slot) {
             status = Status::Cancelled;
             let reason = "its destinations were removed with their backlog".to_owned();
-            self.event(sequence, EventKind::Cancelled, String::new(), reason);
+            self.record_event(sequence, EventKind::Cancelled, String::new(), reason);
         }
         let record = Record {
             message_id: slot.message_id,
@@ -249,9 +254,9 @@ impl InterfaceContext<'_> {
             details: slot.details,
             header_rows: slot.header_rows,
             unlisted: match self.interface.destinations.len() {
-                _ if self.level < FeatureLevel::SETTLEMENTS => Unlisted::NotRecorded,
-                1 => Unlisted::Acknowledged,
-                _ => Unlisted::Unknown,
+                _ if self.level < FeatureLevel::SETTLEMENTS => ImpliedSettlement::NotRecorded,
+                1 => ImpliedSettlement::Acknowledged,
+                _ => ImpliedSettlement::Unknown,
             },
         };
         self.index_outcomes(sequence, &record);

@@ -4,7 +4,7 @@
 //! looking the interface up again. Creating the context also marks the interface as dirty and refuses a quarantined
 //! interface, so handlers need not do either.
 
-use super::steps::Steps;
+use super::steps::StepBudget;
 use crate::breaker::Breakers;
 use crate::dead_letter_store::{DeadLetterCache, DeadLetterStore};
 use crate::effect::Effect;
@@ -14,7 +14,7 @@ use crate::level::FeatureLevel;
 use crate::mutation::{ClockRow, EventKind, EventRow, Key, Mutation, Row};
 use crate::reply::Refusal;
 use crate::rules::Rules;
-use crate::state::{State, Totals};
+use crate::state::{ClusterTotals, State};
 use crate::timings::Timings;
 use crate::watch::WatchGroup;
 use std::collections::BTreeSet;
@@ -26,18 +26,18 @@ pub(super) struct CommandContext<'a> {
     /// The log index of the entry being applied. Together with `event_count`, the number of history events that the
     /// entry has written so far, it forms a unique key for the next event.
     pub(super) index: u64,
-    pub(super) events: &'a mut u32,
+    pub(super) event_count: &'a mut u32,
     /// True if this entry directly follows the last applied entry of its proposer run. Otherwise a proposal was lost,
     /// and the entry's ingests are refused so that they cannot overtake it.
-    pub(super) follows: bool,
+    pub(super) may_ingest: bool,
     /// The feature level at which the command is applied.
     pub(super) level: FeatureLevel,
     pub(super) rules: &'a dyn Rules,
     /// The name of the first invariant that the current command found violated, if any. The interface is quarantined
     /// after the command.
-    pub(super) broken: Option<&'static str>,
+    pub(super) broken_invariant: Option<&'static str>,
     pub(super) store: &'a dyn DeadLetterStore,
-    pub(super) steps: Steps,
+    pub(super) steps: StepBudget,
     /// The interfaces whose repair check this entry has invalidated. The rows are large, so each is written only once,
     /// at the end of the entry.
     pub(super) outdated_checks: BTreeSet<InterfaceId>,
@@ -49,24 +49,24 @@ pub(super) struct CommandContext<'a> {
 pub(super) struct InterfaceContext<'a> {
     pub(super) interface: &'a mut Interface,
     pub(super) clock: &'a ClockRow,
-    pub(super) totals: &'a mut Totals,
+    pub(super) totals: &'a mut ClusterTotals,
     pub(super) breakers: &'a mut Breakers,
     pub(super) timings: &'a mut Timings,
     /// The number of interfaces in the cluster.
-    pub(super) interfaces: usize,
+    pub(super) interface_count: usize,
     pub(super) mutations: &'a mut Vec<Mutation>,
     /// The watch events that this log entry has produced so far. They are stored together at the end of the entry.
-    pub(super) watched: &'a mut Vec<WatchGroup>,
+    pub(super) watch_groups: &'a mut Vec<WatchGroup>,
     pub(super) effects: &'a mut Vec<Effect>,
     /// The feature level at which the command is applied.
     pub(super) level: FeatureLevel,
     pub(super) index: u64,
-    pub(super) events: &'a mut u32,
+    pub(super) event_count: &'a mut u32,
     pub(super) rules: &'a dyn Rules,
-    pub(super) broken: &'a mut Option<&'static str>,
+    pub(super) broken_invariant: &'a mut Option<&'static str>,
     pub(super) store: &'a dyn DeadLetterStore,
     pub(super) dead_letter_cache: &'a mut DeadLetterCache,
-    pub(super) steps: &'a mut Steps,
+    pub(super) steps: &'a mut StepBudget,
     pub(super) outdated_checks: &'a mut BTreeSet<InterfaceId>,
     /// True while calls to `release` do nothing, because a release is already running or the caller will run one
     /// afterward.
@@ -114,15 +114,15 @@ impl CommandContext<'_> {
             totals: &mut self.state.totals,
             breakers: &mut self.state.breakers,
             timings: &mut self.state.timings,
-            interfaces,
+            interface_count: interfaces,
             mutations: &mut self.state.mutations,
-            watched: &mut self.state.watched,
+            watch_groups: &mut self.state.pending_watch_events,
             effects: self.effects,
             level: self.level,
             index: self.index,
-            events: self.events,
+            event_count: self.event_count,
             rules: self.rules,
-            broken: &mut self.broken,
+            broken_invariant: &mut self.broken_invariant,
             store: self.store,
             dead_letter_cache: &mut self.state.dead_letter_cache,
             steps: &mut self.steps,
@@ -143,18 +143,18 @@ impl InterfaceContext<'_> {
 
     /// Records that the command has found `invariant` violated. The caller should then return early, and the interface
     /// is quarantined after the command.
-    pub(super) fn broken(&mut self, invariant: &'static str) {
-        self.broken.get_or_insert(invariant);
+    pub(super) fn mark_broken(&mut self, invariant: &'static str) {
+        self.broken_invariant.get_or_insert(invariant);
     }
 
-    pub(super) fn effect(&mut self, effect: Effect) {
+    pub(super) fn emit_effect(&mut self, effect: Effect) {
         self.effects.push(effect);
     }
 
     /// Tells the leader that a message may need to be assigned to a worker.
-    pub(super) fn work(&mut self, sequence: Sequence) {
+    pub(super) fn emit_work(&mut self, sequence: Sequence) {
         let interface = self.interface.id;
-        self.effect(Effect::Work {
+        self.emit_effect(Effect::Work {
             interface,
             sequence,
         });
@@ -163,7 +163,7 @@ impl InterfaceContext<'_> {
     pub(super) fn destination_changed(&mut self, destination: DestinationNumber) {
         self.interface.touch_destination(destination);
         let interface = self.interface.id;
-        self.effect(Effect::Destination {
+        self.emit_effect(Effect::Destination {
             interface,
             destination,
         });
@@ -171,7 +171,7 @@ impl InterfaceContext<'_> {
 
     /// Adds an event with the current time to a message's history. `place` is the name of the stage or destination, or
     /// empty. Ordinary progress writes no events.
-    pub(super) fn event(
+    pub(super) fn record_event(
         &mut self,
         sequence: Sequence,
         kind: EventKind,
@@ -184,7 +184,7 @@ impl InterfaceContext<'_> {
 
     /// Adds an event to the history of the message `sequence`, saying that the message continues under the sequence
     /// `copy`.
-    pub(super) fn copied(
+    pub(super) fn record_copy(
         &mut self,
         sequence: Sequence,
         kind: EventKind,
@@ -205,9 +205,9 @@ impl InterfaceContext<'_> {
 
     /// Adds an event to a message's history. The caller supplies the whole row, so the event's time may be in the past.
     pub(super) fn put_event(&mut self, sequence: Sequence, row: EventRow) {
-        self.note_event(&row);
-        let key = Key::Event(self.interface.id, sequence, self.index, *self.events);
-        *self.events += 1;
+        self.invalidate_check_on_event(&row);
+        let key = Key::Event(self.interface.id, sequence, self.index, *self.event_count);
+        *self.event_count += 1;
         self.put(key, Row::Event(row));
     }
 

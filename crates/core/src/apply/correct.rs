@@ -11,7 +11,7 @@ use crate::ids::{DeadLetterKey, MessageId, Sequence};
 use crate::level::FeatureLevel;
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::Reply;
-use crate::variants::Variant;
+use crate::variants::IdVariant;
 
 impl InterfaceContext<'_> {
     /// Allows the producer to correct a discarded or finally rejected message by sending a different payload under the
@@ -19,7 +19,7 @@ impl InterfaceContext<'_> {
     ///
     /// `sequence` must be the message's origin, because the producer's id belongs to the origin and not to a redrive.
     /// Does nothing if the message was already corrected, for example after another destination rejected it.
-    pub(super) fn let_correct(&mut self, sequence: Sequence) {
+    pub(super) fn allow_correction(&mut self, sequence: Sequence) {
         let interface = &*self.interface;
         let Some(mut variant) = interface.variant_of(sequence) else {
             return;
@@ -36,7 +36,7 @@ impl InterfaceContext<'_> {
 
     /// Keeps an origin's id known to deduplication for as long as any copy of the origin can still be delivered. A copy
     /// can outlive both the origin and the origin's dead letter.
-    pub(super) fn keep_known(&mut self, origin: Sequence) {
+    pub(super) fn keep_origin_id(&mut self, origin: Sequence) {
         if self.interface.variants.get(origin).is_none()
             && let Some(variant) = self.interface.variant_of(origin)
         {
@@ -54,15 +54,15 @@ impl InterfaceContext<'_> {
     ) -> Reply {
         self.as_one_block(|context| {
             let reply = context.accept(command, false);
-            context.corrected(sent_as, old);
+            context.record_correction(sent_as, old);
             let term = context.term_of_id(sent_as).into_iter().collect();
-            context.index(context.interface.last_sequence, term);
+            context.index_message(context.interface.last_sequence, term);
             reply
         })
     }
 
     /// Records that the most recently accepted message was sent under the id `sent_as` and corrects the message `old`.
-    fn corrected(&mut self, sent_as: MessageId, old: Sequence) {
+    fn record_correction(&mut self, sent_as: MessageId, old: Sequence) {
         let sequence = self.interface.last_sequence;
         let Some((message_id, digest)) = self.interface.identity_of(sequence) else {
             return;
@@ -71,7 +71,7 @@ impl InterfaceContext<'_> {
             variant.discarded = false;
             self.put_variant(old, variant);
         }
-        let variant = Variant {
+        let variant = IdVariant {
             sent_as,
             message_id,
             digest,
@@ -82,12 +82,12 @@ impl InterfaceContext<'_> {
         self.put_variant(sequence, variant);
         self.unlist_rejection(DeadLetterKey::of(old));
         if self.interface.has_history(old) {
-            self.copied(old, EventKind::Corrected, String::new(), sequence);
+            self.record_copy(old, EventKind::Corrected, String::new(), sequence);
         }
     }
 
-    pub(super) fn put_variant(&mut self, sequence: Sequence, variant: Variant) {
-        self.interface.rare.variants.insert(sequence, variant);
+    pub(super) fn put_variant(&mut self, sequence: Sequence, variant: IdVariant) {
+        self.interface.extras.variants.insert(sequence, variant);
         let key = Key::Variant(self.interface.id, sequence);
         self.put(key, Row::Variant(Box::new(variant)));
     }
@@ -97,12 +97,12 @@ impl InterfaceContext<'_> {
     pub(super) fn forget_variant(&mut self, sequence: Sequence) {
         let interface = &mut *self.interface;
         if let Some(variant) = interface.variants.get(sequence).copied()
-            && !interface.keeps(sequence)
+            && !interface.is_still_known(sequence)
         {
-            interface.rare.variants.remove(sequence);
+            interface.extras.variants.remove(sequence);
             let key = Key::Variant(interface.id, sequence);
             self.delete(key);
-            self.keep_numbered(variant);
+            self.restore_producers_sent_id(variant);
         }
     }
 
@@ -111,7 +111,7 @@ impl InterfaceContext<'_> {
     ///
     /// The sent id no longer resolves to the derived id, so a replay of the producer's last number would otherwise not
     /// get its original response.
-    fn keep_numbered(&mut self, correction: Variant) {
+    fn restore_producers_sent_id(&mut self, correction: IdVariant) {
         if correction.message_id == correction.sent_as
             || self.level < FeatureLevel::KNOWN_IDS_OF_COPIES
         {

@@ -9,14 +9,14 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::RedriveDeadLetter;
 use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence};
 use crate::interface::{DeadLetter, DeadLetterSummary, FailCause, Interface, Slot, Status};
-use crate::invariants::{COUNTED, UNFINISHED};
+use crate::invariants::{DEAD_LETTERS_ARE_COUNTED, SLOTS_ARE_THE_UNFINISHED};
 use crate::level::FeatureLevel;
 use crate::limits::DERIVED_IDS_TRIED;
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
 
 /// The cause and the human-readable reason of a message's failure, as stored in the dead letter.
-pub(super) struct Failure {
+pub(super) struct MessageFailure {
     pub(super) cause: FailCause,
     pub(super) reason: String,
 }
@@ -46,15 +46,15 @@ impl CommandContext<'_> {
             None => Vec::new(),
         };
         if in_place {
-            context.index(key.sequence, terms);
+            context.index_message(key.sequence, terms);
             context.redrive_in_place(key);
             let sequence = key.sequence;
             return Ok(Reply::Redriven { in_place, sequence });
         }
         let dead_letter = context.idle_dead_letter(key)?;
         let sequence = context.interface.last_sequence.next();
-        context.redrives(key, sequence);
-        context.index(sequence, terms);
+        context.record_redrive(key, sequence);
+        context.index_message(sequence, terms);
         context.append(Slot::from_dead_letter(key, dead_letter, message_id));
         // An edit with a smaller payload may have brought the dead letters below their size cap, which can unblock
         // releases.
@@ -95,7 +95,7 @@ impl InterfaceContext<'_> {
             return Ok(dead_letter.clone());
         }
         let Some(dead_letter) = self.store.dead_letter(id, key) else {
-            self.broken(COUNTED);
+            self.mark_broken(DEAD_LETTERS_ARE_COUNTED);
             return Err(unknown);
         };
         self.dead_letter_cache
@@ -111,7 +111,7 @@ impl InterfaceContext<'_> {
         dead_letter: DeadLetter,
     ) -> Option<DeadLetterSummary> {
         let id = self.interface.id;
-        let extras = &mut *self.interface.rare;
+        let extras = &mut *self.interface.extras;
         let replaced = extras
             .dead_letters
             .insert(key, &dead_letter, &extras.stage_lists);
@@ -147,15 +147,15 @@ impl InterfaceContext<'_> {
     /// If all ids tried are in use. The counter has still advanced, so the next call tries different ids.
     pub(super) fn derived_id(&mut self, old: MessageId) -> Result<MessageId, Refusal> {
         for _ in 0..DERIVED_IDS_TRIED {
-            self.interface.rare.redrives += 1;
+            self.interface.extras.derived_ids += 1;
             let offset = self.interface.incarnation.derived_id_offset();
-            let message_id = old.derived(offset.wrapping_add(self.interface.redrives));
+            let message_id = old.derived(offset.wrapping_add(self.interface.derived_ids));
             let known = if self.level < FeatureLevel::KNOWN_IDS_OF_COPIES {
                 self.interface.sequence_of(message_id)
             } else {
                 self.interface.newest_of(message_id)
             };
-            let is_free = self.rules.is_free(known);
+            let is_free = self.rules.is_id_free(known);
             if is_free && !self.interface.orders.contains_key(&message_id) {
                 return Ok(message_id);
             }
@@ -175,15 +175,15 @@ impl InterfaceContext<'_> {
 
     /// Records that the dead letter `key` is being redriven as `sequence`, both in the message's history and in the
     /// dead letter.
-    pub(super) fn redrives(&mut self, key: DeadLetterKey, sequence: Sequence) {
+    pub(super) fn record_redrive(&mut self, key: DeadLetterKey, sequence: Sequence) {
         let place = self.place_of(key);
-        self.copied(key.sequence, EventKind::Redriven, place, sequence);
+        self.record_copy(key.sequence, EventKind::Redriven, place, sequence);
         self.mark_redriven(key, sequence);
     }
 
     pub(super) fn mark_redriven(&mut self, key: DeadLetterKey, sequence: Sequence) {
         let Ok(mut dead_letter) = self.dead_letter(key) else {
-            return self.broken(COUNTED);
+            return self.mark_broken(DEAD_LETTERS_ARE_COUNTED);
         };
         self.interface.unindex_parked(key, &dead_letter);
         dead_letter.parked = false;
@@ -197,11 +197,11 @@ impl InterfaceContext<'_> {
     /// The redrive counts as an operator's decision, which resets the count of consecutive failures if the message is
     /// the head.
     pub(super) fn redrive_in_place(&mut self, key: DeadLetterKey) {
-        self.redrives(key, key.sequence);
+        self.record_redrive(key, key.sequence);
         let dead_letter = self.dead_letter(key).ok();
         let (Some(slot), Some(dead_letter)) = (self.interface.slot(key.sequence), dead_letter)
         else {
-            return self.broken(UNFINISHED);
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         let has_originals = self.level >= FeatureLevel::ORIGINALS;
         let goes_back = has_originals
@@ -215,8 +215,8 @@ impl InterfaceContext<'_> {
         // longer has stages, or it failed after the last stage because its destinations were removed.
         let is_ready = (stage_list > 0 || self.level >= FeatureLevel::DESTINATION_PLACEHOLDERS)
             && dead_letter.stage == self.interface.end_of_stages();
-        let outages = self.interface.outages_over(dead_letter.stage);
-        self.interface.change_made(key.sequence, |slot| {
+        let outages = self.interface.ended_outages(dead_letter.stage);
+        self.interface.change_and_reindex(key.sequence, |slot| {
             slot.set_contents(dead_letter.contents());
             slot.restart(key);
             if stage_list > 0 {
@@ -249,18 +249,18 @@ impl InterfaceContext<'_> {
         });
         self.interface.touch_slot(key.sequence);
         if !is_ready {
-            self.work(key.sequence);
+            self.emit_work(key.sequence);
         }
-        self.decided_by_an_operator(key.sequence);
+        self.release_after_decision(key.sequence);
     }
 
     /// Fails an unreleased message permanently. The message becomes a dead letter now, and a skip marker when it is
     /// released.
-    pub(super) fn fail(&mut self, sequence: Sequence, failure: Failure) {
+    pub(super) fn fail_message(&mut self, sequence: Sequence, failure: MessageFailure) {
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
         let level = self.level;
         let Some(slot) = self.interface.slot_mut(sequence) else {
-            return self.broken(UNFINISHED);
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         slot.status = Status::Failed(failure.cause);
         if level >= FeatureLevel::FAILURE_DETAILS {
@@ -272,14 +272,14 @@ impl InterfaceContext<'_> {
         let cause = failure.cause;
         self.keep_dead_letter(key, failure, attempts, losses);
         self.interface.touch_slot(sequence);
-        self.tell_failed(sequence, cause);
+        self.emit_watch_failed(sequence, cause);
         let before = self.interface.watermark;
         self.release();
         if sequence == self.interface.watermark.next() {
             self.head_changed();
             // If the watermark moved, `release` has already emitted the watch event for the hold.
             if self.interface.watermark == before {
-                self.tell_if_held();
+                self.emit_watch_if_held();
             }
         }
     }
@@ -289,13 +289,13 @@ impl InterfaceContext<'_> {
     pub(super) fn keep_dead_letter(
         &mut self,
         key: DeadLetterKey,
-        failure: Failure,
+        failure: MessageFailure,
         attempts: u32,
         losses: u32,
     ) {
         let failed_at = self.clock.wall_time;
         let Some(slot) = self.interface.slot(key.sequence) else {
-            return self.broken(UNFINISHED);
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         let old = slot.redrive_of().copied();
         let destination = key
@@ -369,7 +369,7 @@ impl InterfaceContext<'_> {
         if is_parked && let Ok(dead_letter) = self.dead_letter(key) {
             self.interface.unindex_parked(key, &dead_letter);
         }
-        let extras = &mut *self.interface.rare;
+        let extras = &mut *self.interface.extras;
         let Some(dead_letter) = extras.dead_letters.remove(key, &extras.stage_lists) else {
             return;
         };
@@ -387,8 +387,8 @@ impl InterfaceContext<'_> {
         let bytes = u64::from(dead_letter.payload_bytes);
         self.totals.dead_letters -= 1;
         match self.interface.dead_letter_bytes.checked_sub(bytes) {
-            Some(left) => self.interface.rare.dead_letter_bytes = left,
-            None => self.broken(COUNTED),
+            Some(left) => self.interface.extras.dead_letter_bytes = left,
+            None => self.mark_broken(DEAD_LETTERS_ARE_COUNTED),
         }
         let origin = dead_letter.body.origin();
         if origin == dead_letter.sequence {

@@ -78,7 +78,7 @@ impl CommandContext<'_> {
             (EventKind::Noted, ReplyKind::Accepted)
         };
         if context.level >= FeatureLevel::LATE_REJECTIONS {
-            context.reply_came_late(number, sequence, is_rejection.then_some(&*said));
+            context.record_late_reply(number, sequence, is_rejection.then_some(&*said));
         }
         if is_rejection && context.level >= FeatureLevel::KEPT_LATE_REJECTIONS {
             context.keep_rejected(number, sequence, command.origin);
@@ -181,7 +181,7 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let current = self.known_destination(number)?.turn;
         let given = given.unwrap_or(current);
-        if self.rules.decides(current, given) {
+        if self.rules.accepts_decision(current, given) {
             Ok(())
         } else {
             Err(Refusal::StaleDecision { given, current })

@@ -17,12 +17,12 @@
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
 use crate::interface::destination_number;
-use crate::invariants::UNFINISHED;
+use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::limits::SCREENED_AHEAD;
 use crate::mutation::EventKind;
 
 /// The result of checking one released message against a destination's key holds.
-enum Screened {
+enum ScreeningResult {
     Passes,
     SetAside,
     /// The message must be parked or moved to the tail, but a cap is reached or no unused id could be derived. Delivery
@@ -62,12 +62,12 @@ impl InterfaceContext<'_> {
     #[inline]
     pub(super) fn screen_destinations(&mut self) -> bool {
         let interface = &*self.interface;
-        if interface.destination_holds.is_empty() && interface.redelivered.is_empty() {
+        if interface.destination_holds.is_empty() && interface.destination_redrives.is_empty() {
             return false;
         }
         let mut any = false;
         for number in (0..interface.destinations.len()).map(destination_number) {
-            any |= self.interface.screens(number) && self.screen(number);
+            any |= self.interface.needs_screening(number) && self.screen(number);
         }
         any
     }
@@ -80,9 +80,9 @@ impl InterfaceContext<'_> {
         let mut any = false;
         while through < last && self.take_steps(1) == 1 {
             match self.screen_one(number, through.next()) {
-                Screened::Passes => {}
-                Screened::SetAside => any = true,
-                Screened::Blocks => break,
+                ScreeningResult::Passes => {}
+                ScreeningResult::SetAside => any = true,
+                ScreeningResult::Blocks => break,
             }
             through = through.next();
         }
@@ -93,18 +93,18 @@ impl InterfaceContext<'_> {
         any
     }
 
-    fn screen_one(&mut self, number: DestinationNumber, sequence: Sequence) -> Screened {
+    fn screen_one(&mut self, number: DestinationNumber, sequence: Sequence) -> ScreeningResult {
         let interface = &*self.interface;
         let scope = Some(number);
         let Some(slot) = interface.slot(sequence) else {
-            self.broken(UNFINISHED);
-            return Screened::Blocks;
+            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
+            return ScreeningResult::Blocks;
         };
         let Some(key) = slot.key() else {
-            return Screened::Passes;
+            return ScreeningResult::Passes;
         };
         if !slot.is_message_for(number) {
-            return Screened::Passes;
+            return ScreeningResult::Passes;
         }
         let at = DeadLetterKey {
             sequence,
@@ -115,7 +115,7 @@ impl InterfaceContext<'_> {
             .parks(interface.follows_held(scope, key, slot.origin()))
         {
             if !interface.has_capacity_to_park(scope, slot) {
-                return Screened::Blocks;
+                return ScreeningResult::Blocks;
             }
             self.park_for(number, at);
         } else if interface.overtakes_for(number, sequence, slot) {
@@ -123,15 +123,15 @@ impl InterfaceContext<'_> {
             // filled by dead letters whose redrives are queued behind this message, so waiting for capacity could
             // deadlock.
             let Ok(block) = self.block_of_dead_letters(std::iter::once(at)) else {
-                self.leave_work();
-                return Screened::Blocks;
+                self.request_continue();
+                return ScreeningResult::Blocks;
             };
             self.park_for(number, at);
             self.reenter(block);
         } else {
-            return Screened::Passes;
+            return ScreeningResult::Passes;
         }
-        Screened::SetAside
+        ScreeningResult::SetAside
     }
 
     fn park_for(&mut self, number: DestinationNumber, at: DeadLetterKey) {
@@ -141,6 +141,6 @@ impl InterfaceContext<'_> {
         }
         self.interface.touch_slot(at.sequence);
         let place = self.place_of(at);
-        self.event(at.sequence, EventKind::Parked, place, String::new());
+        self.record_event(at.sequence, EventKind::Parked, place, String::new());
     }
 }

@@ -5,9 +5,9 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{DiscardDeadLetter, DiscardDeadLetters};
-use crate::hours::{hour_of, is_over};
+use crate::hours::{has_hour_expired, hour_of};
 use crate::ids::{DeadLetterKey, Sequence};
-use crate::interface::{DeadLetter, GivenUp};
+use crate::interface::{DeadLetter, GiveUpCause};
 use crate::level::FeatureLevel;
 use crate::limits::{DEDUP_HOURS, DISCARDED_TOTAL_MAX, FORGOTTEN_AT_ONCE};
 use crate::mutation::EventKind;
@@ -51,14 +51,14 @@ impl InterfaceContext<'_> {
             if key.is_in_place(self.interface.watermark)
                 && self.level >= FeatureLevel::FAILURE_DETAILS
             {
-                self.mark_given_up(key.sequence, GivenUp::Discarded);
+                self.mark_given_up(key.sequence, GiveUpCause::Discarded);
             }
         }
         let decided = keys
             .iter()
             .find(|key| key.is_in_place(self.interface.watermark));
         match decided {
-            Some(key) => self.decided_by_an_operator(key.sequence),
+            Some(key) => self.release_after_decision(key.sequence),
             None => self.release(),
         }
         Ok(Reply::Done)
@@ -67,7 +67,7 @@ impl InterfaceContext<'_> {
     pub(super) fn discard_one(&mut self, key: DeadLetterKey, dead_letter: &DeadLetter) {
         self.note_withdrawal(key);
         let place = self.place_of(key);
-        self.event(key.sequence, EventKind::Discarded, place, String::new());
+        self.record_event(key.sequence, EventKind::Discarded, place, String::new());
         let mut event = self.dead_letter_event(key.sequence, dead_letter, WatchKind::Discarded);
         self.retain_id(dead_letter.body.origin());
         self.remove_dead_letter(key);
@@ -75,9 +75,9 @@ impl InterfaceContext<'_> {
         // destination is still queued.
         event.may_come = self.level >= FeatureLevel::COPIES_OUTLIVE_DISCARDS
             && key.destination.is_none()
-            && self.has_others(key.sequence, event.origin);
-        self.tell(key.destination, &[event]);
-        self.let_correct(dead_letter.body.origin());
+            && self.has_other_versions(key.sequence, event.origin);
+        self.emit_watch_events(key.destination, &[event]);
+        self.allow_correction(dead_letter.body.origin());
     }
 
     /// Keeps a message's id known to deduplication for a day after the message was discarded, canceled or finally
@@ -89,7 +89,7 @@ impl InterfaceContext<'_> {
         let Some(mut variant) = self.interface.variant_of(origin) else {
             return;
         };
-        let share = (DISCARDED_TOTAL_MAX / self.interfaces as u64).max(1);
+        let share = (DISCARDED_TOTAL_MAX / self.interface_count as u64).max(1);
         if variant.retained_since.is_none() {
             if self.totals.discarded >= DISCARDED_TOTAL_MAX
                 && self.interface.variants.retained() >= share
@@ -108,7 +108,7 @@ impl InterfaceContext<'_> {
         let now = self.interface.dedup_time(self.clock.cluster_time);
         for _ in 0..FORGOTTEN_AT_ONCE {
             match self.interface.variants.oldest_retained() {
-                Some((since, _)) if is_over(hour_of(since), DEDUP_HOURS, now) => {
+                Some((since, _)) if has_hour_expired(hour_of(since), DEDUP_HOURS, now) => {
                     self.release_oldest_id()
                 }
                 _ => return,

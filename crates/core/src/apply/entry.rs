@@ -7,7 +7,7 @@
 //! on a turn, an epoch or a version.
 
 use super::context::CommandContext;
-use super::steps::Steps;
+use super::steps::StepBudget;
 use crate::command::{Command, Entry, RunPosition};
 use crate::dead_letter_store::{DeadLetterStore, NoStore};
 use crate::effect::Effect;
@@ -19,7 +19,7 @@ use crate::state::State;
 
 /// Number of commands whose data is prefetched together. Small enough that the data stays in the CPU caches until the
 /// commands are applied.
-const READ_AHEAD: usize = 128;
+const PREFETCH_BATCH: usize = 128;
 
 impl State {
     /// Applies the log entry with the given `index`. Returns one reply per command, in order, and appends the effects
@@ -46,11 +46,11 @@ impl State {
         mut entry: Entry,
         effects: &mut Vec<Effect>,
     ) -> Vec<Reply> {
-        let follows = self.step(rules, &entry);
+        let follows = self.advance_clock(rules, &entry);
         let mut replies = Vec::with_capacity(entry.commands.len());
         effects.reserve(entry.commands.len());
         let is_answer = |command: &&Command| matches!(command, Command::Answer(_));
-        self.watched
+        self.pending_watch_events
             .reserve_exact(entry.commands.iter().filter(is_answer).count());
         let level = match entry.level {
             FeatureLevel::V1 => FeatureLevel::V1,
@@ -70,17 +70,17 @@ impl State {
             state: self,
             effects,
             index,
-            events: &mut 0,
-            follows,
+            event_count: &mut 0,
+            may_ingest: follows,
             level,
             rules,
-            broken: None,
+            broken_invariant: None,
             outdated_checks: Default::default(),
             store,
-            steps: Steps::of_entry(rules),
+            steps: StepBudget::of_entry(rules),
         };
-        for commands in entry.commands.chunks_mut(READ_AHEAD) {
-            context.state.interfaces.read_ahead_for(commands);
+        for commands in entry.commands.chunks_mut(PREFETCH_BATCH) {
+            context.state.interfaces.prefetch_for(commands);
             replies.extend(commands.iter_mut().map(|command| context.run(command)));
         }
         context.update_listings();
@@ -91,15 +91,16 @@ impl State {
                 .get(&id)
                 .is_some_and(|interface| interface.is_unresolved(key))
         });
-        self.put_watched(index);
+        self.put_watch_events(index);
         self.clock.wall_time = latest;
         replies
     }
 
     /// Advances the state's clocks and run position to those of `entry`. Returns true if the entry's ingests may be
     /// executed; see [`RunPosition`].
-    fn step(&mut self, rules: &dyn Rules, entry: &Entry) -> bool {
-        self.clock.cluster_time = rules.time(self.clock.cluster_time, entry.cluster_time);
+    fn advance_clock(&mut self, rules: &dyn Rules, entry: &Entry) -> bool {
+        self.clock.cluster_time =
+            rules.next_cluster_time(self.clock.cluster_time, entry.cluster_time);
         self.clock.wall_time = self.clock.wall_time.max(entry.wall_time);
         let new = entry.position;
         let last = &mut self.clock.position;
@@ -107,7 +108,7 @@ impl State {
             // A newer run fences all older runs, even if the first proposals of the newer run were lost.
             *last = RunPosition { n: 0, ..new };
         }
-        let follows = rules.follows(*last, new);
+        let follows = rules.is_next_in_run(*last, new);
         if follows {
             *last = new;
         }

@@ -4,16 +4,16 @@
 //! letter and begins no hold (guarantee 8). The message's record and kept payload remain. Rejections that are frequent
 //! enough to raise an alarm are *listed* for an operator (guarantee 9), as decided by `breaker/rejections.rs`.
 
-use super::report::Assigned;
+use super::report::AssignmentRef;
 use super::{CommandContext, InterfaceContext};
-use crate::breaker::{DependencyId, Listing, TriedMessage};
+use crate::breaker::{DependencyId, ListingChange, TriedMessage};
 use crate::command::{DismissFinalRejections, ReceiverReply};
 use crate::config::OnReject;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
 use crate::interface::{
-    FailCause, GivenUp, ListedRejection, RejectionAlarm, RejectionPlace, Status,
+    FailCause, GiveUpCause, ListedRejection, RejectionAlarm, RejectionPlace, Status,
 };
-use crate::invariants::UNFINISHED;
+use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::{LISTED_REJECTIONS_MAX, TRY_REASON_BYTES_MAX};
 use crate::mutation::{EventKind, Key, Row};
@@ -45,7 +45,7 @@ impl CommandContext<'_> {
                         context.interface.destination_name(number)
                     })
                     .to_owned();
-                context.event(sequence, EventKind::Dismissed, place, String::new());
+                context.record_event(sequence, EventKind::Dismissed, place, String::new());
                 dismissed += 1;
             }
         }
@@ -57,16 +57,16 @@ impl CommandContext<'_> {
     /// changes can affect any interface, while a command can change only its own.
     pub(super) fn update_listings(&mut self) {
         for listing in std::mem::take(&mut self.state.breakers.listings) {
-            let (Listing::Add(.., messages) | Listing::Remove(messages)) = &listing;
+            let (ListingChange::Add(.., messages) | ListingChange::Remove(messages)) = &listing;
             for &(interface, key) in messages {
                 let Ok(mut context) = self.any_interface(interface) else {
                     continue;
                 };
                 match &listing {
-                    Listing::Add(dependency, alarm, _) => {
+                    ListingChange::Add(dependency, alarm, _) => {
                         context.list_rejection(key, *dependency, alarm);
                     }
-                    Listing::Remove(_) => drop(context.unlist_rejection(key)),
+                    ListingChange::Remove(_) => drop(context.unlist_rejection(key)),
                 }
             }
         }
@@ -74,7 +74,7 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    pub(super) fn is_final_in_stage(&self, assigned: Assigned) -> bool {
+    pub(super) fn is_final_in_stage(&self, assigned: AssignmentRef) -> bool {
         let stage = self.interface.config.stage(assigned.stage);
         stage.is_some_and(|stage| self.is_final(stage.on_reject, assigned.sequence))
     }
@@ -104,21 +104,21 @@ impl InterfaceContext<'_> {
 
     /// Applies a stage's final rejection: turns the message into a skip marker without a dead letter, and allows the
     /// producer to send a correction.
-    pub(super) fn reject_finally_in_stage(&mut self, assigned: Assigned, reason: &str) {
+    pub(super) fn reject_finally_in_stage(&mut self, assigned: AssignmentRef, reason: &str) {
         let sequence = assigned.sequence;
         let Some(slot) = self.interface.slot_mut(sequence) else {
-            return self.broken(UNFINISHED);
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         slot.status = Status::Failed(FailCause::Rejected);
-        slot.details_mut().given_up = Some(GivenUp::Rejected);
+        slot.details_mut().given_up = Some(GiveUpCause::Rejected);
         let origin = slot.origin();
         self.interface.touch_slot(sequence);
         let place = RejectionPlace::Stage(self.stage_name(assigned.stage));
         let alarm = self.record_final_rejection(sequence, place, reason);
         self.count_final_rejection_in_stage(assigned, alarm);
-        self.tell_failed(sequence, FailCause::Rejected);
+        self.emit_watch_failed(sequence, FailCause::Rejected);
         self.retain_id(origin);
-        self.let_correct(origin);
+        self.allow_correction(origin);
         self.release();
     }
 
@@ -144,9 +144,9 @@ impl InterfaceContext<'_> {
         reason: &str,
     ) -> RejectionAlarm {
         let name = place.name().to_owned();
-        self.event(sequence, EventKind::RejectionFinal, name, String::new());
+        self.record_event(sequence, EventKind::RejectionFinal, name, String::new());
         self.timings.count_final_rejection(place.clone());
-        let counts = &mut self.interface.rare.final_rejections.counts;
+        let counts = &mut self.interface.extras.final_rejections.counts;
         *counts.entry(place.clone()).or_default() += 1;
         self.put_final_rejections();
         RejectionAlarm {
@@ -171,7 +171,11 @@ impl InterfaceContext<'_> {
             .destination
             .and_then(|number| interface.destination(number));
         let number = destination.map_or(key.sequence.0, |at| at.delivered + at.skipped);
-        let recent = interface.rare.final_rejections.recent.entry(place.clone());
+        let recent = interface
+            .extras
+            .final_rejections
+            .recent
+            .entry(place.clone());
         let clustered = recent.or_default().add(key.sequence, number).into_iter();
         let id = interface.id;
         self.put_final_rejections();
@@ -206,7 +210,7 @@ impl InterfaceContext<'_> {
             };
             alarm.place = RejectionPlace::Destination(destination.name.clone());
         }
-        let rejections = &mut interface.rare.final_rejections;
+        let rejections = &mut interface.extras.final_rejections;
         if let Some(recent) = rejections.recent.get_mut(&alarm.place) {
             recent.note_listed(key.sequence);
         }
@@ -221,7 +225,7 @@ impl InterfaceContext<'_> {
     }
 
     fn put_listed_rejection(&mut self, key: DeadLetterKey, listed: ListedRejection) {
-        self.interface.rare.listed_rejections.insert(key, listed);
+        self.interface.extras.listed_rejections.insert(key, listed);
         let row = Row::ListedRejection(listed);
         self.put(Key::ListedRejection(self.interface.id, key), row);
     }
@@ -230,7 +234,7 @@ impl InterfaceContext<'_> {
     /// alarm, or `None` if the rejection was not listed.
     pub(super) fn unlist_rejection(&mut self, key: DeadLetterKey) -> Option<RejectionPlace> {
         let dependency = self.interface.listed_rejections.get(&key)?.dependency;
-        let extras = &mut *self.interface.rare;
+        let extras = &mut *self.interface.extras;
         extras.listed_rejections.remove(&key);
         let Entry::Occupied(mut alarm) = extras.final_rejections.alarms.entry(dependency) else {
             return None;
@@ -277,7 +281,7 @@ impl InterfaceContext<'_> {
     /// Withdraws the producer's right to correct a message that an operator reprocesses, because the receiver would
     /// otherwise get both versions. On an interface without a stage that rejects finally, the right survives, as it did
     /// before feature level 9.
-    pub(super) fn end_correction(&mut self, origin: Sequence) {
+    pub(super) fn disallow_correction(&mut self, origin: Sequence) {
         let stages = &self.interface.config.stages;
         if stages
             .iter()
@@ -299,8 +303,8 @@ impl InterfaceContext<'_> {
         };
         let places = self.interface.final_rejections.counts.keys();
         for place in places.filter(is_removed).cloned().collect::<Vec<_>>() {
-            self.interface.rare.final_rejections.counts.remove(&place);
-            self.interface.rare.final_rejections.recent.remove(&place);
+            self.interface.extras.final_rejections.counts.remove(&place);
+            self.interface.extras.final_rejections.recent.remove(&place);
             self.put_final_rejections();
         }
     }

@@ -27,13 +27,13 @@ impl CommandContext<'_> {
         if context.interface.is_held() {
             return Ok(Reply::Done);
         }
-        context.forget_known();
-        if context.interface.keeps_messages(context.level) {
+        context.expire_dedup_entries();
+        if context.interface.is_expiry_suspended(context.level) {
             return Ok(Reply::Done);
         }
         let interface = &*context.interface;
         let now = context.clock.cluster_time;
-        let old = interface.bodies_over_through(now);
+        let old = interface.bodies_expired_through(now);
         context.forget_bodies(old);
         let interface = &*context.interface;
         let through = command
@@ -50,8 +50,8 @@ impl CommandContext<'_> {
                 .map(|dead_letter| dead_letter.sequence)
         };
         let rejected = || interface.rejected_messages.iter_from(from);
-        let mut through = context.within_reach(through, dead_letters());
-        through = context.within_reach(through, rejected());
+        let mut through = context.limit_to_batch(through, dead_letters());
+        through = context.limit_to_batch(through, rejected());
         if interface.config.keep_payload_hours > 0 && interface.bodies_forgotten_through < old {
             // Do not forget messages whose payloads are still stored. Their entries in `hours` determine when those
             // payloads expire.

@@ -9,7 +9,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Grant, GrantEnd, GrantPrefix, PresentPosition};
 use crate::ids::{DestinationNumber, Incarnation, Sequence, WallTime};
-use crate::interface::{Decider, Destination, FailCause, Holder, ReplyKind, TryKind};
+use crate::interface::{Decider, Destination, FailCause, GrantHolder, ReplyKind, TryKind};
 use crate::level::FeatureLevel;
 use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
@@ -20,7 +20,7 @@ impl CommandContext<'_> {
         let number = command.destination;
         let checkpoint = context.known_destination(number)?.checkpoint;
         match command.position {
-            Some((incarnation, sequence)) if context.is_earlier(incarnation) => {
+            Some((incarnation, sequence)) if context.is_earlier_incarnation(incarnation) => {
                 context.present_earlier_position(number, incarnation, sequence);
             }
             Some((incarnation, sequence)) => {
@@ -41,7 +41,7 @@ impl CommandContext<'_> {
         }
         destination.stores_positions = command.stores_positions;
         destination.epoch = context.rules.next_epoch(destination.epoch);
-        destination.holder = Some(Holder {
+        destination.holder = Some(GrantHolder {
             consumer: command.consumer,
             name: command.name,
         });
@@ -74,7 +74,7 @@ impl CommandContext<'_> {
                 .is_behind(destination, incarnation, sequence)
         {
             context.hold_behind(number, incarnation, sequence);
-        } else if context.is_earlier(incarnation)
+        } else if context.is_earlier_incarnation(incarnation)
             // After two restores, a standby may present a position from an older incarnation. That position must not
             // replace a newer one that an operator has already decided about.
             && destination.extension.receiver.ahead.is_none_or(|ahead| ahead.incarnation <= incarnation)
@@ -131,7 +131,7 @@ impl CommandContext<'_> {
             if let Some(head) = command.lost
                 && context.level >= FeatureLevel::DESTINATION_POLICIES
             {
-                context.lose_consumer(number, head, &holder, command.excused);
+                context.count_consumer_loss(number, head, &holder, command.excused);
             }
         }
         Ok(Reply::Done)
@@ -153,11 +153,11 @@ impl InterfaceContext<'_> {
     ///
     /// An `excused` loss, where the consumer's access ended, only records the possible repeat and does not count toward
     /// `max_losses`.
-    fn lose_consumer(
+    fn count_consumer_loss(
         &mut self,
         number: DestinationNumber,
         head: Sequence,
-        holder: &Holder,
+        holder: &GrantHolder,
         excused: bool,
     ) {
         // The message may no longer be the head, because an answer may have been applied before this command.
@@ -178,7 +178,7 @@ impl InterfaceContext<'_> {
         let max_losses = self.interface.config.destinations[usize::from(number.0)].max_losses;
         let destination = self.destination(number);
         destination.repeats = destination.repeats.saturating_add(1);
-        destination.tried(TryKind::Lost, at, &reason);
+        destination.record_try(TryKind::Lost, at, &reason);
         destination.reason.clone_from(&reason);
         if excused {
             return;
@@ -190,13 +190,13 @@ impl InterfaceContext<'_> {
             let attempts = destination.attempts;
             // This fails if the dead letter cap is reached. The message then stays the head, and the next loss tries
             // again.
-            let _ = self.refuse_delivery(number, head, failure, attempts);
+            let _ = self.handle_delivery_failure(number, head, failure, attempts);
         }
     }
 
     /// Returns true if `incarnation` lies in the interface's past: not before its first incarnation, and before the
     /// current one.
-    fn is_earlier(&self, incarnation: Incarnation) -> bool {
+    fn is_earlier_incarnation(&self, incarnation: Incarnation) -> bool {
         let first = self.interface.branches().first();
         first.is_some_and(|first| first.incarnation <= incarnation)
             && incarnation < self.interface.incarnation

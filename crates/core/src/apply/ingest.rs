@@ -11,8 +11,10 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
 use crate::digest::{digest, digest_without_trace};
 use crate::ids::{BodyId, DestinationSet, Digest, MessageId, Sequence, Turn};
-use crate::interface::{Details, Producer, Saved, Sent, Slot, SlotHistory, Status, header_bytes};
-use crate::invariants::KNOWN;
+use crate::interface::{
+    IngestMatch, MessageDetails, Producer, Slot, SlotHistory, SlotRowState, Status, header_bytes,
+};
+use crate::invariants::IDS_ARE_KNOWN;
 use crate::level::FeatureLevel;
 use crate::limits::PRODUCERS_MAX;
 use crate::mutation::{Key, PayloadRow, Row};
@@ -22,23 +24,23 @@ use crate::terms::IndexKey;
 use std::mem;
 
 /// The result of checking the number that a producer gave a message against that producer's last number.
-enum Numbered {
+enum ProducerNumberCheck {
     /// The number is the next one expected from this producer.
     Next,
     /// The producer has replayed its last message, which gets the original reply again.
-    Again(Reply),
+    Replay(Reply),
 }
 
 impl CommandContext<'_> {
     pub(super) fn ingest(&mut self, command: &mut Ingest) -> Result<Reply, Refusal> {
-        if !self.follows {
+        if !self.may_ingest {
             return Err(Refusal::Superseded);
         }
         let mut context = self.interface(command.interface)?;
         let sent_as = command.message_id;
         let mut corrects = None;
-        let mut sent = context.interface.sent(sent_as, command.digest);
-        if sent != Sent::New && context.level >= FeatureLevel::UNORDERED_HEADER_DIGESTS {
+        let mut sent = context.interface.match_ingest(sent_as, command.digest);
+        if sent != IngestMatch::New && context.level >= FeatureLevel::UNORDERED_HEADER_DIGESTS {
             sent = context.sent_with_ordered_headers(command).unwrap_or(sent);
         }
         if let Lookup::Found(sequence) = command.lookup {
@@ -46,31 +48,31 @@ impl CommandContext<'_> {
             // last message is recorded under that id.
             let variant = context.interface.variants.get(sequence);
             command.message_id = variant.map_or(sent_as, |variant| variant.message_id);
-            if context.rules.known(Some(sequence)).is_some() {
-                return context.known(command, sequence, Some(command.digest));
+            if context.rules.duplicate_of(Some(sequence)).is_some() {
+                return context.answer_known_id(command, sequence, Some(command.digest));
             }
         }
         match sent {
-            Sent::Known {
+            IngestMatch::Known {
                 sequence,
                 message_id,
             } => {
-                if let Some(sequence) = context.rules.known(Some(sequence)) {
+                if let Some(sequence) = context.rules.duplicate_of(Some(sequence)) {
                     command.message_id = message_id;
                     let original = context.interface.digest_of(sequence);
-                    return context.known(command, sequence, original);
+                    return context.answer_known_id(command, sequence, original);
                 }
             }
-            Sent::Correction(old) => {
+            IngestMatch::Correction(old) => {
                 command.message_id = context.derived_id(sent_as)?;
                 corrects = Some(old);
             }
-            Sent::New => {}
+            IngestMatch::New => {}
         }
         let is_order = context.interface.orders.contains_key(&sent_as);
         if let Some((producer, number)) = &command.numbered
-            && let Numbered::Again(reply) =
-                context.numbered(producer, *number, command.message_id)?
+            && let ProducerNumberCheck::Replay(reply) =
+                context.check_producer_number(producer, *number, command.message_id)?
         {
             context.check_last_digest(producer, command.digest)?;
             return Ok(reply);
@@ -78,27 +80,29 @@ impl CommandContext<'_> {
         context.interface.check_takes_messages()?;
         if is_order {
             if let Some((producer, number)) = command.numbered.take() {
-                context.consume(producer, number, command.message_id, None);
+                context.consume_producer_number(producer, number, command.message_id, None);
             }
             return Err(Refusal::IsOrder(sent_as));
         }
         context.store_id(sent_as, command);
         Ok(match corrects {
             Some(old) => context.accept_correction(command, sent_as, old),
-            None => context.accept(command, sent == Sent::New),
+            None => context.accept(command, sent == IngestMatch::New),
         })
     }
 
     pub(super) fn refuse_ingest(&mut self, command: RefuseIngest) -> Result<Reply, Refusal> {
-        if !self.follows {
+        if !self.may_ingest {
             return Err(Refusal::Superseded);
         }
         let mut context = self.interface(command.interface)?;
         let (producer, number) = command.numbered;
-        if let Numbered::Again(reply) = context.numbered(&producer, number, command.message_id)? {
+        if let ProducerNumberCheck::Replay(reply) =
+            context.check_producer_number(&producer, number, command.message_id)?
+        {
             return Ok(reply);
         }
-        context.consume(producer, number, command.message_id, None);
+        context.consume_producer_number(producer, number, command.message_id, None);
         Err(Refusal::ProducerRefused(number))
     }
 }
@@ -106,15 +110,15 @@ impl CommandContext<'_> {
 impl InterfaceContext<'_> {
     /// Detects a duplicate of a message accepted below feature level 5, when digests still depended on the order of the
     /// headers. On a match, replaces the command's digest with the old-style digest and returns the lookup result.
-    fn sent_with_ordered_headers(&self, command: &mut Ingest) -> Option<Sent> {
+    fn sent_with_ordered_headers(&self, command: &mut Ingest) -> Option<IngestMatch> {
         if command.headers.is_sorted_by_key(|header| &header.name) {
             return None;
         }
         [digest, digest_without_trace].into_iter().find_map(|of| {
             let as_sent = of(&command.payload, &command.headers);
-            let sent = self.interface.sent(command.message_id, as_sent);
+            let sent = self.interface.match_ingest(command.message_id, as_sent);
             let is_same = |sequence| self.interface.digest_of(sequence) == Some(as_sent);
-            matches!(sent, Sent::Known { sequence, .. } if is_same(sequence)).then(|| {
+            matches!(sent, IngestMatch::Known { sequence, .. } if is_same(sequence)).then(|| {
                 command.digest = as_sent;
                 sent
             })
@@ -126,13 +130,13 @@ impl InterfaceContext<'_> {
     ///
     /// If the ingest carries a producer number, that number is still consumed, and must not have been used for another
     /// message.
-    fn known(
+    fn answer_known_id(
         &mut self,
         command: &Ingest,
         sequence: Sequence,
         original: Option<Digest>,
     ) -> Result<Reply, Refusal> {
-        let same = self.rules.same_payload(original, command.digest);
+        let same = self.rules.is_same_payload(original, command.digest);
         if let Some((producer, number)) = &command.numbered {
             let known = self.interface.producers.get(producer);
             let expected = known.map_or(1, |known| known.last + 1);
@@ -149,7 +153,7 @@ impl InterfaceContext<'_> {
             }
             if given == expected {
                 self.check_producers(producer)?;
-                self.consume(
+                self.consume_producer_number(
                     producer.clone(),
                     given,
                     command.message_id,
@@ -167,17 +171,17 @@ impl InterfaceContext<'_> {
         }
     }
 
-    fn numbered(
+    fn check_producer_number(
         &self,
         producer: &str,
         number: u64,
         message_id: MessageId,
-    ) -> Result<Numbered, Refusal> {
+    ) -> Result<ProducerNumberCheck, Refusal> {
         self.check_producers(producer)?;
         let known = self.interface.producers.get(producer);
         let expected = known.map_or(1, |producer| producer.last + 1);
         if number == expected {
-            return Ok(Numbered::Next);
+            return Ok(ProducerNumberCheck::Next);
         }
         if number > expected {
             return Err(Refusal::ProducerGap {
@@ -189,7 +193,7 @@ impl InterfaceContext<'_> {
             Some(Producer {
                 sequence: Some(sequence),
                 ..
-            }) => Ok(Numbered::Again(Reply::Ingested {
+            }) => Ok(ProducerNumberCheck::Replay(Reply::Ingested {
                 sequence: *sequence,
                 duplicate: true,
             })),
@@ -234,7 +238,7 @@ impl InterfaceContext<'_> {
 
     /// Records `number` as the last number of the producer `name`. `accepted` is the message's sequence and digest, or
     /// `None` if the message was refused.
-    fn consume(
+    fn consume_producer_number(
         &mut self,
         name: String,
         number: u64,
@@ -262,7 +266,7 @@ impl InterfaceContext<'_> {
             Key::Producer(self.interface.id, name.clone()),
             Row::Producer(producer.clone()),
         );
-        self.interface.rare.producers.insert(name, producer);
+        self.interface.extras.producers.insert(name, producer);
     }
 
     /// Assigns the next sequence to an ingested message, stores the body and appends the message. `is_new` means that
@@ -271,7 +275,7 @@ impl InterfaceContext<'_> {
         let sequence = self.rules.next_sequence(self.interface.last_sequence);
         let id = self.interface.id;
         let terms = self.terms_of(command);
-        self.index(sequence, terms);
+        self.index_message(sequence, terms);
         if self.level >= FeatureLevel::MESSAGE_TIMES {
             self.interface
                 .note_message_time(sequence, self.clock.wall_time, false);
@@ -302,7 +306,7 @@ impl InterfaceContext<'_> {
             self.put_headers(sequence, BodyId::of(sequence), 0, headers);
         }
         if let Some((producer, number)) = command.numbered.take() {
-            self.consume(
+            self.consume_producer_number(
                 producer,
                 number,
                 command.message_id,
@@ -331,12 +335,12 @@ impl InterfaceContext<'_> {
             destinations: DestinationSet::ALL,
             session: command.session.map(|(session, _)| session),
             details: command.key.take().map(|key| {
-                Box::new(Details {
+                Box::new(MessageDetails {
                     key: Some(key),
-                    ..Details::default()
+                    ..MessageDetails::default()
                 })
             }),
-            saved: Saved::Never,
+            saved: SlotRowState::Absent,
         };
         if is_new {
             self.append_new(slot);
@@ -352,7 +356,7 @@ impl InterfaceContext<'_> {
     /// Appends a message at the tail. If another message already has the same id, the interface is quarantined.
     pub(super) fn append(&mut self, slot: Slot) {
         if self.interface.sequence_of(slot.message_id).is_some() {
-            self.broken(KNOWN);
+            self.mark_broken(IDS_ARE_KNOWN);
         }
         self.append_new(slot);
     }
@@ -364,7 +368,7 @@ impl InterfaceContext<'_> {
         let sequence = self.rules.next_sequence(interface.last_sequence);
         let pending = slot.stage != interface.end_of_stages();
         slot.past
-            .set_outages_before(interface.outages_over(slot.stage));
+            .set_outages_before(interface.ended_outages(slot.stage));
         slot.status = if pending {
             Status::Pending
         } else {
@@ -381,8 +385,9 @@ impl InterfaceContext<'_> {
             interface.note_list_of_copy(sequence, &slot);
             interface.retain_body(origin);
             let starts_screening = slot.redrive_of().and_then(|at| at.destination);
-            let starts_screening = starts_screening.filter(|number| !interface.screens(*number));
-            interface.index_reentered(sequence, &slot);
+            let starts_screening =
+                starts_screening.filter(|number| !interface.needs_screening(*number));
+            interface.index_copy(sequence, &slot);
             if let Some(number) = starts_screening {
                 interface.screen_from_watermark(number);
             }
@@ -398,11 +403,11 @@ impl InterfaceContext<'_> {
         interface.dirty.appended += 1;
         interface.dirty.touched = sequence;
         if origin != sequence && self.level >= FeatureLevel::KNOWN_IDS_OF_COPIES {
-            self.keep_known(origin);
-            self.index(sequence, terms);
+            self.keep_origin_id(origin);
+            self.index_message(sequence, terms);
         }
         if pending {
-            self.work(sequence)
+            self.emit_work(sequence)
         } else {
             self.release()
         }

@@ -70,12 +70,12 @@ impl CommandContext<'_> {
         self.state.interfaces.insert(interface);
         let hold_reason = self.hold_reason("created held");
         let mut context = self.interface(id)?;
-        context.start(command.start, &hold_reason)?;
+        context.apply_start_options(command.start, &hold_reason)?;
         context.start_silence_alarm(false);
         if let Some(template) = restore_holds {
             context.copy_restore_holds(&template);
         }
-        context.effect(Effect::Interface { interface: id });
+        context.emit_effect(Effect::Interface { interface: id });
         Ok(Reply::Configured {
             interface: id,
             config_version: 1,
@@ -116,7 +116,7 @@ impl CommandContext<'_> {
         }
         if context.interface.keeps_stage_lists(&command) {
             let (lists, numbered) = context.interface.lists_with(&command.config.stages)?;
-            context.interface.rare.stage_lists = lists;
+            context.interface.extras.stage_lists = lists;
             command.config.numbered_stages = numbered;
         }
         context.set_paused(command.config.paused);
@@ -139,17 +139,17 @@ impl CommandContext<'_> {
             context.forget_bodies(context.interface.finished_through());
         }
         let drops_numbers = renumbers || removed != DestinationSet::NONE;
-        if drops_numbers && !context.interface.redelivered.is_empty() {
+        if drops_numbers && !context.interface.destination_redrives.is_empty() {
             context
                 .interface
-                .rare
-                .redelivered
+                .extras
+                .destination_redrives
                 .retain(|entry| !renumbers && !removed.contains(entry.class));
         }
         let held_before = context.held_head();
         let numbers = (0..context.interface.destinations.len()).map(destination_number);
         let unscreened: Vec<_> = numbers
-            .filter(|number| !renumbers && !context.interface.screens(*number))
+            .filter(|number| !renumbers && !context.interface.needs_screening(*number))
             .collect();
         let was_expecting = context.interface.expects_messages();
         context.interface.configure(command.config, context.level);
@@ -169,7 +169,7 @@ impl CommandContext<'_> {
         }
         if context.level >= FeatureLevel::DESTINATION_REMOVAL {
             // Some messages may have been waiting only for a destination that is now removed, and can finish.
-            context.finish();
+            context.finish_messages();
             context.forget_unkept_bodies();
         }
         if context.level < FeatureLevel::DESTINATION_START {
@@ -182,7 +182,7 @@ impl CommandContext<'_> {
         for number in 0..context.interface.destinations.len() {
             context.destination_changed(destination_number(number));
         }
-        context.effect(Effect::Interface {
+        context.emit_effect(Effect::Interface {
             interface: command.interface,
         });
         // The update may have raised the dead letter cap, which can allow a failed message to be released.
@@ -191,7 +191,7 @@ impl CommandContext<'_> {
         // If the watermark moved, `release` has emitted the watch event for a held head. Otherwise the new failure
         // policy may have started a hold on the same head.
         if context.interface.watermark == before && held_before.is_none() {
-            context.tell_if_held();
+            context.emit_watch_if_held();
         }
         self.state.interfaces.share_config(&command.interface);
         Ok(Reply::Configured {
@@ -255,7 +255,7 @@ impl InterfaceContext<'_> {
             .filter(moved)
             .collect();
         for stage in moved {
-            self.interface.rare.stages.remove(&stage);
+            self.interface.extras.stages.remove(&stage);
             self.delete(Key::Stage(id, stage));
         }
     }

@@ -57,8 +57,8 @@ impl InterfaceContext<'_> {
     }
 
     fn put_kept_headers(&mut self, sequence: Sequence, row: KeptHeadersRow) {
-        let key = Key::KeptHeaders(self.interface.id, sequence, self.index, *self.events);
-        *self.events += 1;
+        let key = Key::KeptHeaders(self.interface.id, sequence, self.index, *self.event_count);
+        *self.event_count += 1;
         self.put(key, Row::KeptHeaders(row));
     }
 }

@@ -17,13 +17,13 @@
 //! A `scope` of `None` means a hold for the whole interface. `Some` means a hold for one destination, which
 //! `destination_keys.rs` describes.
 
-use super::dead_letter::Failure;
-use super::report::Assigned;
+use super::dead_letter::MessageFailure;
+use super::report::AssignmentRef;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, ResolveKey};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, MessageKey, Sequence};
-use crate::interface::{FailCause, HeldKey, Saved, Slot, Status};
-use crate::invariants::{COUNTED, UNFINISHED};
+use crate::interface::{FailCause, HeldKey, Slot, SlotRowState, Status};
+use crate::invariants::{DEAD_LETTERS_ARE_COUNTED, SLOTS_ARE_THE_UNFINISHED};
 use crate::level::FeatureLevel;
 use crate::limits::{PARKED_MAX, STEPS_PER_ENTRY};
 use crate::mutation::{EventKind, Key, Row};
@@ -69,10 +69,10 @@ impl CommandContext<'_> {
         // Screening (`destination_keys.rs`) moves the key's other messages when the destination gets near them. A
         // capacity check could refuse the decision forever, because the hold itself may be why the backlog is full.
         if scope.is_none() {
-            members.extend(context.unreleased_of(&command.key));
+            members.extend(context.unreleased_with_key(&command.key));
             context.check_capacity(members.len())?;
         }
-        let block = context.block(scope, members)?;
+        let block = context.prepare_block(scope, members)?;
         let terms = match command.decision {
             Decision::Edit(edit) => context.edit_dead_letter(failed, edit, None)?,
             Decision::Skip => {
@@ -96,7 +96,7 @@ impl CommandContext<'_> {
             }),
         }
         if let Some(copy) = context.interface.dead_letters.redriven_as(failed) {
-            context.index(copy, terms);
+            context.index_message(copy, terms);
         }
         context.release();
         Ok(Reply::Reentered { first, messages })
@@ -110,12 +110,14 @@ impl InterfaceContext<'_> {
         if self.keep_order_of_key(sequence).is_err() {
             // The message must move to the tail, but every id tried for its copy was in use. A `Continue` command will
             // try again with different ids.
-            self.leave_work();
+            self.request_continue();
             return false;
         }
         let slot = self.interface.slot(sequence);
-        if let Some(entry) = slot.and_then(|slot| self.interface.made_as(sequence, slot)) {
-            self.interface.rare.made.remove(&entry);
+        if let Some(entry) =
+            slot.and_then(|slot| self.interface.unreleased_copy_entry(sequence, slot))
+        {
+            self.interface.extras.unreleased_copies.remove(&entry);
         }
         true
     }
@@ -140,7 +142,7 @@ impl InterfaceContext<'_> {
             return Ok(());
         }
         let hold_key = interface.config.hold_key;
-        if self.rules.parks(interface.parks(slot)) {
+        if self.rules.parks(interface.must_park(slot)) {
             self.park(sequence);
         } else if failed {
             if hold_key && let Some(key) = slot.key().cloned() {
@@ -150,7 +152,7 @@ impl InterfaceContext<'_> {
             && self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
             && interface.overtakes(slot)
         {
-            let block = self.block(None, vec![sequence])?;
+            let block = self.prepare_block(None, vec![sequence])?;
             self.reenter(block);
         }
         Ok(())
@@ -164,13 +166,13 @@ impl InterfaceContext<'_> {
         key: MessageKey,
         failed: Sequence,
     ) {
-        self.interface.rare.key_holds += 1;
+        self.interface.extras.key_holds_begun += 1;
         let held = HeldKey {
-            generation: self.interface.key_holds,
+            generation: self.interface.key_holds_begun,
             since: self.clock.wall_time,
             failed,
         };
-        self.tell_held(failed, scope);
+        self.emit_watch_held(failed, scope);
         self.put(
             self.hold_row(scope, key.clone()),
             Row::HeldKey(held.clone()),
@@ -194,7 +196,7 @@ impl InterfaceContext<'_> {
             .filter(|parked| origin_of(*parked) <= origin_of(at.sequence))
             .collect();
         // If no unused ids can be derived, the earlier messages stay parked, and so the key stays held.
-        if let Ok(block) = self.block(scope, earlier) {
+        if let Ok(block) = self.prepare_block(scope, earlier) {
             self.reenter(block);
         }
         if let Some(mut held) = self.interface.holds(scope).get(key).cloned() {
@@ -234,7 +236,7 @@ impl InterfaceContext<'_> {
     /// the held key.
     pub(super) fn park_failed(&mut self, at: DeadLetterKey) {
         let Ok(mut dead_letter) = self.dead_letter(at) else {
-            return self.broken(COUNTED);
+            return self.mark_broken(DEAD_LETTERS_ARE_COUNTED);
         };
         dead_letter.parked = true;
         self.interface.index_parked(at, &dead_letter);
@@ -244,7 +246,7 @@ impl InterfaceContext<'_> {
     /// Parks a message that has not failed, by storing it as a dead letter that waits for the operator's decision about
     /// the held key.
     pub(super) fn park_ready(&mut self, at: DeadLetterKey) {
-        let failure = Failure {
+        let failure = MessageFailure {
             cause: FailCause::HeldKey,
             reason: "an earlier message of its key failed".to_owned(),
         };
@@ -266,7 +268,7 @@ impl InterfaceContext<'_> {
             self.park_ready(at);
         }
         let place = String::new();
-        self.event(sequence, EventKind::Parked, place, String::new());
+        self.record_event(sequence, EventKind::Parked, place, String::new());
         self.interface.touch_slot(sequence);
     }
 
@@ -274,7 +276,7 @@ impl InterfaceContext<'_> {
     ///
     /// From feature level 3 on, both the search and the result are limited in length. `keep_order_of_key` moves any
     /// message that is left out to the tail when the watermark reaches that message.
-    fn unreleased_of(&self, key: &MessageKey) -> Vec<Sequence> {
+    fn unreleased_with_key(&self, key: &MessageKey) -> Vec<Sequence> {
         let rules = self.rules;
         let (looked_at, most) = if self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE {
             (STEPS_PER_ENTRY as usize, PARKED_MAX)
@@ -282,7 +284,8 @@ impl InterfaceContext<'_> {
             (usize::MAX, usize::MAX)
         };
         let unreleased = self.interface.unreleased().take(looked_at);
-        let of_key = unreleased.filter(|(_, slot)| goes_on(slot) && rules.is_of_key(slot, key));
+        let of_key =
+            unreleased.filter(|(_, slot)| is_deliverable(slot) && rules.is_of_key(slot, key));
         of_key.map(|(sequence, _)| sequence).take(most).collect()
     }
 
@@ -291,9 +294,9 @@ impl InterfaceContext<'_> {
     /// If an earlier origin with that key has re-entered behind the assigned message, the assigned message would
     /// overtake it. The result is then the assigned message and the key's unreleased messages with later origins. From
     /// feature level 3 on the result is always empty, because `keep_order_of_key` moves each message at its release.
-    pub(super) fn block_behind(
+    pub(super) fn block_for_new_key(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         key: &MessageKey,
     ) -> Result<Vec<Reentry>, Refusal> {
         let interface = &*self.interface;
@@ -308,24 +311,25 @@ impl InterfaceContext<'_> {
         }
         // Only a copy, such as a redrive, can have an earlier origin than a message ahead of it in the queue. Searching
         // the index of copies is therefore enough.
-        let earlier = |class| interface.made_before(class, key, slot.origin());
-        let overtaken = |(at, other): (Sequence, &Slot)| at >= assigned.sequence && goes_on(other);
+        let earlier = |class| interface.earlier_copies(class, key, slot.origin());
+        let overtaken =
+            |(at, other): (Sequence, &Slot)| at >= assigned.sequence && is_deliverable(other);
         if !earlier(false).chain(earlier(true)).any(overtaken) {
             return Ok(Vec::new());
         }
-        let mut members = self.unreleased_of(key);
+        let mut members = self.unreleased_with_key(key);
         let follows = |later: &Sequence| {
             let other = interface.slot(*later);
             other.is_some_and(|other| other.origin() > slot.origin())
         };
         members.retain(follows);
         members.push(assigned.sequence);
-        self.block(None, members)
+        self.prepare_block(None, members)
     }
 
     /// Prepares the messages in `members` to re-enter at the tail as one block: derives a new id for each, and sorts
     /// them by origin.
-    fn block(
+    fn prepare_block(
         &mut self,
         destination: Option<DestinationNumber>,
         members: Vec<Sequence>,
@@ -336,7 +340,7 @@ impl InterfaceContext<'_> {
         });
         let mut block = self.block_of_dead_letters(keys)?;
         let rules = self.rules;
-        block.sort_by_key(|entry| rules.place_in_block(entry.origin, entry.sequence));
+        block.sort_by_key(|entry| rules.block_sort_key(entry.origin, entry.sequence));
         Ok(block)
     }
 
@@ -393,7 +397,7 @@ impl InterfaceContext<'_> {
 
     fn append_block(&mut self, block: Vec<Reentry>) {
         for entry in &block {
-            self.leave(entry.sequence);
+            self.leave_skip_marker(entry.sequence);
         }
         for entry in block {
             let at = DeadLetterKey {
@@ -410,7 +414,7 @@ impl InterfaceContext<'_> {
         let next = self.interface.last_sequence.next();
         match self.dead_letter(at) {
             Ok(dead_letter) if dead_letter.redriven_as.is_none() => {
-                self.redrives(at, next);
+                self.record_redrive(at, next);
                 self.append(Slot::from_dead_letter(at, dead_letter, message_id));
             }
             _ => self.move_slot(at.sequence, message_id),
@@ -419,7 +423,7 @@ impl InterfaceContext<'_> {
 
     /// Turns the old sequence of a re-entering message into a skip marker, unless it is already released. Workers'
     /// reports about that sequence are refused from now on.
-    pub(super) fn leave(&mut self, sequence: Sequence) {
+    pub(super) fn leave_skip_marker(&mut self, sequence: Sequence) {
         let is_released = sequence <= self.interface.watermark;
         let Some(slot) = self.interface.slot_mut(sequence) else {
             return;
@@ -435,7 +439,7 @@ impl InterfaceContext<'_> {
         // another message that needs the repeat too.
         slot.set_repeats_for(&[]);
         self.interface.touch_slot(sequence);
-        self.end_probe(Assigned {
+        self.end_probe(AssignmentRef {
             sequence,
             stage,
             turn,
@@ -448,34 +452,37 @@ impl InterfaceContext<'_> {
     fn move_slot(&mut self, sequence: Sequence, message_id: MessageId) {
         let next = self.interface.last_sequence.next();
         let Some(old) = self.interface.slot(sequence) else {
-            return self.broken(UNFINISHED);
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         let mut slot = old.clone();
-        let redelivered = self.interface.redelivered_as(sequence, old);
-        self.interface.change_made(sequence, |old| {
+        let redelivered = self.interface.destination_redrive_entry(sequence, old);
+        self.interface.change_and_reindex(sequence, |old| {
             old.past.change(|past| past.redrive_of = None)
         });
         // `change_made` has removed the old message's entry from `redelivered`. Restore the entry until the copy has
         // its own. If the destination had no entry, screening would restart at the watermark and miss the backlog.
         if let Some(entry) = &redelivered {
-            self.interface.rare.redelivered.insert(entry.clone());
+            self.interface
+                .extras
+                .destination_redrives
+                .insert(entry.clone());
         }
         slot.message_id = message_id;
         slot.session = None;
-        slot.saved = Saved::Never;
+        slot.saved = SlotRowState::Absent;
         if let Some(dead_letter) = slot.redrive_of().copied() {
             self.mark_redriven(dead_letter, next);
         }
-        self.copied(sequence, EventKind::Redriven, String::new(), next);
+        self.record_copy(sequence, EventKind::Redriven, String::new(), next);
         self.append(slot);
         if let Some(entry) = redelivered {
-            self.interface.rare.redelivered.remove(&entry);
+            self.interface.extras.destination_redrives.remove(&entry);
         }
     }
 }
 
 /// Returns true if an unreleased message may still be delivered.
-fn goes_on(slot: &Slot) -> bool {
+fn is_deliverable(slot: &Slot) -> bool {
     match slot.status {
         Status::Pending | Status::Ready => true,
         Status::Failed(_) => slot.given_up().is_none(),

@@ -34,7 +34,7 @@ impl CommandContext<'_> {
         }
         let changed = moves || was_pending;
         if changed {
-            context.effect(Effect::Interface { interface });
+            context.emit_effect(Effect::Interface { interface });
         }
         Ok(Reply::Changed { changed })
     }
@@ -61,7 +61,7 @@ impl CommandContext<'_> {
         context.interface.config_version += 1;
         context.interface.touch_config();
         context.start_silence_alarm(false);
-        context.effect(Effect::Interface { interface });
+        context.emit_effect(Effect::Interface { interface });
         self.state.interfaces.share_config(&interface);
         Ok(Reply::Changed { changed: true })
     }
@@ -70,7 +70,7 @@ impl CommandContext<'_> {
 impl InterfaceContext<'_> {
     /// Applies a new interface's start options: the first sequence, and an operator hold on every destination if
     /// requested.
-    pub(super) fn start(
+    pub(super) fn apply_start_options(
         &mut self,
         start: InterfaceStart,
         hold_reason: &str,

@@ -9,7 +9,7 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, Ingest};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, MessageId, Sequence};
-use crate::interface::{Order, OrderItem, OrderRow, Sent};
+use crate::interface::{IngestMatch, Order, OrderItem, OrderRow};
 use crate::level::FeatureLevel;
 use crate::limits::{ORDER_ITEMS_MAX, ORDERS_MAX};
 use crate::mutation::{Key, Row};
@@ -47,7 +47,7 @@ impl CommandContext<'_> {
         context.put_order(order, row.clone());
         let begun = Order::new(row);
         let reply = begun.reply();
-        context.interface.rare.orders.insert(order, begun);
+        context.interface.extras.orders.insert(order, begun);
         Ok(reply)
     }
 
@@ -114,10 +114,10 @@ impl CommandContext<'_> {
         if let Some(sequence) = context.finished_as(id) {
             return Ok(Reply::Ordered { sequence });
         }
-        let order = context.open_order(id, command.by_hand)?;
+        let order = context.open_order(id, command.by_operator)?;
         let given = command.items;
         let item_count = order.items.len() as u64;
-        if !context.rules.is_whole(given, item_count) {
+        if !context.rules.is_order_complete(given, item_count) {
             return Err(Refusal::OrderItems { given, item_count });
         }
         let key = order.row.key.clone();
@@ -125,16 +125,18 @@ impl CommandContext<'_> {
             context.remove_order(id);
             return Ok(Reply::Ordered { sequence });
         }
-        let (message_id, corrects) = match context.interface.sent(id, command.digest) {
-            Sent::New => (id, None),
-            Sent::Correction(old) => (context.derived_id(id)?, Some(old)),
-            Sent::Known { sequence, .. }
+        let (message_id, corrects) = match context.interface.match_ingest(id, command.digest) {
+            IngestMatch::New => (id, None),
+            IngestMatch::Correction(old) => (context.derived_id(id)?, Some(old)),
+            IngestMatch::Known { sequence, .. }
                 if context.interface.digest_of(sequence) == Some(command.digest) =>
             {
                 context.remove_order(id);
                 return Ok(Reply::Ordered { sequence });
             }
-            Sent::Known { sequence, .. } => return Err(Refusal::ConflictingPayload(sequence)),
+            IngestMatch::Known { sequence, .. } => {
+                return Err(Refusal::ConflictingPayload(sequence));
+            }
         };
         context.remove_order(id);
         let message = &mut Ingest {
@@ -170,7 +172,7 @@ impl CommandContext<'_> {
             return Ok(Reply::Ordered { sequence });
         }
         if context.interface.orders.contains_key(&id) {
-            context.open_order(id, command.by_hand)?;
+            context.open_order(id, command.by_operator)?;
             context.remove_order(id);
         }
         Ok(Reply::Done)
@@ -183,14 +185,14 @@ impl CommandContext<'_> {
         let id = command.order;
         let clock = context.clock;
         let now = context.order_time();
-        let order = context.interface.rare.orders.get_mut(&id);
+        let order = context.interface.extras.orders.get_mut(&id);
         let order = order.filter(|order| order.row.expired_at.is_none());
         let Some(order) = order.filter(|order| order.row.expires <= now) else {
             return Err(Refusal::UnknownOrder(id));
         };
         order.row.expired_at = Some(clock.wall_time);
         let row = order.row.clone();
-        context.interface.rare.expired_orders += 1;
+        context.interface.extras.expired_orders += 1;
         context.put_order(id, row);
         Ok(Reply::Done)
     }
@@ -228,7 +230,7 @@ impl InterfaceContext<'_> {
     fn put_order(&mut self, id: MessageId, row: OrderRow) {
         let interface = self.interface.id;
         self.put(Key::Order(interface, id), Row::Order(row));
-        self.effect(Effect::Order {
+        self.emit_effect(Effect::Order {
             interface,
             order: id,
         });
@@ -239,7 +241,7 @@ impl InterfaceContext<'_> {
         let Some(order) = self.interface.remove_order(id) else {
             return;
         };
-        self.effect(Effect::Order {
+        self.emit_effect(Effect::Order {
             interface,
             order: id,
         });

@@ -34,7 +34,7 @@ impl CommandContext<'_> {
             return Ok(Reply::Done);
         }
         if to == 0 {
-            context.interface.rare.producers.remove(&name);
+            context.interface.extras.producers.remove(&name);
             context.delete(Key::Producer(interface, name));
             return Ok(Reply::Done);
         }

@@ -9,7 +9,7 @@ use crate::command::{LiftQuarantine, QuarantineInterface};
 use crate::effect::Effect;
 use crate::ids::{InterfaceId, MessageId, Sequence};
 use crate::interface::{Quarantine, Slot};
-use crate::invariants::{self, UNFINISHED, WAITS};
+use crate::invariants::{self, RELEASE_IS_CURRENT, SLOTS_ARE_THE_UNFINISHED};
 use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
 
@@ -19,7 +19,7 @@ impl CommandContext<'_> {
     /// # Errors
     /// If an invariant is violated. The interface is then quarantined, and this error replaces the command's own reply.
     pub(super) fn check_after_command(&mut self, id: InterfaceId) -> Result<(), Refusal> {
-        let broken = self.broken.take();
+        let broken = self.broken_invariant.take();
         let Some(interface) = self.state.interfaces.get_mut(&id) else {
             return Ok(());
         };
@@ -65,7 +65,7 @@ impl InterfaceContext<'_> {
         };
         let refusal = quarantine.refusal();
         self.set_quarantine(quarantine);
-        self.interface.rare.suspect = None;
+        self.interface.extras.broken_at_load = None;
         refusal
     }
 
@@ -74,14 +74,14 @@ impl InterfaceContext<'_> {
     fn set_quarantine(&mut self, quarantine: Quarantine) {
         let id = self.interface.id;
         self.put(Key::Quarantine(id), Row::Quarantine(quarantine.clone()));
-        self.interface.rare.quarantine = Some(Box::new(quarantine));
-        self.effect(Effect::Interface { interface: id });
+        self.interface.extras.quarantine = Some(Box::new(quarantine));
+        self.emit_effect(Effect::Interface { interface: id });
     }
 
     /// Rebuilds all data that is derived from the messages and dead letters, and does any overdue finishing and
     /// releasing. Lifts the quarantine if every invariant then holds, and otherwise returns a refusal.
     fn rebuild_derived_state(&mut self) -> Result<Reply, Refusal> {
-        self.interface.derive();
+        self.interface.rebuild_indexes();
         self.derive_parked();
         let variants: Vec<_> = self.interface.variants.sequences().collect();
         for sequence in variants {
@@ -91,9 +91,9 @@ impl InterfaceContext<'_> {
         // Finish and release messages only if overdue work is the violation found, which means that the invariants
         // checked before it hold.
         if let Err(violation) = invariants::check_interface(self.interface)
-            && [UNFINISHED, WAITS].contains(&violation.name)
+            && [SLOTS_ARE_THE_UNFINISHED, RELEASE_IS_CURRENT].contains(&violation.name)
         {
-            self.finish();
+            self.finish_messages();
             self.release();
         }
         if let Err(violation) = invariants::check_interface(self.interface) {
@@ -105,15 +105,15 @@ impl InterfaceContext<'_> {
             }
         }
         let id = self.interface.id;
-        self.interface.rare.quarantine = None;
+        self.interface.extras.quarantine = None;
         self.delete(Key::Quarantine(id));
-        self.effect(Effect::Interface { interface: id });
+        self.emit_effect(Effect::Interface { interface: id });
         self.interface.resume(self.effects);
         Ok(Reply::Done)
     }
 
     fn derive_parked(&mut self) {
-        self.interface.rare.parked.clear();
+        self.interface.extras.parked.clear();
         let parked = self
             .interface
             .dead_letters
@@ -145,7 +145,7 @@ impl InterfaceContext<'_> {
             let Ok(message_id) = self.derived_id(old) else {
                 return;
             };
-            self.interface.rename(sequence, message_id);
+            self.interface.change_message_id(sequence, message_id);
         }
     }
 }

@@ -8,7 +8,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::MarkReceived;
 use crate::ids::{ClusterTime, DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Branch, Decider, Receiver, ReceiverAhead, destination_number};
+use crate::interface::{BranchPoint, Decider, ReceiverAhead, ReceiverProgress, destination_number};
 use crate::level::FeatureLevel;
 use crate::reply::{Refusal, Reply};
 
@@ -24,7 +24,7 @@ impl CommandContext<'_> {
             return Err(Refusal::UnknownSequence(through, last));
         }
         let mark = Some(through).filter(|through| *through > destination.checkpoint);
-        let changed = mark != destination.received_through() || destination.is_out_of_step();
+        let changed = mark != destination.received_through() || destination.is_ahead_or_behind();
         if changed {
             context.end_ahead_hold(number);
             context.narrow_missing(number, through);
@@ -59,7 +59,7 @@ impl InterfaceContext<'_> {
             branches.find(|branch| branch.incarnation == incarnation)
         };
         let counted = branch.map_or(Sequence::ZERO, |branch| {
-            self.rules.old_position_counts(branch.watermark, sequence)
+            self.rules.limit_old_position(branch.watermark, sequence)
         });
         let through = counted.min(self.interface.last_sequence);
         let destination = self.destination(number);
@@ -76,7 +76,7 @@ impl InterfaceContext<'_> {
         let before_first = self.interface.first_sequence.previous();
         let branch = branch.map(|branch| {
             if sequence > before_first {
-                Branch {
+                BranchPoint {
                     watermark: branch.watermark.max(before_first),
                     last_sequence: branch.last_sequence.max(before_first),
                     ..branch
@@ -163,7 +163,7 @@ impl InterfaceContext<'_> {
     pub(super) fn change_receiver(
         &mut self,
         number: DestinationNumber,
-        change: impl FnOnce(&mut Receiver),
+        change: impl FnOnce(&mut ReceiverProgress),
     ) {
         self.destination(number)
             .change_details(|details| change(&mut details.extension.receiver));

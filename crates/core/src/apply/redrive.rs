@@ -7,7 +7,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Edit, RedriveDeadLetters, Reprocess, Resend, ResendMessage};
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, Sequence, Turn};
-use crate::interface::{Details, EditStart, Saved, Slot, SlotHistory, Status};
+use crate::interface::{EditStart, MessageDetails, Slot, SlotHistory, SlotRowState, Status};
 use crate::level::FeatureLevel;
 use crate::limits::EDITS_MAX;
 use crate::mutation::EventKind;
@@ -35,7 +35,7 @@ impl CommandContext<'_> {
         let by_origin = context.level >= FeatureLevel::REDRIVES_BY_ORIGIN;
         if by_origin {
             let rules = context.rules;
-            block.sort_by_key(|entry| rules.place_in_block(entry.origin, entry.sequence));
+            block.sort_by_key(|entry| rules.block_sort_key(entry.origin, entry.sequence));
         }
         let messages = block.len() as u64;
         for key in in_place {
@@ -53,7 +53,7 @@ impl CommandContext<'_> {
 
     pub(super) fn resend(&mut self, command: &Resend) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        context.check_done_with(command.destination, command.messages.iter())?;
+        context.check_resendable(command.destination, command.messages.iter())?;
         for message in &command.messages {
             let interface = &*context.interface;
             let follows_held = |scope| {
@@ -98,7 +98,7 @@ impl CommandContext<'_> {
         block.dedup_by_key(|(message, _)| message.body.origin());
         let messages = || block.iter().map(|(message, _)| message);
         for number in destinations.numbers() {
-            context.check_done_with(number, messages())?;
+            context.check_resendable(number, messages())?;
         }
         let edits =
             |message: &ResendMessage| context.interface.edits.get(&message.body.origin()).copied();
@@ -162,24 +162,24 @@ impl InterfaceContext<'_> {
                 details.note_edit(contents.body.edits(), EditStart::Delivery);
             }
             if is_new_original || !is_original {
-                self.event(next, EventKind::Edited, String::new(), String::new());
+                self.record_event(next, EventKind::Edited, String::new(), String::new());
             }
         }
         self.unlist_copied(source, slot.destinations);
         if is_original {
-            self.copied(source, EventKind::Reprocessed, String::new(), next);
-            self.end_correction(slot.origin());
+            self.record_copy(source, EventKind::Reprocessed, String::new(), next);
+            self.disallow_correction(slot.origin());
             slot.details_mut().only_for = slot.destinations;
             slot.details_mut().stage_list = self.interface.stage_lists.current_version();
             self.skip_stages_before_edit(&mut slot);
         } else {
             for number in slot.destinations.numbers() {
                 let place = self.interface.destination_name(number).to_owned();
-                self.copied(source, EventKind::Resent, place, next);
+                self.record_copy(source, EventKind::Resent, place, next);
             }
             slot.stage = self.interface.end_of_stages();
         }
-        self.index(next, terms);
+        self.index_message(next, terms);
         self.append(slot);
         Ok(())
     }
@@ -222,7 +222,7 @@ impl InterfaceContext<'_> {
 
     /// Refuses to copy `messages` if the destination has not acknowledged one of them yet, or if a body or record is no
     /// longer stored.
-    fn check_done_with<'a>(
+    fn check_resendable<'a>(
         &self,
         number: DestinationNumber,
         messages: impl Iterator<Item = &'a ResendMessage>,
@@ -261,7 +261,7 @@ impl InterfaceContext<'_> {
         message_id: MessageId,
         destinations: DestinationSet,
     ) -> Slot {
-        let details = Details {
+        let details = MessageDetails {
             resend_of: Some(message.sequence),
             key: if self.level >= FeatureLevel::KEYS_OF_COPIES {
                 message.key.clone()
@@ -272,7 +272,7 @@ impl InterfaceContext<'_> {
                 lineage.planned_as = Sequence::ZERO;
                 lineage
             }),
-            ..Details::default()
+            ..MessageDetails::default()
         };
         Slot {
             message_id,
@@ -294,7 +294,7 @@ impl InterfaceContext<'_> {
             destinations,
             session: None,
             details: Some(Box::new(details)),
-            saved: Saved::Never,
+            saved: SlotRowState::Absent,
         }
     }
 }

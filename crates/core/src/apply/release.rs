@@ -10,10 +10,10 @@
 //! returns immediately and leaves the work to that loop.
 
 use super::InterfaceContext;
-use super::dead_letter::Failure;
+use super::dead_letter::MessageFailure;
 use crate::effect::Effect;
 use crate::ids::Sequence;
-use crate::interface::{FailCause, GivenUp, Status, destination_number};
+use crate::interface::{FailCause, GiveUpCause, Status, destination_number};
 use crate::level::FeatureLevel;
 
 const STRANDED: &str = "all destinations to which it was routed have been removed, so a retry fails again; route it anew with --from-original (`ordo dlq redrive`, or `ordo resolve edit` for a held key)";
@@ -32,11 +32,11 @@ impl InterfaceContext<'_> {
         loop {
             while self.raise_watermark() {
                 let id = self.interface.id;
-                self.effect(Effect::Released { interface: id });
+                self.emit_effect(Effect::Released { interface: id });
                 for number in 0..self.interface.destinations.len() {
                     self.pass_over(destination_number(number));
                 }
-                self.finish();
+                self.finish_messages();
             }
             // Screening for held keys may append messages at the tail, and a checkpoint that moves may finish messages
             // or allow more screening. In both cases the loop must run again.
@@ -47,7 +47,7 @@ impl InterfaceContext<'_> {
         }
         self.defers_release = false;
         if self.interface.watermark != before {
-            self.tell_if_held();
+            self.emit_watch_if_held();
         }
     }
 
@@ -71,7 +71,7 @@ impl InterfaceContext<'_> {
     /// For example, a hold may have begun or ended.
     pub(super) fn head_changed(&mut self) {
         let interface = self.interface.id;
-        self.effect(Effect::Released { interface });
+        self.emit_effect(Effect::Released { interface });
     }
 
     /// Releases messages in order until one has to wait or the step budget runs out. Returns true if the watermark
@@ -84,15 +84,15 @@ impl InterfaceContext<'_> {
                 break;
             };
             if self.interface.is_stranded(slot) {
-                let failure = Failure {
+                let failure = MessageFailure {
                     cause: FailCause::Rejected,
                     reason: STRANDED.to_owned(),
                 };
-                self.fail(next, failure);
+                self.fail_message(next, failure);
                 continue;
             }
             let waits = self.interface.wait_of(slot).is_some();
-            if !self.rules.releases(slot.status, waits) {
+            if !self.rules.may_release(slot.status, waits) {
                 break;
             }
             let has_key = slot.key().is_some();
@@ -121,7 +121,9 @@ impl InterfaceContext<'_> {
         let given_up = slot.given_up();
         interface.failures_in_a_row = match (status, given_up) {
             _ if self.level < FeatureLevel::FAILURES_IN_A_ROW => 0,
-            (Status::Failed(_), None | Some(GivenUp::ByTime)) => interface.failures_in_a_row + 1,
+            (Status::Failed(_), None | Some(GiveUpCause::ByTime)) => {
+                interface.failures_in_a_row + 1
+            }
             _ => 0,
         };
         match status {

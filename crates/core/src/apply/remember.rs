@@ -6,24 +6,25 @@
 //! because of their age.
 
 use super::InterfaceContext;
-use crate::hours::is_over;
+use crate::hours::has_hour_expired;
 use crate::ids::{ProducerSession, Sequence};
 use crate::interface::Slot;
 use crate::level::FeatureLevel;
 use crate::limits::{
-    DEDUP_HOURS, FORGOTTEN_A_MESSAGE, FORGOTTEN_AT_ONCE, REMEMBERED_MAX, SESSIONS_MAX,
+    DEDUP_HOURS, FORGOTTEN_AT_ONCE, FORGOTTEN_PER_MESSAGE, REMEMBERED_MAX, SESSIONS_MAX,
     UNRECEIVED_TOTAL_MAX, unanswered_max,
 };
 use crate::mutation::{Key, Row};
-use crate::remembered::Finished;
+use crate::remembered::DedupEntry;
 use crate::session::{Session, UnreceivedAnswer};
 use std::collections::VecDeque;
 
 impl InterfaceContext<'_> {
     /// Returns the maximum number of finished messages that this interface may remember for deduplication.
     fn kept_max(&self) -> usize {
-        let share = self.totals.share(self.interfaces);
-        self.interface.kept_max(share, self.clock.cluster_time)
+        let share = self.totals.dedup_share(self.interface_count);
+        self.interface
+            .dedup_capacity(share, self.clock.cluster_time)
     }
 
     /// Records that the producer session `id` sent the new message `sequence`, and has received the responses up to the
@@ -83,13 +84,13 @@ impl InterfaceContext<'_> {
     /// limit.
     pub(super) fn remember(&mut self, sequence: Sequence, slot: &Slot) {
         let interface = &mut *self.interface;
-        if interface.hours.finished(sequence, self.clock.cluster_time) {
+        if interface.hours.record(sequence, self.clock.cluster_time) {
             interface.dirty.hours = true;
         }
         let derived = slot.origin() != sequence;
         let id = slot.message_id;
         let digest = slot.digest;
-        let finished = interface.finished_as(sequence, id, digest, (slot.session, derived));
+        let finished = interface.dedup_entry(sequence, id, digest, (slot.session, derived));
         let kept_max = self.kept_max();
         // Evict before adding the message, because the queue may have no room for another entry.
         self.forget_beyond(kept_max - usize::from(!derived));
@@ -100,10 +101,13 @@ impl InterfaceContext<'_> {
     /// Evicts the oldest remembered messages beyond `kept_max`. Evicts at most `FORGOTTEN_A_MESSAGE` per call, because
     /// a configuration change may have lowered the limit by a lot.
     fn forget_beyond(&mut self, kept_max: usize) {
-        for _ in 0..FORGOTTEN_A_MESSAGE {
+        for _ in 0..FORGOTTEN_PER_MESSAGE {
             let remembered = &self.interface.remembered;
             let fits = remembered.len() < REMEMBERED_MAX;
-            let keeps = fits && self.rules.remembers(remembered.counted(), kept_max, true);
+            let keeps = fits
+                && self
+                    .rules
+                    .keeps_oldest_finished(remembered.counted(), kept_max, true);
             if keeps || remembered.is_empty() {
                 return;
             }
@@ -120,7 +124,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    fn keep_unreceived(&mut self, sequence: Sequence, finished: Finished) {
+    fn keep_unreceived(&mut self, sequence: Sequence, finished: DedupEntry) {
         let of =
             |session: &&mut Session| session.number == finished.tag && session.since <= sequence;
         let Some(session) = self.interface.sessions.iter_mut().find(of) else {
@@ -149,8 +153,8 @@ impl InterfaceContext<'_> {
         self.totals.unreceived += 1;
         let id = self.interface.id;
         self.interface
-            .rare
-            .known
+            .extras
+            .unreceived_ids
             .insert(unreceived.message_id, sequence);
         self.put(
             Key::UnreceivedAnswer(id, sequence),
@@ -171,7 +175,7 @@ impl InterfaceContext<'_> {
 
     /// Evicts the deduplication entries that have expired or exceed the interface's current limit. The work per call is
     /// bounded by `FORGOTTEN_AT_ONCE`.
-    pub(super) fn forget_known(&mut self) {
+    pub(super) fn expire_dedup_entries(&mut self) {
         let now = self.interface.dedup_time(self.clock.cluster_time);
         let kept_max = self.kept_max();
         for _ in 0..FORGOTTEN_AT_ONCE {
@@ -181,8 +185,11 @@ impl InterfaceContext<'_> {
                 break;
             }
             let hour = interface.hours.of(interface.known_from());
-            let young = !hour.is_some_and(|hour| is_over(hour, DEDUP_HOURS, now));
-            if self.rules.remembers(remembered.counted(), kept_max, young) {
+            let young = !hour.is_some_and(|hour| has_hour_expired(hour, DEDUP_HOURS, now));
+            if self
+                .rules
+                .keeps_oldest_finished(remembered.counted(), kept_max, young)
+            {
                 break;
             }
             if young {
@@ -191,11 +198,11 @@ impl InterfaceContext<'_> {
                 self.forget_variant(sequence);
             }
         }
-        self.interface.release_ids();
+        self.interface.shrink_id_index();
         let mut gone = VecDeque::new();
         for session in &mut self.interface.sessions {
             let old = |(_, unreceived): &(Sequence, UnreceivedAnswer)| {
-                is_over(unreceived.hour, DEDUP_HOURS, now)
+                has_hour_expired(unreceived.hour, DEDUP_HOURS, now)
             };
             let old = session.unreceived.partition_point(old);
             let old = if self.level < FeatureLevel::SESSION_LIMITS {

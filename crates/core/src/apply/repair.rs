@@ -5,14 +5,14 @@
 //! and the plan stays valid. If anything else has changed the messages, the whole command is refused and the leader
 //! plans again.
 
-use super::repair_repeats::{Appended, Redrives};
+use super::repair_repeats::{AppendKind, RedrivesByKey};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{RepairChange, RepairMessages, RepairPart, RepairRedrive};
 use crate::ids::{
     DeadLetterKey, DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence,
 };
 use crate::interface::{REPAIR_HOLD_REASON, RepairProgress, Repairs, Status, UnfinishedRepair};
-use crate::invariants::COUNTED;
+use crate::invariants::DEAD_LETTERS_ARE_COUNTED;
 use crate::level::FeatureLevel;
 use crate::limits::{EDITS_MAX, REPAIR_ARRIVALS_MAX, REPAIRS_REMEMBERED};
 use crate::mutation::{Key, Row};
@@ -69,18 +69,18 @@ impl CommandContext<'_> {
             // what the earlier commands have redriven.
             let is_first =
                 context.level >= FeatureLevel::CONDITIONAL_REPEATS && progress.messages == 0;
-            let mut redrives = Redrives::default();
+            let mut redrives = RedrivesByKey::default();
             for ((origin, change), message_id) in changes.into_iter().zip(ids) {
                 progress.through_origin = origin;
                 let selected = context.place_of_selected(&change);
-                let appended = Appended::by(&change);
+                let appended = AppendKind::of(&change);
                 if context
                     .execute_change(command, origin, change, message_id)
                     .is_err()
                 {
                     // `check_repair` has verified that every change is possible, so an error means a broken invariant.
                     // The earlier changes cannot be rolled back, so the interface is quarantined.
-                    return context.broken(COUNTED);
+                    return context.mark_broken(DEAD_LETTERS_ARE_COUNTED);
                 }
                 if is_first {
                     context.link_repeat(appended, &mut redrives);
@@ -103,19 +103,19 @@ impl CommandContext<'_> {
                     && appended.is_some_and(|slot| slot.status == Status::Pending);
             }
             if runs_stages && context.level >= FeatureLevel::CHECKED_REPAIRS {
-                context.check_copies(began_after.next(), context.interface.last_sequence);
+                context.request_repair_check(began_after.next(), context.interface.last_sequence);
             }
             context.record_repair(&command.part, progress.clone(), began_after);
         });
-        if let Some(number) = command.mends
+        if let Some(number) = command.gap_destination
             && context.interface.repairs.unfinished.is_none()
         {
-            context.note_resent(number);
+            context.mark_gap_resent(number);
         }
         context.head_changed();
         Ok(Reply::Repaired {
             progress: Box::new(progress),
-            derived_ids: context.interface.redrives,
+            derived_ids: context.interface.derived_ids,
         })
     }
 }
@@ -165,7 +165,7 @@ impl InterfaceContext<'_> {
             RepairChange::Append(copy) => {
                 let rejected = copy.rejected.iter().filter(|sequence| **sequence != origin);
                 self.interface
-                    .rare
+                    .extras
                     .repairs
                     .rejected_copies
                     .extend(rejected.map(|sequence| (origin, *sequence)));
@@ -197,7 +197,7 @@ impl InterfaceContext<'_> {
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
                 // A repair that resends the messages lost by a receiver (`mends`) may exceed the backlog limit. The
                 // destination is held until that repair is done, so a full backlog would never drain to make room.
-                if command.mends.is_none() {
+                if command.gap_destination.is_none() {
                     self.check_capacity(command.changes.len())?;
                 }
                 RepairProgress {
@@ -211,7 +211,7 @@ impl InterfaceContext<'_> {
         if is_first || !command.changes.is_empty() {
             interface.check_takes_messages()?;
         }
-        if let Some(number) = command.mends
+        if let Some(number) = command.gap_destination
             && self.known_destination(number)?.missing().is_none()
         {
             return Err(Refusal::RepairOutdated);
@@ -223,7 +223,7 @@ impl InterfaceContext<'_> {
             RepairPart::Whole => command.basis == interface.repair_basis(),
             RepairPart::Begin(_) => command.changes.is_empty(),
             RepairPart::Middle | RepairPart::End { .. } => {
-                command.basis.derived_ids == interface.redrives
+                command.basis.derived_ids == interface.derived_ids
             }
         };
         let do_edits_fit = command
@@ -328,11 +328,11 @@ impl InterfaceContext<'_> {
             .flat_map(|destination| &destination.extension.replies.late);
         let open: BTreeSet<_> = late.map(|(sequence, _)| *sequence).collect();
         self.interface
-            .rare
+            .extras
             .repairs
             .rejected_copies
             .retain(|(_, sequence)| open.contains(sequence));
-        self.interface.rare.repairs.open.stored = None;
+        self.interface.extras.repairs.open.stored = None;
         self.change_repairs(|repairs| match (part, &mut repairs.unfinished) {
             (RepairPart::Begin(request), unfinished) => {
                 *unfinished = Some(Box::new(UnfinishedRepair {
@@ -391,7 +391,7 @@ impl InterfaceContext<'_> {
     }
 
     pub(super) fn change_repairs(&mut self, change: impl FnOnce(&mut Repairs)) {
-        change(&mut self.interface.rare.repairs);
+        change(&mut self.interface.extras.repairs);
         self.save_repairs();
     }
 

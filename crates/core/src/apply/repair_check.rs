@@ -95,7 +95,7 @@ impl InterfaceContext<'_> {
     /// repair, and the holds that it took over from an operator would end.
     fn postpone_repair(&mut self, id: &str) -> Result<bool, Refusal> {
         self.check_repair_id(id)?;
-        let unfinished = &mut self.interface.rare.repairs.unfinished;
+        let unfinished = &mut self.interface.extras.repairs.unfinished;
         match unfinished.take_if(|repair| repair.progress.through_origin == Sequence::ZERO) {
             Some(repair) => self.store_repair(id, &repair.request),
             None => Ok(false),
@@ -115,11 +115,11 @@ impl InterfaceContext<'_> {
         {
             return false;
         }
-        if let Some(unfinished) = self.interface.rare.repairs.unfinished.take()
+        if let Some(unfinished) = self.interface.extras.repairs.unfinished.take()
             && unfinished.progress.through_origin > Sequence::ZERO
         {
-            self.interface.rare.repairs.open.abandoned = Some(id.to_owned());
-            self.outdate_check(Sequence::ZERO).abandoned_after =
+            self.interface.extras.repairs.open.abandoned = Some(id.to_owned());
+            self.invalidate_check(Sequence::ZERO).abandoned_after =
                 Some(unfinished.progress.through_origin);
             for number in self.interface.all_destinations().numbers() {
                 self.hold_for_repair(number, true);
@@ -162,8 +162,8 @@ impl InterfaceContext<'_> {
     }
 
     /// Asks the leader to compare the copies in `first..=last` with the repair's preview, once `last` is released.
-    pub(super) fn check_copies(&mut self, first: Sequence, last: Sequence) {
-        let runs = &mut self.outdate_check(last).runs;
+    pub(super) fn request_repair_check(&mut self, first: Sequence, last: Sequence) {
+        let runs = &mut self.invalidate_check(last).runs;
         let is_full = runs.len() >= REPAIR_RUNS_MAX;
         match runs.last_mut() {
             Some((from, through)) if is_full || (*from..=through.next()).contains(&first) => {
@@ -198,7 +198,7 @@ impl InterfaceContext<'_> {
         if details
             .is_some_and(|details| details.planned_as().is_some() && details.resend_of.is_some())
         {
-            self.check_copies(at.sequence, at.sequence);
+            self.request_repair_check(at.sequence, at.sequence);
         }
     }
 
@@ -208,13 +208,13 @@ impl InterfaceContext<'_> {
         if self.interface.rejected_messages.is_copy(sequence)
             && !self.interface.repairs.finished.is_empty()
         {
-            self.check_copies(sequence, sequence);
+            self.request_repair_check(sequence, sequence);
         }
     }
 
     /// Invalidates the verdict of an open repair check if `event` records a cancel, discard, correction, redrive,
     /// resend or reprocessing. Every such action writes an event, so no command can bypass the check.
-    pub(super) fn note_event(&mut self, event: &EventRow) {
+    pub(super) fn invalidate_check_on_event(&mut self, event: &EventRow) {
         use EventKind::{Cancelled, Corrected, Discarded, Redriven, Reprocessed, Resent};
         if self.interface.repairs.open.check.is_some()
             && matches!(
@@ -222,19 +222,19 @@ impl InterfaceContext<'_> {
                 Cancelled | Corrected | Discarded | Redriven | Reprocessed | Resent
             )
         {
-            self.outdate_check(event.copy);
+            self.invalidate_check(event.copy);
         }
     }
 
     /// Opens a repair check or invalidates the verdict of the open one. The leader computes a new verdict once the
     /// sequence `waits_for` is released.
-    fn outdate_check(&mut self, waits_for: Sequence) -> &mut RepairCheck {
+    fn invalidate_check(&mut self, waits_for: Sequence) -> &mut RepairCheck {
         self.take_over_holds();
         self.outdated_checks.insert(self.interface.id);
         let since = self.clock.wall_time;
         let check = self
             .interface
-            .rare
+            .extras
             .repairs
             .open
             .check

@@ -6,8 +6,8 @@ use crate::ids::{
     DeadLetterKey, DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence,
 };
 use crate::interface::{
-    Attempts, Decider, Details, EditStart, ReplyKind, Saved, Settlement, Slot, SlotHistory,
-    WaitingPlace,
+    Attempts, Decider, EditStart, MessageDetails, ReplyKind, Settlement, Slot, SlotHistory,
+    SlotRowState, WaitingPlace,
 };
 use crate::level::FeatureLevel;
 use crate::mutation::{EventKind, EventRow};
@@ -77,7 +77,7 @@ impl InterfaceContext<'_> {
             None => Vec::new(),
         };
         if redrive.in_place {
-            self.index(at.sequence, terms);
+            self.index_message(at.sequence, terms);
             self.redrive_in_place(at);
             return Ok(());
         }
@@ -87,9 +87,9 @@ impl InterfaceContext<'_> {
             .lineage
             .get_or_insert_default()
             .planned_as = next;
-        self.leave(at.sequence);
-        self.redrives(at, next);
-        self.index(next, terms);
+        self.leave_skip_marker(at.sequence);
+        self.record_redrive(at, next);
+        self.index_message(next, terms);
         self.append(slot);
         if let Some(held_key) = held_key {
             self.end_empty_hold(at.destination, held_key);
@@ -131,7 +131,7 @@ impl InterfaceContext<'_> {
                 continue;
             };
             if at.sequence != copy.source.sequence {
-                self.copied(at.sequence, kind, String::new(), next);
+                self.record_copy(at.sequence, kind, String::new(), next);
             }
             let held_key = self.key_held_with(at);
             if let Some(number) = at.destination
@@ -139,7 +139,7 @@ impl InterfaceContext<'_> {
             {
                 self.withdraw_delivery(number, at.sequence, |details| &mut details.parked_for)
             } else {
-                self.leave(at.sequence);
+                self.leave_skip_marker(at.sequence);
                 self.remove_dead_letter(at);
             }
             if let Some(key) = held_key {
@@ -155,7 +155,7 @@ impl InterfaceContext<'_> {
         let awaiting = if let Some(number) = at.destination {
             DestinationSet::of(number)
         } else if let Some(slot) = self.interface.slot(at.sequence) {
-            Details::reachable(
+            MessageDetails::reachable(
                 slot.details.as_deref(),
                 slot.destinations,
                 slot.stage == end,
@@ -163,7 +163,7 @@ impl InterfaceContext<'_> {
         } else {
             self.dead_letter(at)
                 .map_or(DestinationSet::NONE, |dead_letter| {
-                    Details::reachable(
+                    MessageDetails::reachable(
                         dead_letter.details.as_deref(),
                         dead_letter.destinations,
                         dead_letter.stage == end,
@@ -190,7 +190,7 @@ impl InterfaceContext<'_> {
                 self.move_delivery(number, at.sequence, message_id)
             }
             (Some(WaitingPlace::Unreleased), _) => {
-                self.leave(at.sequence);
+                self.leave_skip_marker(at.sequence);
                 self.append_again(at, message_id);
             }
             (Some(WaitingPlace::Parked), scope) => {
@@ -233,21 +233,21 @@ impl InterfaceContext<'_> {
         }
         let only = DestinationSet::of(number);
         let details = slot.details.take().unwrap_or_default();
-        *slot.details_mut() = Details {
+        *slot.details_mut() = MessageDetails {
             key: details.key,
             resend_of: details.resend_of,
             stage_list: details.stage_list,
             lineage: details.lineage,
             only_for: details.only_for.intersection(only),
-            ..Details::default()
+            ..MessageDetails::default()
         };
         slot.message_id = message_id;
         slot.destinations = only;
         slot.past = SlotHistory::default();
         slot.session = None;
-        slot.saved = Saved::Never;
+        slot.saved = SlotRowState::Absent;
         let place = self.interface.destination_name(number).to_owned();
-        self.copied(
+        self.record_copy(
             sequence,
             EventKind::Redriven,
             place,

@@ -19,18 +19,18 @@ const REDRIVES_MAX: usize = 8;
 /// The new sequences of the messages that the current repair command has redriven at the tail, grouped by message key
 /// (`None` for messages without a key).
 #[derive(Default)]
-pub(super) struct Redrives(BTreeMap<Option<MessageKey>, Vec<Sequence>>);
+pub(super) struct RedrivesByKey(BTreeMap<Option<MessageKey>, Vec<Sequence>>);
 
 /// The kind of message that one change of a repair appends, as needed to link repeats to the redrives before them.
 #[derive(Clone, Copy)]
-pub(super) enum Appended {
+pub(super) enum AppendKind {
     Redrive,
     Repeat,
     Other,
 }
 
-impl Appended {
-    pub(super) fn by(change: &RepairChange) -> Self {
+impl AppendKind {
+    pub(super) fn of(change: &RepairChange) -> Self {
         match change {
             RepairChange::Redrive(redrive) if !redrive.in_place => Self::Redrive,
             RepairChange::Append(copy) if copy.is_repeat => Self::Repeat,
@@ -42,15 +42,15 @@ impl Appended {
 impl InterfaceContext<'_> {
     /// Tracks the message that a repair has just appended. A redrive is added to `redrives`. A repeat is linked to the
     /// earlier redrives that have the same key or no key yet.
-    pub(super) fn link_repeat(&mut self, appended: Appended, redrives: &mut Redrives) {
+    pub(super) fn link_repeat(&mut self, appended: AppendKind, redrives: &mut RedrivesByKey) {
         let last = self.interface.last_sequence;
         let Some(slot) = self.interface.slot_mut(last) else {
             return;
         };
         let key = slot.key().cloned();
         match appended {
-            Appended::Redrive => redrives.0.entry(key).or_default().push(last),
-            Appended::Repeat if key.is_some() => {
+            AppendKind::Redrive => redrives.0.entry(key).or_default().push(last),
+            AppendKind::Repeat if key.is_some() => {
                 let lists = [&key, &None].map(|key| redrives.0.get(key));
                 let followed = lists.into_iter().flatten().flatten().copied();
                 let followed: Vec<_> = followed.take(REDRIVES_MAX + 1).collect();
@@ -59,7 +59,7 @@ impl InterfaceContext<'_> {
                     self.interface.touch_slot(last);
                 }
             }
-            Appended::Repeat | Appended::Other => {}
+            AppendKind::Repeat | AppendKind::Other => {}
         }
     }
 
@@ -96,7 +96,7 @@ impl InterfaceContext<'_> {
             slot.status = Status::Cancelled;
             self.interface.touch_slot(sequence);
             let reason = NEEDLESS_REPEAT.to_owned();
-            self.event(sequence, EventKind::Cancelled, String::new(), reason);
+            self.record_event(sequence, EventKind::Cancelled, String::new(), reason);
         }
     }
 }

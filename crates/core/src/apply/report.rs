@@ -9,8 +9,8 @@
 //! `retry` or `reject` from A is refused. A late `complete` from A is accepted if 7 is still pending in that stage, and
 //! B's report is then refused, because 7 has left the stage.
 
-use super::chain::InChain;
-use super::dead_letter::Failure;
+use super::chain::ChainContext;
+use super::dead_letter::MessageFailure;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Header, Loss, Outcome, Report, ReportSource};
 use crate::ids::{DestinationNumber, DestinationSet, MessageKey, Sequence, StageNumber, Turn};
@@ -30,7 +30,7 @@ const NONE_NAMED: &str = "the stage chose none of the destinations that the oper
 
 /// Identifies the assignment that a worker's report or a loss refers to.
 #[derive(Clone, Copy)]
-pub(super) struct Assigned {
+pub(super) struct AssignmentRef {
     pub(super) sequence: Sequence,
     pub(super) stage: StageNumber,
     pub(super) turn: Turn,
@@ -40,7 +40,7 @@ pub(super) struct Assigned {
 impl CommandContext<'_> {
     pub(super) fn report(&mut self, command: &mut Report) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let assigned = Assigned {
+        let assigned = AssignmentRef {
             sequence: command.sequence,
             stage: command.stage,
             turn: command.turn,
@@ -55,7 +55,7 @@ impl CommandContext<'_> {
 
     pub(super) fn loss(&mut self, command: Loss) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let assigned = Assigned {
+        let assigned = AssignmentRef {
             sequence: command.sequence,
             stage: command.stage,
             turn: command.turn,
@@ -68,11 +68,11 @@ impl CommandContext<'_> {
             context.lose_chain(assigned, command.reason, command.timed_out)?;
             context.end_probe(assigned);
         } else if command.excused && context.level >= FeatureLevel::EXCUSED_LOSSES {
-            context.excuse(assigned, EventKind::Lost, command.reason)?;
+            context.reassign_without_counting(assigned, EventKind::Lost, command.reason)?;
             context.end_probe(assigned);
         } else {
-            context.lose(assigned, command.reason, command.timed_out)?;
-            context.probe_failed(assigned);
+            context.count_loss(assigned, command.reason, command.timed_out)?;
+            context.back_off_if_probe(assigned);
         }
         Ok(Reply::Done)
     }
@@ -83,11 +83,11 @@ impl InterfaceContext<'_> {
     /// emitting the work effect for the next stage.
     pub(super) fn record_outcome(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         outcome: &mut Outcome,
-        in_chain: Option<InChain>,
+        in_chain: Option<ChainContext>,
     ) -> Result<(), Refusal> {
-        let awaited = self.awaited_by(assigned);
+        let awaited = self.awaited_dependency(assigned);
         let excused_at = self.excused_at(assigned);
         match outcome {
             Outcome::Complete {
@@ -114,7 +114,7 @@ impl InterfaceContext<'_> {
                 after_ms,
                 generation,
                 reason,
-            } => return self.unavailable(assigned, *after_ms, *generation, take(reason)),
+            } => return self.report_unavailable(assigned, *after_ms, *generation, take(reason)),
         }
         if outcome.is_complete() {
             self.count_completion(assigned, excused_at);
@@ -122,10 +122,10 @@ impl InterfaceContext<'_> {
         if let Some(awaited) = awaited
             && !matches!(outcome, Outcome::Retry { .. } | Outcome::Reject { .. })
         {
-            self.wake_behind(assigned, awaited, outcome.is_complete());
+            self.wake_next_waiters(assigned, awaited, outcome.is_complete());
         }
         // Any outcome of a probe other than `unavailable`, even `retry` or `reject`, shows that the outage is over.
-        self.probe_succeeded(assigned);
+        self.resume_if_probe(assigned);
         self.clear_suspect(assigned);
         Ok(())
     }
@@ -135,10 +135,10 @@ impl InterfaceContext<'_> {
     /// enough.
     pub(super) fn pending_mut(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         counts: impl FnOnce(&Slot) -> bool,
     ) -> Result<&mut Slot, Refusal> {
-        let Assigned {
+        let AssignmentRef {
             sequence,
             stage,
             turn,
@@ -154,7 +154,7 @@ impl InterfaceContext<'_> {
         }
         let slot = interface
             .slot_mut(sequence)
-            .filter(|slot| rules.in_stage(slot, stage) && turn <= slot.turn && counts(slot));
+            .filter(|slot| rules.is_in_stage(slot, stage) && turn <= slot.turn && counts(slot));
         slot.ok_or(Refusal::Stale {
             given: turn,
             stage: stage.0,
@@ -163,22 +163,24 @@ impl InterfaceContext<'_> {
 
     /// Like [`Self::pending_mut`], but accepts only the message's current turn, as every report other than `complete`
     /// requires. Also ends the message's wait for the circuit breaker.
-    pub(super) fn current_mut(&mut self, assigned: Assigned) -> Result<&mut Slot, Refusal> {
+    pub(super) fn current_mut(&mut self, assigned: AssignmentRef) -> Result<&mut Slot, Refusal> {
         let rules = self.rules;
         let now = self.clock.cluster_time;
-        let slot = self.pending_mut(assigned, |slot| rules.is_current(slot.turn, assigned.turn))?;
+        let slot = self.pending_mut(assigned, |slot| {
+            rules.is_current_turn(slot.turn, assigned.turn)
+        })?;
         slot.end_wait(now);
         Ok(slot)
     }
 
     fn complete(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         payload: Option<Bytes>,
         headers: Vec<Header>,
         destinations: &[DestinationNumber],
         key: Option<MessageKey>,
-        in_chain: Option<InChain>,
+        in_chain: Option<ChainContext>,
     ) -> Result<(), Refusal> {
         let sequence = assigned.sequence;
         let rules = self.rules;
@@ -191,9 +193,10 @@ impl InterfaceContext<'_> {
             .map_or(end, |slot| self.interface.stage_after(slot, slot.stage));
         let configured = self.interface.destinations.len();
         let outages =
-            (!self.interface.stages.is_empty()).then(|| self.interface.outages_over(next));
-        let terms = self.terms_set(key.as_ref(), &headers);
-        let completes = |slot: &Slot| rules.completes(slot.past.turn_entered(), assigned.turn);
+            (!self.interface.stages.is_empty()).then(|| self.interface.ended_outages(next));
+        let terms = self.terms_of_key_and_headers(key.as_ref(), &headers);
+        let completes =
+            |slot: &Slot| rules.accepts_complete(slot.past.turn_entered(), assigned.turn);
         let slot = self.pending_mut(assigned, completes)?;
         let mut numbers = destinations.iter();
         if let Some(unknown) = numbers.find(|number| usize::from(number.0) >= configured) {
@@ -211,12 +214,12 @@ impl InterfaceContext<'_> {
             chosen = chosen.intersection(named);
             if chosen == DestinationSet::NONE {
                 let turn = slot.turn;
-                return self.filter(Assigned { turn, ..assigned }, NONE_NAMED.to_owned());
+                return self.filter(AssignmentRef { turn, ..assigned }, NONE_NAMED.to_owned());
             }
         }
         let (slot, block) = match &key {
             Some(key) => {
-                let block = self.block_behind(assigned, key)?;
+                let block = self.block_for_new_key(assigned, key)?;
                 (self.pending_mut(assigned, completes)?, block)
             }
             None => (slot, Vec::new()),
@@ -236,7 +239,7 @@ impl InterfaceContext<'_> {
             slot.destinations = chosen;
         }
         let entered = slot.last_progress();
-        let ended = in_chain.map_or(now, |in_chain| in_chain.ended.max(entered));
+        let ended = in_chain.map_or(now, |in_chain| in_chain.ended_at.max(entered));
         let took_ms = (slot.origin() == sequence).then(|| ended.0.saturating_sub(entered.0));
         slot.advance_stage(next, end, ended);
         let ready = slot.status == Status::Ready;
@@ -251,7 +254,7 @@ impl InterfaceContext<'_> {
         if let Some(key) = key {
             self.note_key_of_stage(sequence, &key);
             let level = self.level;
-            self.interface.change_made(sequence, |slot| {
+            self.interface.change_and_reindex(sequence, |slot| {
                 if level >= FeatureLevel::REPROCESSED_EDITS {
                     slot.details_mut().rekey(Some(key));
                 } else {
@@ -266,7 +269,7 @@ impl InterfaceContext<'_> {
         if !headers.is_empty() {
             self.put_headers(sequence, body, row, headers);
         }
-        self.index(sequence, terms);
+        self.index_message(sequence, terms);
         self.interface.touch_slot(sequence);
         if !block.is_empty() {
             self.reenter(block);
@@ -277,7 +280,7 @@ impl InterfaceContext<'_> {
             self.release();
         } else if in_chain.is_some() {
         } else {
-            self.work(sequence);
+            self.emit_work(sequence);
         }
         Ok(())
     }
@@ -286,7 +289,12 @@ impl InterfaceContext<'_> {
     ///
     /// A probe's `retry` counts too, because a worker that finds the outage still going on reports `unavailable`
     /// instead.
-    fn retry(&mut self, assigned: Assigned, reason: String, jitter: u16) -> Result<(), Refusal> {
+    fn retry(
+        &mut self,
+        assigned: AssignmentRef,
+        reason: String,
+        jitter: u16,
+    ) -> Result<(), Refusal> {
         if self.excuse_report(assigned, &reason, Some(jitter))? {
             return Ok(());
         }
@@ -295,24 +303,24 @@ impl InterfaceContext<'_> {
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
         let Some(stage) = config.stage(slot.stage) else {
-            self.broken(IN_A_STAGE);
+            self.mark_broken(IN_A_STAGE);
             return Ok(());
         };
         slot.turn = slot.turn.next();
         let attempts = u32::from(slot.attempts) + 1;
-        slot.set_back(|by| {
+        slot.change_setbacks(|by| {
             by.attempts += 1;
             by.not_before = now.after_ms(stage.backoff_after(attempts, jitter));
         });
-        self.event(
+        self.record_event(
             sequence,
             EventKind::Retried,
             stage.name.clone(),
             reason.clone(),
         );
-        self.again_or_fail(
+        self.reassign_or_fail(
             assigned,
-            self.rules.exhausted(attempts, stage.max_attempts),
+            self.rules.is_exhausted(attempts, stage.max_attempts),
             FailCause::Attempts,
             reason,
         );
@@ -323,16 +331,21 @@ impl InterfaceContext<'_> {
     ///
     /// The loss of a probe counts too. Otherwise a message that crashes every worker could keep its stage suspended
     /// forever.
-    fn lose(&mut self, assigned: Assigned, reason: String, timed_out: bool) -> Result<(), Refusal> {
+    fn count_loss(
+        &mut self,
+        assigned: AssignmentRef,
+        reason: String,
+        timed_out: bool,
+    ) -> Result<(), Refusal> {
         let config = Arc::clone(&self.interface.config);
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
         let Some(stage) = config.stage(slot.stage) else {
-            self.broken(IN_A_STAGE);
+            self.mark_broken(IN_A_STAGE);
             return Ok(());
         };
         slot.turn = slot.turn.next();
-        slot.set_back(|by| by.losses += 1);
+        slot.change_setbacks(|by| by.losses += 1);
         let losses = u32::from(slot.losses);
         let kind = if timed_out {
             slot.details_mut().timeouts += 1;
@@ -340,10 +353,10 @@ impl InterfaceContext<'_> {
         } else {
             EventKind::Lost
         };
-        self.event(sequence, kind, stage.name.clone(), reason.clone());
-        self.again_or_fail(
+        self.record_event(sequence, kind, stage.name.clone(), reason.clone());
+        self.reassign_or_fail(
             assigned,
-            self.rules.exhausted(losses, stage.max_losses),
+            self.rules.is_exhausted(losses, stage.max_losses),
             FailCause::Losses,
             reason,
         );
@@ -352,9 +365,9 @@ impl InterfaceContext<'_> {
 
     /// Ends the current assignment and lets the message be assigned again, without counting an attempt or a loss. The
     /// reason is still written to the message's history.
-    pub(super) fn excuse(
+    pub(super) fn reassign_without_counting(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         kind: EventKind,
         reason: String,
     ) -> Result<(), Refusal> {
@@ -362,15 +375,15 @@ impl InterfaceContext<'_> {
         slot.turn = slot.turn.next();
         let sequence = assigned.sequence;
         let stage = self.stage_name(assigned.stage);
-        self.event(sequence, kind, stage, reason);
+        self.record_event(sequence, kind, stage, reason);
         self.interface.touch_slot(sequence);
-        self.work(sequence);
+        self.emit_work(sequence);
         Ok(())
     }
 
-    fn again_or_fail(
+    fn reassign_or_fail(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         exhausted: bool,
         cause: FailCause,
         reason: String,
@@ -378,14 +391,14 @@ impl InterfaceContext<'_> {
         let sequence = assigned.sequence;
         if exhausted {
             self.count_failure_in_stage(assigned, cause, &reason);
-            self.fail(sequence, Failure { cause, reason })
+            self.fail_message(sequence, MessageFailure { cause, reason })
         } else {
             self.interface.touch_slot(sequence);
-            self.work(sequence);
+            self.emit_work(sequence);
         }
     }
 
-    fn reject(&mut self, assigned: Assigned, reason: String) -> Result<(), Refusal> {
+    fn reject(&mut self, assigned: AssignmentRef, reason: String) -> Result<(), Refusal> {
         let is_final = self.is_final_in_stage(assigned);
         if !is_final && self.excuse_report(assigned, &reason, None)? {
             return Ok(());
@@ -393,9 +406,9 @@ impl InterfaceContext<'_> {
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        slot.set_back(|by| by.attempts += 1);
+        slot.change_setbacks(|by| by.attempts += 1);
         let stage = slot.stage;
-        self.event(
+        self.record_event(
             sequence,
             EventKind::Rejected,
             self.stage_name(stage),
@@ -406,9 +419,9 @@ impl InterfaceContext<'_> {
             return Ok(());
         }
         self.count_failure_in_stage(assigned, FailCause::Rejected, &reason);
-        self.fail(
+        self.fail_message(
             sequence,
-            Failure {
+            MessageFailure {
                 cause: FailCause::Rejected,
                 reason,
             },
@@ -416,13 +429,13 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
-    fn filter(&mut self, assigned: Assigned, reason: String) -> Result<(), Refusal> {
+    fn filter(&mut self, assigned: AssignmentRef, reason: String) -> Result<(), Refusal> {
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
         slot.status = Status::Filtered;
         let stage = slot.stage;
-        self.event(
+        self.record_event(
             sequence,
             EventKind::Filtered,
             self.stage_name(stage),

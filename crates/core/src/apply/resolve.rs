@@ -7,12 +7,14 @@
 //! For example, the failed message 7 is held in turn 2. An operator retries 7 just as the leader proposes `TimeUp`, and
 //! both name turn 2. If the retry comes first in the log, the turn is raised, and `TimeUp` is refused as stale.
 
-use super::answer::RejectedBy;
+use super::answer::RejectionTrigger;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, Edit, Resolve};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageKey, Sequence, Turn};
-use crate::interface::{DeadLetter, EditStart, FailCause, GivenUp, Refused, Slot, Status, Wait};
-use crate::invariants::UNFINISHED;
+use crate::interface::{
+    DeadLetter, EditStart, FailCause, GiveUpCause, HeadRefusal, ReleaseWait, Slot, Status,
+};
+use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -24,7 +26,7 @@ impl CommandContext<'_> {
         let watermark = context.interface.watermark;
         let turn = match command.destination {
             None => context.resolve_failed(command.sequence, command.turn, command.decision)?,
-            Some(number) => context.resolve_refused(number, command)?,
+            Some(number) => context.resolve_destination_head(number, command)?,
         };
         let released = context.interface.watermark.0 - watermark.0;
         Ok(Reply::Resolved { turn, released })
@@ -65,14 +67,14 @@ impl InterfaceContext<'_> {
             Decision::Edit(edit) => {
                 self.idle_dead_letter(at)?;
                 let terms = self.edit_dead_letter(at, edit, None)?;
-                self.index(sequence, terms);
+                self.index_message(sequence, terms);
                 self.redrive_in_place(at);
             }
             Decision::BypassBreaker => self.bypass_in_stage(sequence)?,
-            Decision::Skip => self.give_up(sequence, GivenUp::ByOperator),
+            Decision::Skip => self.give_up(sequence, GiveUpCause::ByOperator),
             Decision::TimeUp => {
                 self.check_time_is_up(sequence)?;
-                self.give_up(sequence, GivenUp::ByTime);
+                self.give_up(sequence, GiveUpCause::ByTime);
             }
         }
         let slot = self.interface.slot(sequence);
@@ -88,16 +90,16 @@ impl InterfaceContext<'_> {
     ) -> Result<(Turn, Status), Refusal> {
         self.check_unreleased(sequence)?;
         let Some(slot) = self.interface.slot(sequence) else {
-            self.broken(UNFINISHED);
+            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             return Err(Refusal::NotFailed(sequence));
         };
-        if slot.given_up() == Some(GivenUp::Rejected) {
+        if slot.given_up() == Some(GiveUpCause::Rejected) {
             return Err(Refusal::FinallyRejected(sequence));
         }
         let current = slot.turn;
         let status = slot.status;
         let given = given.unwrap_or(current);
-        if self.rules.decides(current, given) {
+        if self.rules.accepts_decision(current, given) {
             Ok((current, status))
         } else {
             Err(Refusal::StaleDecision { given, current })
@@ -121,8 +123,7 @@ impl InterfaceContext<'_> {
         let slot = interface.slot(sequence);
         let waits = slot.and_then(|slot| interface.wait_of(slot));
         let time_ms = interface.time_ms(self.clock.cluster_time);
-        let is_up =
-            matches!(waits, Some(Wait::Until(until_ms)) if self.rules.is_over(until_ms, time_ms));
+        let is_up = matches!(waits, Some(ReleaseWait::Until(until_ms)) if self.rules.has_hold_expired(until_ms, time_ms));
         if is_up && sequence == interface.watermark.next() {
             Ok(())
         } else {
@@ -131,16 +132,18 @@ impl InterfaceContext<'_> {
     }
 
     /// Gives up on a failed message, so that it is released as a skip marker once all earlier messages are released.
-    fn give_up(&mut self, sequence: Sequence, by: GivenUp) {
+    fn give_up(&mut self, sequence: Sequence, by: GiveUpCause) {
         self.mark_given_up(sequence, by);
         match by {
-            GivenUp::ByOperator | GivenUp::Discarded => self.decided_by_an_operator(sequence),
-            GivenUp::ByTime | GivenUp::Rejected => self.release(),
+            GiveUpCause::ByOperator | GiveUpCause::Discarded => {
+                self.release_after_decision(sequence)
+            }
+            GiveUpCause::ByTime | GiveUpCause::Rejected => self.release(),
         }
     }
 
-    pub(super) fn mark_given_up(&mut self, sequence: Sequence, by: GivenUp) {
-        if by == GivenUp::ByOperator {
+    pub(super) fn mark_given_up(&mut self, sequence: Sequence, by: GiveUpCause) {
+        if by == GiveUpCause::ByOperator {
             self.breakers
                 .forget_failure((self.interface.id, DeadLetterKey::of(sequence)));
         }
@@ -149,11 +152,11 @@ impl InterfaceContext<'_> {
             slot.details_mut().given_up = Some(by);
         }
         let reason = match by {
-            GivenUp::ByOperator | GivenUp::Discarded => "by a person",
-            GivenUp::ByTime => "its time was up",
-            GivenUp::Rejected => "the rejection is final",
+            GiveUpCause::ByOperator | GiveUpCause::Discarded => "by a person",
+            GiveUpCause::ByTime => "its time was up",
+            GiveUpCause::Rejected => "the rejection is final",
         };
-        self.event(
+        self.record_event(
             sequence,
             EventKind::GivenUp,
             String::new(),
@@ -167,7 +170,7 @@ impl InterfaceContext<'_> {
     ///
     /// A decision about a later message does not end the head's hold, but may have brought the dead letters below their
     /// cap.
-    pub(super) fn decided_by_an_operator(&mut self, sequence: Sequence) {
+    pub(super) fn release_after_decision(&mut self, sequence: Sequence) {
         if sequence == self.interface.watermark.next() {
             self.interface.failures_in_a_row = 0;
         }
@@ -215,11 +218,11 @@ impl InterfaceContext<'_> {
                     .map(IndexKey::key),
             );
         }
-        let bytes = &mut self.interface.rare.dead_letter_bytes;
+        let bytes = &mut self.interface.extras.dead_letter_bytes;
         *bytes = *bytes - u64::from(dead_letter.payload_bytes) + u64::from(contents.payload_bytes);
         dead_letter.set_contents(contents);
         self.put_dead_letter(at, dead_letter);
-        self.event(at.sequence, EventKind::Edited, place, reason);
+        self.record_event(at.sequence, EventKind::Edited, place, reason);
         Ok(terms)
     }
 
@@ -252,7 +255,7 @@ impl InterfaceContext<'_> {
 
     /// Applies a decision about a destination's head, the first unacknowledged message. Returns the destination's turn
     /// afterward.
-    fn resolve_refused(
+    fn resolve_destination_head(
         &mut self,
         number: DestinationNumber,
         command: Resolve,
@@ -276,7 +279,7 @@ impl InterfaceContext<'_> {
                 self.skip_head(number, cause, command.is_in_flight)?;
             }
             Decision::TimeUp => {
-                let refused = refused.filter(|refused| self.is_over(number, *refused));
+                let refused = refused.filter(|refused| self.has_hold_expired(number, *refused));
                 let refused = refused.ok_or(Refusal::StillHeld(sequence))?;
                 let reason = self.destination(number).reason.clone();
                 self.reject_delivery(
@@ -284,7 +287,7 @@ impl InterfaceContext<'_> {
                     sequence,
                     (refused.cause, reason),
                     attempts,
-                    RejectedBy::Time,
+                    RejectionTrigger::HoldExpiry,
                 )?;
             }
         }
@@ -292,10 +295,10 @@ impl InterfaceContext<'_> {
     }
 
     /// Returns true if the timed failure hold that `refused` started on this destination has expired.
-    fn is_over(&self, number: DestinationNumber, refused: Refused) -> bool {
+    fn has_hold_expired(&self, number: DestinationNumber, refused: HeadRefusal) -> bool {
         let until_ms = self.interface.held_until_ms(number, refused);
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
-        until_ms.is_some_and(|until_ms| self.rules.is_over(until_ms, time_ms))
+        until_ms.is_some_and(|until_ms| self.rules.has_hold_expired(until_ms, time_ms))
     }
 
     /// Replaces the contents of a destination's head with an edit that only this destination receives.
@@ -308,12 +311,12 @@ impl InterfaceContext<'_> {
         let origin = self.interface.slot(sequence).map(Slot::origin);
         let terms = self.terms_of_edit(&edit);
         let contents = self.store_edit(sequence, origin.unwrap_or(sequence), edit)?;
-        self.index(sequence, terms);
-        let edited = self.rules.gets_edit(number);
+        self.index_message(sequence, terms);
+        let edited = self.rules.destination_of_edit(number);
         self.destination(edited)
             .change_details(|details| details.edited = Some(contents));
         let place = self.interface.destination_name(number).to_owned();
-        self.event(sequence, EventKind::Edited, place, String::new());
+        self.record_event(sequence, EventKind::Edited, place, String::new());
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use crate::effect::Effect;
 use crate::hours::retention_hour_ms;
 use crate::ids::{ClusterTime, Incarnation, InterfaceId, ProducerSession, Sequence};
 use crate::incarnation::RestorePoint;
-use crate::interface::{Branch, Interface, Restored, destination_number};
+use crate::interface::{BranchPoint, Interface, RestoreState, destination_number};
 use crate::level::FeatureLevel;
 use crate::limits::{RESEND_HOURS, RESTORES_MAX, SESSIONS_MAX};
 use crate::mutation::{Key, Mutation, Row};
@@ -49,9 +49,10 @@ impl CommandContext<'_> {
             let mut context = self.any_interface(*id)?;
             if command.forked.contains(&current) {
                 let before_fork = SharedInterface::before_fork(context.interface);
-                context.branch(given, Some(&before_fork));
+                context.begin_incarnation(given, Some(&before_fork));
             } else {
-                context.branch(given, shared.and_then(|shared| shared.interfaces.get(id)));
+                context
+                    .begin_incarnation(given, shared.and_then(|shared| shared.interfaces.get(id)));
             }
             for incarnation in &command.forked {
                 context.mark_forked(*incarnation);
@@ -103,7 +104,7 @@ impl CommandContext<'_> {
             if self
                 .state
                 .interface(*id)
-                .is_some_and(|interface| command.changes(interface))
+                .is_some_and(|interface| command.affects(interface))
             {
                 self.any_interface(*id)?.end_holds(command);
                 interfaces += 1;
@@ -116,14 +117,14 @@ impl CommandContext<'_> {
 impl ReleaseInterfaces {
     /// Returns true if `interface` has a restore hold of a kind that this command ends.
     #[must_use]
-    pub fn changes(&self, interface: &Interface) -> bool {
+    pub fn affects(&self, interface: &Interface) -> bool {
         self.ingest && interface.is_ingest_held() || self.delivery && interface.is_delivery_held()
     }
 
     /// Builds the single audit row that covers all interfaces released by this command.
     pub(super) fn audit_row(&self, state: &State) -> AuditRow {
         let interfaces = self.interfaces.iter().filter_map(|id| state.interface(*id));
-        let changed = interfaces.filter(|interface| self.changes(interface));
+        let changed = interfaces.filter(|interface| self.affects(interface));
         let mut names: Vec<&str> = changed.map(|interface| &*interface.name).collect();
         names.sort_unstable();
         names.dedup();
@@ -156,10 +157,14 @@ impl InterfaceContext<'_> {
     ///
     /// `before_tail`, if given, is the interface's last state known to be shared with the old history, and limits the
     /// branch point.
-    fn branch(&mut self, incarnation: Incarnation, before_tail: Option<&SharedInterface>) {
+    fn begin_incarnation(
+        &mut self,
+        incarnation: Incarnation,
+        before_tail: Option<&SharedInterface>,
+    ) {
         let interface = &mut *self.interface;
         let now = self.clock.cluster_time;
-        let mut branch = Branch {
+        let mut branch = BranchPoint {
             incarnation: std::mem::replace(&mut interface.incarnation, incarnation),
             watermark: interface.watermark,
             last_sequence: interface.last_sequence,
@@ -225,7 +230,7 @@ impl InterfaceContext<'_> {
             (*edits > before).then_some((*origin, before + 1))
         });
         for (origin, first) in edited.collect::<Vec<_>>() {
-            let later = self.interface.rare.later_edits.entry(origin).or_default();
+            let later = self.interface.extras.later_edits.entry(origin).or_default();
             later.retain(|(edit, _)| *edit < first);
             later.push((first, incarnation));
             let row = Row::LaterEdits(later.clone());
@@ -236,7 +241,7 @@ impl InterfaceContext<'_> {
     /// Gives a new interface the restore holds of its template. The restore may have lost an interface of the same
     /// name, whose sender has to resend before anything new is accepted or delivered. The new interface has no earlier
     /// incarnation, so it gets no branch point.
-    pub(super) fn copy_restore_holds(&mut self, template: &Restored) {
+    pub(super) fn copy_restore_holds(&mut self, template: &RestoreState) {
         let now = self.clock.cluster_time;
         self.change_holds(|restored| {
             restored.delivery_held = template.delivery_held;
@@ -260,7 +265,7 @@ impl InterfaceContext<'_> {
 
     /// Applies `change` to the interface's restore holds, and updates what depends on them: the cluster's totals, the
     /// silence alarm and the interface's clock.
-    fn change_holds(&mut self, change: impl FnOnce(&mut Restored)) {
+    fn change_holds(&mut self, change: impl FnOnce(&mut RestoreState)) {
         self.totals.held.remove(self.interface);
         let was_expecting = self.interface.expects_messages();
         self.change_restored(change);
@@ -268,10 +273,10 @@ impl InterfaceContext<'_> {
         self.totals.held.add(self.interface);
         self.set_paused(self.interface.config.paused);
         let interface = self.interface.id;
-        self.effect(Effect::Interface { interface });
+        self.emit_effect(Effect::Interface { interface });
     }
 
-    fn change_restored(&mut self, change: impl FnOnce(&mut Restored)) {
+    fn change_restored(&mut self, change: impl FnOnce(&mut RestoreState)) {
         let restored = self.interface.restored.get_or_insert_default();
         change(restored);
         let row = Row::Restored(restored.clone());
@@ -298,7 +303,7 @@ impl InterfaceContext<'_> {
         }
         if received >= sequence {
             self.change_restored(
-                |Restored {
+                |RestoreState {
                      received_before, ..
                  }| {
                     received_before.retain(|(other, _)| *other != session);

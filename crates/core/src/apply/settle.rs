@@ -41,7 +41,7 @@ impl CommandContext<'_> {
         for sequence in context.close_rejections(number, all, &named) {
             if context.interface.has_history(sequence) {
                 let place = context.interface.destination_name(number).to_owned();
-                context.event(sequence, EventKind::Dismissed, place, String::new());
+                context.record_event(sequence, EventKind::Dismissed, place, String::new());
             }
         }
         let left = context
@@ -131,7 +131,7 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         let head = destination.checkpoint.next();
         let before = destination.head_attempts();
-        let plain = Settlement::at_once(number, by, self.clock.wall_time);
+        let plain = Settlement::without_failures(number, by, self.clock.wall_time);
         let is_sent_again =
             !reply.is_some_and(|reply| reply.is_late && through == head && before.sent > 0);
         let sent = before.sent.saturating_add(is_sent_again.into());
@@ -192,7 +192,7 @@ impl InterfaceContext<'_> {
         let mut left = Vec::new();
         for (last, by, at) in earlier.iter().copied().chain(newest) {
             while next <= last.min(through) {
-                self.settle(next, Settlement::at_once(number, by, at));
+                self.settle(next, Settlement::without_failures(number, by, at));
                 next = next.next();
             }
             left.extend((last > through).then_some((last, by, at)));
@@ -235,7 +235,7 @@ impl InterfaceContext<'_> {
     ///
     /// The settlement is updated only while the message is unfinished. A finished message's stored `Record` cannot be
     /// changed, so queries combine that record with the message's events.
-    pub(super) fn reply_came_late(
+    pub(super) fn record_late_reply(
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
@@ -258,7 +258,7 @@ impl InterfaceContext<'_> {
         let Some(reason) = rejection else {
             return;
         };
-        self.index(sequence, vec![IndexKey::REJECTED]);
+        self.index_message(sequence, vec![IndexKey::REJECTED]);
         let at = self.clock.wall_time;
         self.change_replies(number, |replies| {
             let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
@@ -327,7 +327,7 @@ impl InterfaceContext<'_> {
             .or_else(|| interface.kept_bodies.origin_of(sequence))
             .unwrap_or(sequence);
         let stored = interface.has_body(BodyId::of(origin)).then_some(origin);
-        interface.rare.rejected_messages.insert(sequence, stored);
+        interface.extras.rejected_messages.insert(sequence, stored);
         self.put(
             Key::RejectedMessage(self.interface.id, sequence),
             Row::RejectedMessage(stored),
@@ -348,7 +348,7 @@ impl InterfaceContext<'_> {
         }
         for sequence in sequences {
             self.delete(Key::RejectedMessage(self.interface.id, sequence));
-            if let Some(origin) = self.interface.rare.rejected_messages.remove(sequence) {
+            if let Some(origin) = self.interface.extras.rejected_messages.remove(sequence) {
                 self.forget_unused_body(origin);
             }
             self.forget_unused_history(sequence);

@@ -11,13 +11,13 @@
 //! 3. After the pause, `ProbeStage` makes 7 the probe, in turn 3.
 //! 4. If the report for turn 3 is `unavailable`, the pause doubles to 2 s. Any other outcome resumes the stage.
 
-use super::dead_letter::Failure;
-use super::report::Assigned;
+use super::dead_letter::MessageFailure;
+use super::report::AssignmentRef;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{ExpireDeadline, ProbeStage, ReportSource};
 use crate::effect::Effect;
 use crate::ids::{Sequence, StageNumber, Turn};
-use crate::interface::{FailCause, GivenUp, Outage, Slot, SuspectMessage};
+use crate::interface::{FailCause, GiveUpCause, Outage, Slot, SuspectMessage};
 use crate::level::FeatureLevel;
 use crate::limits::PAUSE_MS_DEFAULT;
 use crate::mutation::EventKind;
@@ -35,14 +35,14 @@ impl CommandContext<'_> {
         let now = context.clock.cluster_time;
         let slot = context.interface.slot(sequence);
         let Some(turn) = slot
-            .filter(|slot| rules.in_stage(slot, stage))
+            .filter(|slot| rules.is_in_stage(slot, stage))
             .map(|s| s.turn)
         else {
             let given = Turn::default();
             let stage = stage.0;
             return Err(Refusal::Stale { given, stage });
         };
-        let state = context.interface.rare.stages.get_mut(&stage);
+        let state = context.interface.extras.stages.get_mut(&stage);
         let state = state.filter(|state| state.generation == command.generation);
         let outage = state.and_then(|state| state.outage.as_mut());
         let may_try = |outage: &&mut Outage| outage.probe.is_none() && outage.until <= now;
@@ -58,7 +58,7 @@ impl CommandContext<'_> {
             slot.turn = turn.next();
         }
         context.interface.touch_slot(sequence);
-        context.work(sequence);
+        context.emit_work(sequence);
         Ok(Reply::Done)
     }
 
@@ -69,7 +69,7 @@ impl CommandContext<'_> {
         let time_ms = context
             .interface
             .stage_time_ms(stage, context.clock.cluster_time);
-        let assigned = Assigned {
+        let assigned = AssignmentRef {
             sequence,
             stage,
             turn: command.turn,
@@ -79,7 +79,7 @@ impl CommandContext<'_> {
         let slot = context.pending_mut(assigned, |slot| {
             let details = slot.details.as_deref();
             let deadline_ms = details.and_then(|details| details.deadline_ms);
-            rules.is_current(slot.turn, command.turn)
+            rules.is_current_turn(slot.turn, command.turn)
                 && deadline_ms.is_some_and(|deadline_ms| deadline_ms <= time_ms)
         })?;
         slot.turn = slot.turn.next();
@@ -97,7 +97,7 @@ impl InterfaceContext<'_> {
     /// would add up to a failure.
     pub(super) fn defer(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         after_ms: u64,
         state: &Bytes,
     ) -> Result<(), Refusal> {
@@ -107,7 +107,9 @@ impl InterfaceContext<'_> {
         let deadline_ms = stage.map_or(u64::MAX, |stage| stage.deadline_ms);
         if after_ms > deadline_ms {
             let rules = self.rules;
-            self.pending_mut(assigned, |slot| rules.is_current(slot.turn, assigned.turn))?;
+            self.pending_mut(assigned, |slot| {
+                rules.is_current_turn(slot.turn, assigned.turn)
+            })?;
             return Err(Refusal::DeferredTooLong {
                 after_ms,
                 deadline_ms,
@@ -116,7 +118,7 @@ impl InterfaceContext<'_> {
         let resets_attempts = self.level >= FeatureLevel::DEFER_RESETS_ATTEMPTS;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        slot.set_back(|by| {
+        slot.change_setbacks(|by| {
             by.not_before = now.after_ms(after_ms);
             if resets_attempts {
                 by.attempts = 0;
@@ -130,14 +132,14 @@ impl InterfaceContext<'_> {
         if is_first {
             let place = self.stage_name(assigned.stage);
             let reason = format!("for {after_ms} ms");
-            self.event(assigned.sequence, EventKind::Deferred, place, reason);
+            self.record_event(assigned.sequence, EventKind::Deferred, place, reason);
         }
         if end_ms <= time_ms {
             self.fail_at_deadline(assigned.sequence);
             return Ok(());
         }
         self.interface.touch_slot(assigned.sequence);
-        self.work(assigned.sequence);
+        self.emit_work(assigned.sequence);
         Ok(())
     }
 
@@ -154,13 +156,13 @@ impl InterfaceContext<'_> {
         };
         if let Some(slot) = self.interface.slot_mut(sequence) {
             slot.end_wait(now);
-            slot.set_back(|by| by.not_before = by.not_before.min(now));
+            slot.change_setbacks(|by| by.not_before = by.not_before.min(now));
         }
         self.end_pause(stage);
         let reason = "an operator ended its delay".to_owned();
-        self.event(sequence, EventKind::Retried, self.stage_name(stage), reason);
+        self.record_event(sequence, EventKind::Retried, self.stage_name(stage), reason);
         self.interface.touch_slot(sequence);
-        self.work(sequence);
+        self.emit_work(sequence);
         true
     }
 
@@ -170,12 +172,12 @@ impl InterfaceContext<'_> {
         let deferrals = details.map_or(0, |details| details.deferrals);
         let stage = slot.map_or_else(String::new, |slot| self.stage_name(slot.stage));
         let reason = format!("deferred {deferrals} times; the stage's deadline has passed");
-        self.event(sequence, EventKind::Expired, stage, reason.clone());
-        let failure = Failure {
+        self.record_event(sequence, EventKind::Expired, stage, reason.clone());
+        let failure = MessageFailure {
             cause: FailCause::Deadline,
             reason,
         };
-        self.fail(sequence, failure);
+        self.fail_message(sequence, failure);
     }
 
     /// Applies a report of `unavailable`. The message stays pending in its stage, and no attempt is counted.
@@ -183,9 +185,9 @@ impl InterfaceContext<'_> {
     /// The probe's report lengthens the pause. Any other report suspends a running stage, but only if the stage's
     /// `generation` has not changed since the assignment. A late report therefore cannot restart an outage that is
     /// over.
-    pub(super) fn unavailable(
+    pub(super) fn report_unavailable(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         after_ms: u64,
         generation: u32,
         reason: String,
@@ -204,12 +206,12 @@ impl InterfaceContext<'_> {
         let state = self.interface.stages.get(&stage);
         let current = state.map_or(0, |state| state.generation);
         let is_open = state.is_none_or(|state| state.outage.is_none());
-        if self.report_probe(assigned, false) {
+        if self.take_probe(assigned, false) {
             self.lengthen_pause(stage, after_ms, Some(reason));
             self.await_dependency_in_stage(assigned, after_ms);
         } else if is_open && rules.is_current_outage(current, generation) {
             let place = self.stage_name(stage);
-            self.event(
+            self.record_event(
                 assigned.sequence,
                 EventKind::Unavailable,
                 place,
@@ -219,7 +221,7 @@ impl InterfaceContext<'_> {
             self.await_dependency_in_stage(assigned, after_ms);
         }
         self.interface.touch_slot(assigned.sequence);
-        self.work(assigned.sequence);
+        self.emit_work(assigned.sequence);
         Ok(())
     }
 
@@ -235,11 +237,11 @@ impl InterfaceContext<'_> {
     /// 4. Message 9, which was never tried before, is reported `unavailable` as the probe. That points to a real
     ///    outage, so `reason` is cleared. `reason` can be set again only after another message's probe has resumed the
     ///    stage.
-    fn note_suspect(&mut self, assigned: Assigned, is_first_try: bool, reason: &str) {
-        let Assigned {
+    fn note_suspect(&mut self, assigned: AssignmentRef, is_first_try: bool, reason: &str) {
+        let AssignmentRef {
             sequence, stage, ..
         } = assigned;
-        let outages = self.interface.outages_over(stage);
+        let outages = self.interface.ended_outages(stage);
         let suspect = match self.interface.suspect_message(stage) {
             Some(suspect) if suspect.sequence == sequence => {
                 let others_pass = outages > suspect.outages
@@ -269,7 +271,12 @@ impl InterfaceContext<'_> {
                 reason: None,
             },
         };
-        self.interface.rare.stages.entry(stage).or_default().suspect = Some(suspect);
+        self.interface
+            .extras
+            .stages
+            .entry(stage)
+            .or_default()
+            .suspect = Some(suspect);
         self.stage_changed(stage);
     }
 
@@ -280,12 +287,12 @@ impl InterfaceContext<'_> {
     }
 
     /// Clears the stage's suspect if it is the assigned message, which has now had an outcome other than `unavailable`.
-    pub(super) fn clear_suspect(&mut self, assigned: Assigned) {
+    pub(super) fn clear_suspect(&mut self, assigned: AssignmentRef) {
         let state = self.interface.stages.get(&assigned.stage);
         let suspect = state.and_then(|state| state.suspect.as_ref());
         if suspect.is_some_and(|suspect| suspect.sequence == assigned.sequence) {
             self.interface
-                .rare
+                .extras
                 .stages
                 .entry(assigned.stage)
                 .or_default()
@@ -301,7 +308,7 @@ impl InterfaceContext<'_> {
         let Some(slot) = self.interface.slot(sequence) else {
             return false;
         };
-        let assigned = Assigned {
+        let assigned = AssignmentRef {
             sequence,
             stage: slot.stage,
             turn: slot.turn,
@@ -325,13 +332,13 @@ impl InterfaceContext<'_> {
                 slot.turn = slot.turn.next();
             }
         } else {
-            self.mark_given_up(sequence, GivenUp::ByOperator);
+            self.mark_given_up(sequence, GiveUpCause::ByOperator);
         }
-        let failure = Failure {
+        let failure = MessageFailure {
             cause: FailCause::Rejected,
             reason: "an operator skipped it after it was reported unavailable".to_owned(),
         };
-        self.fail(sequence, failure);
+        self.fail_message(sequence, failure);
         true
     }
 
@@ -339,7 +346,7 @@ impl InterfaceContext<'_> {
     /// suspended.
     fn end_pause(&mut self, stage: StageNumber) {
         if self.interface.outage(stage).is_some() {
-            let state = self.interface.rare.stages.get_mut(&stage);
+            let state = self.interface.extras.stages.get_mut(&stage);
             if let Some(state) = state
                 && let Some(outage) = &mut state.outage
             {
@@ -356,7 +363,7 @@ impl InterfaceContext<'_> {
         let pause_ms = self.pause_ms(stage, after_ms);
         let since = self.clock.wall_time;
         let rules = self.rules;
-        let state = self.interface.rare.stages.entry(stage).or_default();
+        let state = self.interface.extras.stages.entry(stage).or_default();
         state.generation += 1;
         if rules.stops_deadlines() {
             state.clock.stop(time_ms);
@@ -385,8 +392,8 @@ impl InterfaceContext<'_> {
 
     /// Clears the stage's probe if it is this message, without resuming the stage or lengthening the pause. The leader
     /// then chooses a new probe. Callers use this when an assignment ends in a way that says nothing about the outage.
-    pub(super) fn end_probe(&mut self, assigned: Assigned) {
-        self.report_probe(assigned, false);
+    pub(super) fn end_probe(&mut self, assigned: AssignmentRef) {
+        self.take_probe(assigned, false);
     }
 
     /// Clears the stage's probe if it is the assigned message. Returns true if `assigned` also has the probe's turn,
@@ -394,12 +401,12 @@ impl InterfaceContext<'_> {
     ///
     /// `resumes` says whether the caller would then resume the stage. Only the deliberately faulty rules that tests
     /// inject use that flag.
-    fn report_probe(&mut self, assigned: Assigned, resumes: bool) -> bool {
+    fn take_probe(&mut self, assigned: AssignmentRef, resumes: bool) -> bool {
         if self.interface.outage(assigned.stage).is_none() {
             return false;
         }
         let rules = self.rules;
-        let state = self.interface.rare.stages.get_mut(&assigned.stage);
+        let state = self.interface.extras.stages.get_mut(&assigned.stage);
         let Some(outage) = state.and_then(|state| state.outage.as_mut()) else {
             return false;
         };
@@ -408,16 +415,16 @@ impl InterfaceContext<'_> {
         if turn.is_some() {
             self.stage_changed(assigned.stage);
         }
-        rules.ends_pause(turn, assigned.turn, resumes)
+        rules.is_probe_result(turn, assigned.turn, resumes)
     }
 
     /// Resumes a suspended stage if `assigned`, whose report has been accepted, is the stage's probe.
-    pub(super) fn probe_succeeded(&mut self, assigned: Assigned) {
-        if !self.report_probe(assigned, true) {
+    pub(super) fn resume_if_probe(&mut self, assigned: AssignmentRef) {
+        if !self.take_probe(assigned, true) {
             return;
         }
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
-        if let Some(state) = self.interface.rare.stages.get_mut(&assigned.stage) {
+        if let Some(state) = self.interface.extras.stages.get_mut(&assigned.stage) {
             state.outage = None;
             state.generation += 1;
             state.outages = state.outages.saturating_add(1);
@@ -426,8 +433,8 @@ impl InterfaceContext<'_> {
     }
 
     /// Doubles the pause of a suspended stage if the lost assignment is the stage's probe.
-    pub(super) fn probe_failed(&mut self, assigned: Assigned) {
-        if self.report_probe(assigned, false) {
+    pub(super) fn back_off_if_probe(&mut self, assigned: AssignmentRef) {
+        if self.take_probe(assigned, false) {
             self.lengthen_pause(assigned.stage, 0, None);
         }
     }
@@ -439,7 +446,7 @@ impl InterfaceContext<'_> {
             .outage(stage)
             .map_or(0, |outage| outage.pause_ms);
         let pause_ms = self.pause_ms(stage, after_ms.max(last_ms.saturating_mul(2)));
-        if let Some(state) = self.interface.rare.stages.get_mut(&stage) {
+        if let Some(state) = self.interface.extras.stages.get_mut(&stage) {
             state.generation += 1;
             if let Some(outage) = &mut state.outage {
                 outage.until = now.after_ms(pause_ms);
@@ -453,6 +460,6 @@ impl InterfaceContext<'_> {
     pub(super) fn stage_changed(&mut self, stage: StageNumber) {
         self.interface.touch_stage(stage);
         let interface = self.interface.id;
-        self.effect(Effect::Stage { interface, stage });
+        self.emit_effect(Effect::Stage { interface, stage });
     }
 }

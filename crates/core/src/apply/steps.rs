@@ -20,14 +20,14 @@ use crate::rules::Rules;
 
 /// The budget of work that the current command has left. One step is one unit of work on one message, such as releasing
 /// or finishing it.
-pub(super) struct Steps {
+pub(super) struct StepBudget {
     /// The steps left in the budget that all commands of the log entry share. Used only after `own`, the current
     /// command's allowance, has run out.
     shared: u64,
     own: u64,
 }
 
-impl Steps {
+impl StepBudget {
     pub(super) fn of_entry(rules: &dyn Rules) -> Self {
         Self {
             shared: rules.steps_per_entry(),
@@ -54,14 +54,14 @@ impl CommandContext<'_> {
         if !context.interface.has_work_left {
             return Ok(Reply::Done);
         }
-        context.interface.rare.has_work_left = false;
+        context.interface.extras.has_work_left = false;
         for number in (0..context.interface.destinations.len()).map(destination_number) {
             let checkpoint = context.destination(number).checkpoint;
             context.report_outcomes(number, checkpoint, None);
             context.pass_over(number);
             context.destination_changed(number);
         }
-        context.finish();
+        context.finish_messages();
         context.release();
         context.forget_unkept_bodies();
         context.head_changed();
@@ -80,16 +80,16 @@ impl InterfaceContext<'_> {
         steps.own -= own;
         steps.shared -= shared;
         if own + shared < wanted {
-            self.leave_work();
+            self.request_continue();
         }
         own + shared
     }
 
     /// Marks the interface as having unfinished work, so that the leader proposes a [`Continue`].
     #[cold]
-    pub(super) fn leave_work(&mut self) {
+    pub(super) fn request_continue(&mut self) {
         if !self.interface.has_work_left {
-            self.interface.rare.has_work_left = true;
+            self.interface.extras.has_work_left = true;
             self.head_changed();
         }
     }

@@ -7,27 +7,31 @@ use super::InterfaceContext;
 use crate::command::{Edit, Header, Ingest};
 use crate::config::InterfaceConfig;
 use crate::ids::{DestinationSet, MessageId, MessageKey, Sequence};
-use crate::interface::{Unlisted, destination_number};
+use crate::interface::{ImpliedSettlement, destination_number};
 use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation, Record, Row};
 use crate::terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 
 /// Returns the length of one search index partition in hours, a sixteenth of the record retention. A query has to
 /// search every partition, so there must be few of them.
-fn hours_together(config: &InterfaceConfig) -> u32 {
+fn partition_hours(config: &InterfaceConfig) -> u32 {
     config.keep_record_hours.div_ceil(16).max(1)
 }
 
 impl InterfaceContext<'_> {
     /// Returns the search index keys for a message that is being ingested.
     pub(super) fn terms_of(&self, command: &Ingest) -> Vec<IndexKey> {
-        let mut terms = self.terms_set(command.key.as_ref(), &command.headers);
+        let mut terms = self.terms_of_key_and_headers(command.key.as_ref(), &command.headers);
         terms.extend(self.term_of_id(command.message_id));
         terms
     }
 
     /// Returns the search index keys for a message key and for those `headers` that the interface indexes.
-    pub(super) fn terms_set(&self, key: Option<&MessageKey>, headers: &[Header]) -> Vec<IndexKey> {
+    pub(super) fn terms_of_key_and_headers(
+        &self,
+        key: Option<&MessageKey>,
+        headers: &[Header],
+    ) -> Vec<IndexKey> {
         let indexed = &self.interface.config.indexed_headers;
         let mut terms: Vec<IndexKey> = key.into_iter().map(IndexKey::key).collect();
         if !indexed.is_empty() {
@@ -43,7 +47,7 @@ impl InterfaceContext<'_> {
     /// the edited contents.
     pub(super) fn terms_of_edit(&self, edit: &Edit) -> Vec<IndexKey> {
         if self.level >= FeatureLevel::EDIT_INDEX {
-            self.terms_set(None, &edit.headers)
+            self.terms_of_key_and_headers(None, &edit.headers)
         } else {
             Vec::new()
         }
@@ -84,21 +88,26 @@ impl InterfaceContext<'_> {
             .map(destination_number)
             .zip(&self.interface.destinations);
         let mut numbers = numbers.filter(|(_, destination)| destination.since < sequence);
-        if record.unlisted == Unlisted::Unknown
+        if record.unlisted == ImpliedSettlement::Unknown
             && numbers.any(|(number, _)| record.lacks_settlement(number))
         {
             // The receiver's reply is unknown. Index the message under both keys, so that a query by reply finds it and
             // can report the missing information.
             terms.extend([IndexKey::UNACKNOWLEDGED, IndexKey::REJECTED]);
         }
-        self.note_in_block(sequence, record, &mut terms);
-        self.index(sequence, terms);
+        self.track_block_absence(sequence, record, &mut terms);
+        self.index_message(sequence, terms);
     }
 
     /// Tracks which destinations have had no message routed or delivered to them in the current block of `INDEX_BLOCK`
     /// sequences. For the last message of a block, adds index keys for these absences to `terms`, so that queries can
     /// skip the block. Ordinary traffic therefore writes no keys.
-    fn note_in_block(&mut self, sequence: Sequence, record: &Record, terms: &mut Vec<IndexKey>) {
+    fn track_block_absence(
+        &mut self,
+        sequence: Sequence,
+        record: &Record,
+        terms: &mut Vec<IndexKey>,
+    ) {
         let block = &mut self.interface.block;
         let destinations = &self.interface.destinations;
         let numbers = || {
@@ -151,7 +160,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Writes search index rows, so that a query for any of `terms` finds the message `sequence`.
-    pub(super) fn index(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
+    pub(super) fn index_message(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
         // Feature level 1 (version 0.1.0) stored no index keys.
         if terms.is_empty() || self.level < FeatureLevel::STORED_SEARCH_TERMS {
             return;
@@ -162,8 +171,8 @@ impl InterfaceContext<'_> {
         // that sequence, so they can be deleted once those messages are forgotten.
         let next = interface.last_sequence.next();
         let now = self.clock.cluster_time;
-        let together = hours_together(&interface.config);
-        if interface.term_hours.finished_in(together, next, now) {
+        let together = partition_hours(&interface.config);
+        if interface.term_hours.record_in_span(together, next, now) {
             let row = Row::Hours(interface.term_hours.to_vec());
             self.put(Key::TermHours(id), row);
         }
@@ -179,12 +188,12 @@ impl InterfaceContext<'_> {
         let id = interface.id;
         let last = interface.last_sequence;
         let now = self.clock.cluster_time;
-        let together = hours_together(&interface.config);
+        let together = partition_hours(&interface.config);
         let hours = &mut interface.term_hours;
         let first = hours.first();
         // Close the last partition when its time is up, even if no message has been indexed since. Otherwise it could
         // not be deleted.
-        let ends = first == Some(hours.last()) && hours.finished_in(together, last.next(), now);
+        let ends = first == Some(hours.last()) && hours.record_in_span(together, last.next(), now);
         let end = hours.last() + 1;
         if !hours.forget(through, last) && !ends {
             return;

@@ -5,7 +5,7 @@
 
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, Sequence};
-use crate::interface::{DeadLetter, FailCause, GivenUp, Slot, Status, Wait};
+use crate::interface::{DeadLetter, FailCause, GiveUpCause, ReleaseWait, Slot, Status};
 use crate::level::FeatureLevel;
 use crate::limits::RECORD_HOURS_DEFAULT;
 use crate::mutation::{Key, Mutation, Row};
@@ -19,25 +19,32 @@ impl State {
     /// Events are kept for the longest record retention of any interface, and expire an hour at a time. The newest
     /// expired hour is kept, so that a watcher which has read all events of that hour can resume however long ago that
     /// was.
-    pub(super) fn put_watched(&mut self, index: u64) {
-        if self.watched.is_empty() {
+    pub(super) fn put_watch_events(&mut self, index: u64) {
+        if self.pending_watch_events.is_empty() {
             return;
         }
         let at = Sequence(index);
         let now = self.clock.cluster_time;
         // The very first hour starts at index 1, so that a cursor from before the first event does not appear to have
         // missed any.
-        let from = self.watch_hours.from().map_or(Sequence(1), |_| at);
-        if self.watch_hours.finished(from, now) {
+        let from = self
+            .watch_hours
+            .first_sequence()
+            .map_or(Sequence(1), |_| at);
+        if self.watch_hours.record(from, now) {
             let kept_hours = self
                 .interfaces
                 .values()
                 .map(|interface| interface.config.keep_record_hours);
             let kept_hours = kept_hours.max().unwrap_or(RECORD_HOURS_DEFAULT);
-            let over = self.watch_hours.over_through(kept_hours.into(), now, at);
-            let began = self.watch_hours.began(over);
+            let over = self.watch_hours.expired_through(kept_hours.into(), now, at);
+            let began = self.watch_hours.first_in_hour_of(over);
             let through = began.map_or(Sequence::ZERO, |from| Sequence(from.0 - 1));
-            if self.watch_hours.from().is_some_and(|from| from <= through) {
+            if self
+                .watch_hours
+                .first_sequence()
+                .is_some_and(|from| from <= through)
+            {
                 self.watch_hours.forget(through, at);
                 let old = Key::Watch(0, 0);
                 let kept = Key::Watch(through.0 + 1, 0);
@@ -46,7 +53,7 @@ impl State {
             let row = Row::Hours(self.watch_hours.to_vec());
             self.mutations.push(Mutation::Put(Key::WatchHours, row));
         }
-        let groups = std::mem::take(&mut self.watched);
+        let groups = std::mem::take(&mut self.pending_watch_events);
         for (first, row) in watch::rows(self.clock.wall_time, groups) {
             let key = Key::Watch(index, first);
             self.mutations.push(Mutation::Put(key, Row::Watch(row)));
@@ -57,14 +64,18 @@ impl State {
 impl InterfaceContext<'_> {
     /// Adds `events` to the watch events of this log entry. They apply to one destination, or to all if `destination`
     /// is `None`.
-    pub(super) fn tell(&mut self, destination: Option<DestinationNumber>, events: &[WatchEvent]) {
+    pub(super) fn emit_watch_events(
+        &mut self,
+        destination: Option<DestinationNumber>,
+        events: &[WatchEvent],
+    ) {
         // Feature level 1 (version 0.1.0) stored no watch events.
         if events.is_empty() || self.level < FeatureLevel::STORED_WATCH_EVENTS {
             return;
         }
         let interface = &*self.interface;
         let destination = destination.map_or("", |number| interface.destination_name(number));
-        let last = self.watched.last_mut();
+        let last = self.watch_groups.last_mut();
         // Reuse the previous group, or at least its destination name, to save allocations. Consecutive events are often
         // for the same interface, and most destinations have the same name.
         let destination = match last.filter(|last| *last.destination == *destination) {
@@ -74,7 +85,7 @@ impl InterfaceContext<'_> {
             Some(last) => Arc::clone(&last.destination),
             None => destination.into(),
         };
-        self.watched.push(WatchGroup {
+        self.watch_groups.push(WatchGroup {
             interface: Arc::clone(&interface.name),
             destination,
             events: events.into(),
@@ -108,17 +119,21 @@ impl InterfaceContext<'_> {
     }
 
     /// Emits the watch event for a message that has failed in a stage.
-    pub(super) fn tell_failed(&mut self, sequence: Sequence, cause: FailCause) {
-        self.tell_of_slot(sequence, None, WatchKind::Failed(cause));
+    pub(super) fn emit_watch_failed(&mut self, sequence: Sequence, cause: FailCause) {
+        self.emit_watch_for_slot(sequence, None, WatchKind::Failed(cause));
     }
 
     /// Emits the watch event for a message that is holding back later messages, at one destination or, with `None`, at
     /// all.
-    pub(super) fn tell_held(&mut self, sequence: Sequence, destination: Option<DestinationNumber>) {
-        self.tell_of_slot(sequence, destination, WatchKind::Held);
+    pub(super) fn emit_watch_held(
+        &mut self,
+        sequence: Sequence,
+        destination: Option<DestinationNumber>,
+    ) {
+        self.emit_watch_for_slot(sequence, destination, WatchKind::Held);
     }
 
-    fn tell_of_slot(
+    fn emit_watch_for_slot(
         &mut self,
         sequence: Sequence,
         destination: Option<DestinationNumber>,
@@ -127,14 +142,14 @@ impl InterfaceContext<'_> {
         if let Some(slot) = self.interface.slot(sequence) {
             let of = (slot.origin(), slot.message_id);
             let event = self.watch_event(sequence, of, kind);
-            self.tell(destination, &[event]);
+            self.emit_watch_events(destination, &[event]);
         }
     }
 
     /// Emits a `Held` watch event if the first unreleased message has failed and is waiting for an operator.
-    pub(super) fn tell_if_held(&mut self) {
+    pub(super) fn emit_watch_if_held(&mut self) {
         if let Some(head) = self.held_head() {
-            self.tell_held(head, None);
+            self.emit_watch_held(head, None);
         }
     }
 
@@ -148,7 +163,7 @@ impl InterfaceContext<'_> {
         } else {
             None
         };
-        matches!(wait, Some(Wait::Operator | Wait::Until(_))).then_some(head)
+        matches!(wait, Some(ReleaseWait::Operator | ReleaseWait::Until(_))).then_some(head)
     }
 
     /// Builds the watch event for an operator's decision about a dead letter. Call this before removing the dead
@@ -165,7 +180,7 @@ impl InterfaceContext<'_> {
 
     /// Returns true if a dead letter, or an unfinished copy other than `sequence`, still exists for `origin`. The
     /// message may then still be delivered.
-    pub(super) fn has_others(&self, sequence: Sequence, origin: Sequence) -> bool {
+    pub(super) fn has_other_versions(&self, sequence: Sequence, origin: Sequence) -> bool {
         let needed = self.interface.body_uses(origin);
         // An unfinished copy holds a reference to the origin's body itself, and that reference must not be counted.
         let is_one = origin != sequence && self.interface.slot(sequence).is_some();
@@ -186,9 +201,9 @@ impl InterfaceContext<'_> {
             | WatchKind::Discarded => false,
             WatchKind::Failed(_) => interface
                 .slot(sequence)
-                .is_none_or(|slot| slot.given_up() != Some(GivenUp::Rejected)),
+                .is_none_or(|slot| slot.given_up() != Some(GiveUpCause::Rejected)),
             WatchKind::Held => true,
-            WatchKind::Skipped(_) => self.has_others(sequence, origin),
+            WatchKind::Skipped(_) => self.has_other_versions(sequence, origin),
         };
         let first = interface.variants.get(origin);
         WatchEvent {

@@ -29,7 +29,7 @@ const PASSES_PER_FAILURE: u64 = 2;
 const PASSES_MIN: u64 = 10;
 /// Number of consecutive successes, in tries that began after the first failure, that clear any number of failures. If
 /// 30% of messages pass during an outage, the chance of such a streak is 3 in 10^11.
-const STREAK: u64 = 20;
+const CLEARING_STREAK: u64 = 20;
 
 /// Maximum number of messages behind a failed one that are examined to decide whether they overtook it.
 pub(crate) const BEHIND_MAX: usize = 20;
@@ -37,15 +37,15 @@ pub(crate) const BEHIND_MAX: usize = 20;
 /// How far later messages overtook a failed message in a stage. `behind` is the number of later messages examined on
 /// the same interface, and `passed` is how many of them passed the stage during the failed try.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Overtaking {
+pub(crate) struct OvertakeCounts {
     pub(crate) behind: u64,
     pub(crate) passed: u64,
 }
 
-impl Overtaking {
+impl OvertakeCounts {
     /// Returns true if at least one of the later messages, and at least four fifths of them, passed during the failed
     /// try.
-    pub(crate) const fn is_clear(self) -> bool {
+    pub(crate) const fn is_overtaken(self) -> bool {
         self.passed > 0 && 5 * self.passed >= 4 * self.behind
     }
 }
@@ -63,17 +63,17 @@ pub(crate) enum EarlierTries {
 
 /// Tracks the failures at one dependency for which it is not yet known whether an outage or bad messages caused them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Doubt {
+pub(crate) struct FailureDiagnosis {
     /// When the last proven outage ended, which is when an excused message passed.
     outage_ended_at: ClusterTime,
     /// When failures were last cleared as no outage. `None` if that has not happened since the last proven outage.
     cleared_at: Option<ClusterTime>,
-    tally: Tally,
+    tally: OutcomeTally,
 }
 
 /// Counts of the outcomes at a dependency since the first failure whose cause is still unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Tally {
+struct OutcomeTally {
     /// The log index of the first failure in this tally.
     first_index: u64,
     failed: u64,
@@ -83,18 +83,18 @@ struct Tally {
     streak: u64,
     has_excused: bool,
     /// The sum of the overtake counts of all failures in this tally.
-    overtaking: Overtaking,
+    overtaking: OvertakeCounts,
     /// The number of failures in this tally that at least one later message overtook.
     overtaken: u64,
 }
 
-impl Doubt {
+impl FailureDiagnosis {
     /// Counts a failed try, reported at the log index `index`. Returns true if the failure is evidence of an outage,
     /// and false if the message has already used an attempt or an earlier failure of the message was cleared.
-    pub(crate) fn fail(
+    pub(crate) fn count_failure(
         &mut self,
         earlier: EarlierTries,
-        overtaking: Overtaking,
+        overtaking: OvertakeCounts,
         index: u64,
     ) -> bool {
         match earlier {
@@ -105,9 +105,9 @@ impl Doubt {
             EarlierTries::Excused(_) | EarlierTries::None => {}
         }
         if self.tally.failed == 0 {
-            self.tally = Tally {
+            self.tally = OutcomeTally {
                 first_index: index,
-                ..Tally::default()
+                ..OutcomeTally::default()
             };
         }
         self.tally.failed += 1;
@@ -128,7 +128,7 @@ impl Doubt {
     /// evidence of an outage.
     pub(crate) fn drop_unless_excused(&mut self) {
         if !self.tally.has_excused {
-            self.tally = Tally::default();
+            self.tally = OutcomeTally::default();
         }
     }
 
@@ -147,7 +147,7 @@ impl Doubt {
 
     /// Counts `messages` that have passed, in tries that began at the log index `began_index`. Returns true if enough
     /// have now passed to clear the failures as no outage.
-    pub(crate) fn pass(
+    pub(crate) fn count_passes(
         &mut self,
         rules: &dyn Rules,
         messages: u64,
@@ -160,7 +160,7 @@ impl Doubt {
             tally.streak += messages;
         }
         let needed = PASSES_MIN.max(PASSES_PER_FAILURE * tally.failed);
-        let have_passed = tally.passed >= needed || tally.streak >= STREAK;
+        let have_passed = tally.passed >= needed || tally.streak >= CLEARING_STREAK;
         self.clear_if(rules.clears_failures(have_passed), now)
     }
 
@@ -171,14 +171,14 @@ impl Doubt {
         let are_overtaken = self.tally.has_excused
             && 2 * self.tally.overtaken > self.tally.failed
             && self.tally.overtaking.passed >= PASSES_MIN
-            && self.tally.overtaking.is_clear();
+            && self.tally.overtaking.is_overtaken();
         self.clear_if(rules.clears_failures(are_overtaken), now)
     }
 
     fn clear_if(&mut self, clears: bool, now: ClusterTime) -> bool {
         if clears {
             self.cleared_at = Some(now);
-            self.tally = Tally::default();
+            self.tally = OutcomeTally::default();
         }
         clears
     }

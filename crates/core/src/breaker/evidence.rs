@@ -11,12 +11,12 @@ use crate::limits::BREAKER_FAILURES_MAX;
 use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
 
-const KEPT: usize = BREAKER_FAILURES_MAX as usize;
+const EVIDENCE_MAX: usize = BREAKER_FAILURES_MAX as usize;
 
 /// The evidence of an outage: messages that got a `retry` or `reject`. Both lists are oldest first, and pair each
 /// message with the log index of that report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Evidence {
+pub(crate) struct OutageEvidence {
     /// The first 20 distinct messages that have failed since the last acceptance, a success in a try that began after
     /// the failures.
     since_acceptance: Vec<(TriedMessage, u64)>,
@@ -24,10 +24,11 @@ pub(crate) struct Evidence {
     listed: Vec<(TriedMessage, u64)>,
 }
 
-impl Evidence {
+impl OutageEvidence {
     /// Returns true if the breaker is open for an interface whose `breaker_failures` setting is `failures`.
     pub(crate) fn is_open(&self, rules: &dyn Rules, failures: usize) -> bool {
-        self.since_acceptance.len() >= failures || rules.little_passes(self.listed.len(), failures)
+        self.since_acceptance.len() >= failures
+            || rules.has_too_few_passes(self.listed.len(), failures)
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -42,7 +43,7 @@ impl Evidence {
     /// Records a `retry` or `reject` at the log index `index`. `is_first` is true if this is the message's first
     /// failure at the dependency.
     pub(crate) fn add(&mut self, message: TriedMessage, is_first: bool, index: u64) {
-        if self.since_acceptance.len() < KEPT
+        if self.since_acceptance.len() < EVIDENCE_MAX
             && self
                 .since_acceptance
                 .iter()
@@ -51,7 +52,7 @@ impl Evidence {
             self.since_acceptance.push((message, index));
         }
         if is_first {
-            if self.listed.len() == KEPT {
+            if self.listed.len() == EVIDENCE_MAX {
                 self.listed.remove(0);
             }
             self.listed.push((message, index));

@@ -14,20 +14,20 @@ use std::collections::VecDeque;
 pub(super) const PERIOD_MS: u64 = 15_000;
 pub(super) const RECENT_MIN: u64 = 40;
 /// Minimum number of failures among the recent messages for an alarm.
-pub(super) const MANY: u64 = 10;
+pub(super) const ALARM_FAILURES_MIN: u64 = 10;
 /// Maximum distance between two failures, counted in outcomes, at which they are still as frequent as an alarm requires
 /// (one in four).
-pub(super) const DENSE: u64 = 4;
+pub(super) const DENSE_DISTANCE_MAX: u64 = 4;
 /// Maximum number of messages that may pass between two failures of the same *run* of failures.
 pub(super) const GAP_MAX: u64 = 20;
 /// Maximum number of outage casualties that one log entry checks for having been resolved.
 const TIDIED_AT_ONCE: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Failures {
+pub(crate) struct PermanentFailures {
     /// The total number of messages that have passed or permanently failed at this dependency.
     outcomes: u64,
-    periods: Periods,
+    periods: OutcomeWindow,
     /// The most recent failures, oldest first, each with the value of `outcomes` when it was counted.
     last: VecDeque<(TriedMessage, u64)>,
     /// The current run of closely spaced failures that are not attributed to an outage yet, each with the hash of its
@@ -39,23 +39,23 @@ pub(crate) struct Failures {
 /// Outcome counts for two periods of `PERIOD_MS`, which together form a sliding window. A period's slot is its number
 /// modulo 2.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Periods([Period; 2]);
+pub(super) struct OutcomeWindow([OutcomePeriod; 2]);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Period {
+struct OutcomePeriod {
     number: u64,
     outcomes: u64,
     failed: u64,
 }
 
-impl Periods {
+impl OutcomeWindow {
     pub(super) fn count(&mut self, outcomes: u64, failed: u64, now: ClusterTime) {
         let number = now.0 / PERIOD_MS;
         let period = &mut self.0[(number % 2) as usize];
         if period.number != number {
-            *period = Period {
+            *period = OutcomePeriod {
                 number,
-                ..Period::default()
+                ..OutcomePeriod::default()
             };
         }
         period.outcomes += outcomes;
@@ -75,10 +75,10 @@ impl Periods {
     }
 }
 
-impl Failures {
+impl PermanentFailures {
     /// Counts messages that have passed, and ends the current run of failures if more than `GAP_MAX` have passed since
     /// the last failure.
-    pub(crate) fn pass(&mut self, messages: u64, now: ClusterTime) {
+    pub(crate) fn count_passes(&mut self, messages: u64, now: ClusterTime) {
         self.periods.count(messages, 0, now);
         self.outcomes += messages;
         if self.passed_since_failure() > GAP_MAX {
@@ -94,12 +94,12 @@ impl Failures {
     /// Returns true if failures no longer arrive as frequently as an alarm requires. The alarm itself can stay on for
     /// up to 30 s longer.
     pub(crate) fn have_stopped(&self) -> bool {
-        self.passed_since_failure() > DENSE
+        self.passed_since_failure() > DENSE_DISTANCE_MAX
     }
 
     /// Counts a failure toward the failure rate only. Called directly for a failure that leaves no dead letter, and so
     /// cannot become a casualty of an outage.
-    pub(crate) fn count(&mut self, message: TriedMessage, now: ClusterTime) {
+    pub(crate) fn count_in_rate(&mut self, message: TriedMessage, now: ClusterTime) {
         self.periods.count(1, 1, now);
         self.outcomes += 1;
         push_bounded(
@@ -109,8 +109,13 @@ impl Failures {
         );
     }
 
-    pub(crate) fn fail(&mut self, message: TriedMessage, reason_hash: u64, now: ClusterTime) {
-        self.count(message, now);
+    pub(crate) fn count_failure(
+        &mut self,
+        message: TriedMessage,
+        reason_hash: u64,
+        now: ClusterTime,
+    ) {
+        self.count_in_rate(message, now);
         push_bounded(&mut self.run, (message, reason_hash), CASUALTIES_MAX);
     }
 
@@ -120,7 +125,7 @@ impl Failures {
                 .last
                 .iter()
                 .filter(|(_, outcome)| self.outcomes - outcome < RECENT_MIN);
-            recent.count() as u64 >= MANY
+            recent.count() as u64 >= ALARM_FAILURES_MIN
         })
     }
 

@@ -4,13 +4,13 @@
 //! outage. Only the first tries show that the bad messages are a small share. First tries also show whether all
 //! failures come from one interface.
 
-use super::failures::{MANY, PERIOD_MS, Periods, RECENT_MIN, push_bounded};
+use super::failures::{ALARM_FAILURES_MIN, OutcomeWindow, PERIOD_MS, RECENT_MIN, push_bounded};
 use crate::ids::{ClusterTime, InterfaceId};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// The number of recent failures for which the interface is remembered.
-const SOURCES: usize = 10;
+const FAILURE_SOURCES_MAX: usize = 10;
 /// Failures count as one interface's burst if that interface caused at least this many of the remembered failures, or
 /// all of the last `BURST_IN_A_ROW`.
 const BURST_SHARE: usize = 7;
@@ -18,7 +18,7 @@ const BURST_IN_A_ROW: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FirstTries {
-    periods: Periods,
+    periods: OutcomeWindow,
     /// One bit per recent first try, with the newest in the lowest bit. A set bit is a failure.
     failed_bits: u64,
     /// The interface of each recent failure, oldest first.
@@ -28,7 +28,7 @@ pub(crate) struct FirstTries {
 }
 
 impl FirstTries {
-    pub(crate) fn pass(&mut self, interface: InterfaceId, messages: u64, now: ClusterTime) {
+    pub(crate) fn count_passes(&mut self, interface: InterfaceId, messages: u64, now: ClusterTime) {
         self.periods.count(messages, 0, now);
         self.failed_bits <<= messages.min(RECENT_MIN);
         if self.passed_on[0].is_some_and(|(last, _)| last != interface) {
@@ -39,18 +39,23 @@ impl FirstTries {
 
     /// Counts a failed first try. If later messages overtook the failed one, the try counts as a success in the failure
     /// rate. It stands in for those later messages, which may have passed too early to be counted.
-    pub(crate) fn fail(&mut self, interface: InterfaceId, is_overtaken: bool, now: ClusterTime) {
+    pub(crate) fn count_failure(
+        &mut self,
+        interface: InterfaceId,
+        is_overtaken: bool,
+        now: ClusterTime,
+    ) {
         let failed = u64::from(!is_overtaken);
         self.periods.count(1, failed, now);
         self.failed_bits = self.failed_bits << 1 | failed;
-        push_bounded(&mut self.failed_on, interface, SOURCES);
+        push_bounded(&mut self.failed_on, interface, FAILURE_SOURCES_MAX);
     }
 
     /// Returns true if the recent first tries are known to have failed too rarely to justify an alarm.
     pub(super) fn mostly_pass(&self, now: ClusterTime) -> bool {
         let are_many = self.periods.are_many(now).unwrap_or_else(|| {
             let recent = self.failed_bits & ((1 << RECENT_MIN) - 1);
-            u64::from(recent.count_ones()) >= MANY
+            u64::from(recent.count_ones()) >= ALARM_FAILURES_MIN
         });
         // Without any failure on record, the rate is unknown: first tries were not tracked before the feature level was
         // raised.

@@ -4,7 +4,7 @@
 //! rejections, so the recent ones are kept here until it is clear whether they are part of an alarm.
 
 use super::TriedMessage;
-use super::failures::{DENSE, GAP_MAX, MANY, RECENT_MIN, push_bounded};
+use super::failures::{ALARM_FAILURES_MIN, DENSE_DISTANCE_MAX, GAP_MAX, RECENT_MIN, push_bounded};
 use crate::ids::{ClusterTime, Sequence};
 use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
@@ -15,10 +15,10 @@ use std::collections::VecDeque;
 const RUN_MAX: usize = 1_000;
 /// Ten rejections within this many messages raise an alarm. If a tenth of all messages are invalid, the chance of that
 /// happening by coincidence is 2 in 10^7.
-const CLUSTER: u64 = 15;
+const CLUSTER_WINDOW: u64 = 15;
 /// This many rejections raise an alarm if they make up at least a quarter of the messages. A coincidence is even less
 /// likely than for `CLUSTER_WINDOW`.
-const SUSTAINED: u64 = 40;
+const SUSTAINED_REJECTIONS: u64 = 40;
 /// An alarm is withdrawn as false if this many messages per listed rejection pass in tries that were already in flight
 /// at the last listed rejection.
 const CONCURRENT_PASSES: u64 = 3;
@@ -33,14 +33,14 @@ pub(crate) struct RecentRejections {
     /// The value of `tried` at each of the most recent rejections, oldest first.
     last: VecDeque<u64>,
     /// The rejections in the current run of closely spaced rejections that have not been listed for an operator.
-    run: Vec<Rejection>,
+    run: Vec<UnlistedRejection>,
     /// True if the current run of rejections has raised an alarm, so that new rejections are listed for an operator.
     is_listing: bool,
-    onset: Option<Onset>,
+    onset: Option<AlarmOnset>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Rejection {
+struct UnlistedRejection {
     message: TriedMessage,
     reason_hash: u64,
     /// The value of `RecentRejections::tried` when this rejection was counted.
@@ -50,7 +50,7 @@ struct Rejection {
 /// The early phase of an alarm, during which it can still be withdrawn as false. A worker with a whole batch may reject
 /// the invalid messages first, because rejecting is quick, and only then complete the valid ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Onset {
+struct AlarmOnset {
     at: ClusterTime,
     /// The log index of the last listed rejection.
     index: u64,
@@ -78,13 +78,13 @@ impl InterfaceRejections {
     /// never been listed for an operator.
     pub(crate) fn add(&mut self, sequence: Sequence, number: u64) -> Vec<Sequence> {
         self.0
-            .retain(|earlier| earlier.number.abs_diff(number) < CLUSTER);
+            .retain(|earlier| earlier.number.abs_diff(number) < CLUSTER_WINDOW);
         self.0.push(InterfaceRejection {
             sequence,
             number,
             was_listed: false,
         });
-        if (self.0.len() as u64) < MANY {
+        if (self.0.len() as u64) < ALARM_FAILURES_MIN {
             return Vec::new();
         }
         let unlisted = self.0.iter().filter(|rejection| !rejection.was_listed);
@@ -110,20 +110,20 @@ impl RecentRejections {
     ) -> Vec<TriedMessage> {
         self.tried += 1;
         let number = self.tried;
-        push_bounded(&mut self.last, number, SUSTAINED as usize);
-        self.run.push(Rejection {
+        push_bounded(&mut self.last, number, SUSTAINED_REJECTIONS as usize);
+        self.run.push(UnlistedRejection {
             message,
             reason_hash,
             number,
         });
         let is_alarm = rules.lists_rejection(
-            self.has_among(MANY, CLUSTER)
-                || self.has_among(SUSTAINED, 4 * SUSTAINED)
-                || fails_many && self.has_among(MANY, RECENT_MIN),
+            self.has_rejections_among(ALARM_FAILURES_MIN, CLUSTER_WINDOW)
+                || self.has_rejections_among(SUSTAINED_REJECTIONS, 4 * SUSTAINED_REJECTIONS)
+                || fails_many && self.has_rejections_among(ALARM_FAILURES_MIN, RECENT_MIN),
         );
         // An alarm stays on for a while after its cause is fixed. Requiring a run of ten keeps the few ordinary invalid
         // messages of that time from being listed.
-        let is_long = self.is_listing || self.run.len() as u64 >= MANY;
+        let is_long = self.is_listing || self.run.len() as u64 >= ALARM_FAILURES_MIN;
         self.is_listing = is_alarm && is_long || self.run.len() == RUN_MAX;
         if !self.is_listing {
             return Vec::new();
@@ -131,7 +131,7 @@ impl RecentRejections {
         let ordinary = self.ordinary_before(reason_hash);
         let run = self.run.drain(..).skip(ordinary);
         let listed: Vec<_> = run.map(|rejection| rejection.message).collect();
-        let onset = self.onset.get_or_insert_with(|| Onset {
+        let onset = self.onset.get_or_insert_with(|| AlarmOnset {
             at: now,
             index,
             listed: Vec::new(),
@@ -144,7 +144,7 @@ impl RecentRejections {
     }
 
     /// Returns true if at least `rejections` of the last `messages` messages were rejected.
-    fn has_among(&self, rejections: u64, messages: u64) -> bool {
+    fn has_rejections_among(&self, rejections: u64, messages: u64) -> bool {
         let oldest = self.last.iter().nth_back(rejections as usize - 1);
         oldest.is_some_and(|number| self.tried - number < messages)
     }
@@ -153,7 +153,7 @@ impl RecentRejections {
     /// once more than `GAP_MAX` messages have followed the last rejection.
     pub(crate) fn count_others(&mut self, messages: u64) {
         self.tried += messages;
-        if !self.has_among(1, GAP_MAX + 1) {
+        if !self.has_rejections_among(1, GAP_MAX + 1) {
             self.run.clear();
             self.is_listing = false;
         }
@@ -162,8 +162,9 @@ impl RecentRejections {
     /// Returns how many rejections at the start of the run are ordinary invalid messages and not part of the alarm.
     /// These have a reason other than the alarm's `reason_hash`, and are not closely followed by another rejection.
     fn ordinary_before(&self, reason_hash: u64) -> usize {
-        let is_ordinary = |pair: &&[Rejection]| {
-            pair[0].reason_hash != reason_hash && pair[1].number - pair[0].number > DENSE
+        let is_ordinary = |pair: &&[UnlistedRejection]| {
+            pair[0].reason_hash != reason_hash
+                && pair[1].number - pair[0].number > DENSE_DISTANCE_MAX
         };
         self.run.windows(2).take_while(is_ordinary).count()
     }
@@ -177,7 +178,7 @@ impl RecentRejections {
 
     /// Counts messages that have passed. If they show that the current alarm was false, returns the rejections to
     /// unlist.
-    pub(crate) fn pass(
+    pub(crate) fn count_passes(
         &mut self,
         messages: u64,
         began_index: u64,

@@ -4,7 +4,7 @@
 //! destination's turn.
 
 use crate::ids::{ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, Sequence, Turn};
-use crate::interface::{Holder, ReplyKey};
+use crate::interface::{GrantHolder, ReplyKey};
 use crate::prefix::PrefixKey;
 use bytes::Bytes;
 use std::fmt;
@@ -51,7 +51,7 @@ pub struct GrantPrefix {
     /// The prefix and the destination.
     pub key: PrefixKey,
     /// The new owner; `None` ends the current ownership.
-    pub owner: Option<Holder>,
+    pub owner: Option<GrantHolder>,
 }
 
 /// Reports a receiver's stored position outside of a grant or a delivery, so that apply can detect a receiver that is
@@ -305,7 +305,7 @@ pub struct ReplyChangesExtension {
     /// The consumer's hash of the receiver to which the reply habits apply, if the consumer identifies that receiver.
     pub receiver_hash: Option<u64>,
     /// Updates to the receiver's reply habits. A field that is `None` leaves the stored value unchanged.
-    pub habits: crate::Habits<Option<bool>>,
+    pub habits: crate::ReplyHabits<Option<bool>>,
     /// A grace period in milliseconds. The replies just closed show that the receiver is making progress, so replies to
     /// later messages do not become overdue within this time.
     pub next_within_ms: u32,

@@ -69,7 +69,7 @@ pub struct FinishOrder {
     /// The message's headers.
     pub headers: Vec<Header>,
     /// True if an operator, not the producer, finishes the order. Only an operator may finish an expired order.
-    pub by_hand: bool,
+    pub by_operator: bool,
     /// A summary of the order's contents, against which the leader checks later calls about the same order. Apply
     /// stores these bytes without interpreting them.
     pub fingerprint: Bytes,
@@ -91,7 +91,7 @@ pub struct AbandonOrder {
     /// The order.
     pub order: MessageId,
     /// True if an operator, not the producer, abandons the order. Only an operator may abandon an expired order.
-    pub by_hand: bool,
+    pub by_operator: bool,
 }
 
 /// Marks a multipart order as expired because its producer did not finish it in time. Proposed by the leader.

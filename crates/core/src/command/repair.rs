@@ -30,7 +30,7 @@ pub struct RepairMessages {
     pub possibly_sent: BTreeSet<DeadLetterKey>,
     /// The destination whose receiver is behind, if this repair resends all the messages that the receiver has lost.
     /// Since feature level 7.
-    pub mends: Option<DestinationNumber>,
+    pub gap_destination: Option<DestinationNumber>,
     /// The new message key that the repair's edit sets, if any. Since feature level 7.
     pub key: Option<MessageKey>,
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The times of an interface's latest activity, each 0 if there was none. The times are recorded from feature level 3
 /// on, and do not influence apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Activity {
+pub struct InterfaceActivity {
     /// When the interface last accepted a new message. Duplicates, redrives and resends do not count.
     pub accepted_at: WallTime,
     /// When a destination last acknowledged a message. Skip markers do not count.
@@ -64,12 +64,12 @@ impl Interface {
     pub(crate) fn note_message_time(&mut self, sequence: Sequence, now: WallTime, is_copy: bool) {
         let fallen_ms = self.last_message_at().0.saturating_sub(now.0);
         if fallen_ms > 0 {
-            self.rare.time_order.fallen_ms = self.time_disorder_ms().saturating_add(fallen_ms);
-            self.rare.time_order.fell_at = sequence;
+            self.extras.time_order.fallen_ms = self.time_disorder_ms().saturating_add(fallen_ms);
+            self.extras.time_order.fell_at = sequence;
         }
         let copied_at = if is_copy { now } else { WallTime(0) };
         if self.time_order.copied_at != copied_at {
-            self.rare.time_order.copied_at = copied_at;
+            self.extras.time_order.copied_at = copied_at;
         }
     }
 

@@ -68,20 +68,20 @@ pub struct AwaitedExtension {
     /// receiver.
     pub receiver_hash: u64,
     /// Further facts about how the receiver replies.
-    pub habits: Habits<bool>,
+    pub habits: ReplyHabits<bool>,
     /// The messages up to this sequence were delivered to a previous receiver. Any replies that these messages
     /// requested are still owed.
     pub moved_through: Sequence,
     /// Messages that were taken as delivered without the reply that the receiver usually gives, oldest first.
     pub missing: Vec<Sequence>,
     /// The receiver's progress in replying to this destination's messages.
-    pub pace: Pace,
+    pub pace: ReplyPace,
 }
 
 /// Facts about how a receiver replies, added by feature level 8. `T` is `bool` for stored values and `Option<bool>` for
 /// updates. The cluster stores these facts on behalf of consumers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Habits<T> {
+pub struct ReplyHabits<T> {
     /// True if [`AwaitedReplies::answers_unasked`] was configured explicitly, rather than learned from the receiver's
     /// behavior.
     pub is_answering_set: T,
@@ -103,7 +103,7 @@ pub struct Habits<T> {
 /// arrives at 12:04. The remaining 40 are then not overdue before 12:09. A missing 19th reply is still overdue at
 /// 12:05.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pace {
+pub struct ReplyPace {
     /// The due time of the newest message that has received its reply.
     pub reached: ClusterTime,
     /// The time by which the receiver's next reply is expected. Replies to later messages are not overdue before this
@@ -111,7 +111,7 @@ pub struct Pace {
     pub next_by: ClusterTime,
 }
 
-impl Pace {
+impl ReplyPace {
     pub(crate) fn advance(&mut self, to: Self) {
         if to.reached >= self.reached {
             *self = to;
@@ -120,7 +120,7 @@ impl Pace {
 
     /// Returns the time until which the receiver's progress keeps `reply` from being overdue. The result is 0 if the
     /// receiver has already replied to a message that was due later.
-    fn extends(self, reply: &AwaitedReply) -> ClusterTime {
+    fn grace_until(self, reply: &AwaitedReply) -> ClusterTime {
         if reply.due >= self.reached {
             self.next_by
         } else {
@@ -135,7 +135,7 @@ pub struct ReplyClock {
     /// The current cluster time.
     pub now: ClusterTime,
     /// The receiver's progress in replying, across all interfaces that deliver to it.
-    pub receiver: Pace,
+    pub receiver: ReplyPace,
 }
 
 impl Breakers {
@@ -176,13 +176,13 @@ impl AwaitedReplies {
     pub fn waits_until(&self) -> Option<ClusterTime> {
         let newest = self.requested.back()?;
         (self.replies_later && newest.sequence > self.abandoned_through)
-            .then(|| newest.due.max(self.extension.pace.extends(newest)))
+            .then(|| newest.due.max(self.extension.pace.grace_until(newest)))
     }
 
     /// True if an owed reply is overdue.
     #[must_use]
     pub fn is_overdue(&self, reply: &AwaitedReply, clock: ReplyClock) -> bool {
-        let extended = [self.extension.pace, clock.receiver].map(|pace| pace.extends(reply));
+        let extended = [self.extension.pace, clock.receiver].map(|pace| pace.grace_until(reply));
         (reply.due <= clock.now || reply.sequence <= self.abandoned_through)
             && extended.iter().all(|until| *until <= clock.now)
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// A reference to a stored payload and its headers, with the sizes that limits and queues need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Contents {
+pub struct BodyRef {
     /// Identifies the payload and headers in the store.
     pub body: BodyId,
     /// Length of the payload in bytes.
@@ -31,8 +31,8 @@ macro_rules! has_contents {
             impl $holder {
                 /// Returns the reference to the message's stored payload and headers, with their sizes.
                 #[must_use]
-                pub const fn contents(&self) -> Contents {
-                    Contents {
+                pub const fn contents(&self) -> BodyRef {
+                    BodyRef {
                         body: self.body,
                         payload_bytes: self.payload_bytes,
                         header_rows: self.header_rows,
@@ -41,7 +41,7 @@ macro_rules! has_contents {
                     }
                 }
 
-                pub(crate) const fn set_contents(&mut self, contents: Contents) {
+                pub(crate) const fn set_contents(&mut self, contents: BodyRef) {
                     self.body = contents.body;
                     self.payload_bytes = contents.payload_bytes;
                     self.header_rows = contents.header_rows;

@@ -59,7 +59,7 @@ pub struct DeadLetterGroup {
 /// The running statistics of one group. `sequences` and `failed_at` are (lowest, highest) bounds, which never shrink
 /// when a dead letter is removed.
 #[derive(Clone, Copy)]
-struct Tally {
+struct GroupTally {
     count: u32,
     cause: FailCause,
     sequences: (Sequence, Sequence),
@@ -69,7 +69,7 @@ struct Tally {
 /// The dead letter groups of one interface.
 #[derive(Clone)]
 pub(super) struct DeadLetterGroups {
-    tallies: BTreeMap<DeadLetterGroupKey, Tally>,
+    tallies: BTreeMap<DeadLetterGroupKey, GroupTally>,
     /// The groups ordered by descending size, so that the largest can be listed without a full scan.
     by_size: BTreeSet<(Reverse<u32>, DeadLetterGroupKey)>,
     last_failed_at: WallTime,
@@ -101,7 +101,7 @@ impl DeadLetterGroupId {
             (0..).map(|number| DeadLetterPlace::Destination(DestinationNumber(number)));
         // Include one extra stage number, because a message that was parked when READY has the number after the last
         // stage.
-        let stages = stages.take(config.by_number().len() + 1);
+        let stages = stages.take(config.stages_by_number().len() + 1);
         let places = stages.chain(destinations.take(config.destinations.len()));
         places.map(move |place| DeadLetterGroupKey {
             failure: to_bytes(self.0 ^ place.hash(config)),
@@ -172,7 +172,7 @@ impl DeadLetterGroups {
     pub(super) fn add(&mut self, dead_letter: &DeadLetterSummary, failed_at: WallTime) {
         let key = dead_letter.group();
         let sequence = dead_letter.sequence;
-        let tally = self.tallies.entry(key).or_insert(Tally {
+        let tally = self.tallies.entry(key).or_insert(GroupTally {
             count: 0,
             cause: dead_letter.cause,
             sequences: (sequence, sequence),
@@ -246,13 +246,13 @@ impl Interface {
             .map(DeadLetterSummary::at)
     }
 
-    fn tally_of(&self, id: DeadLetterGroupId) -> Option<(DeadLetterGroupKey, &Tally)> {
+    fn tally_of(&self, id: DeadLetterGroupId) -> Option<(DeadLetterGroupKey, &GroupTally)> {
         let tallies = &self.dead_letters.groups.tallies;
         id.keys(&self.config)
             .find_map(|key| Some((key, tallies.get(&key)?)))
     }
 
-    fn group_of(&self, key: DeadLetterGroupKey, tally: &Tally) -> DeadLetterGroup {
+    fn group_of(&self, key: DeadLetterGroupKey, tally: &GroupTally) -> DeadLetterGroup {
         DeadLetterGroup {
             id: key.id(&self.config),
             place: key.place,

@@ -4,7 +4,7 @@
 //! a hash and a sequence, 16 bytes in all, and a match is confirmed against the summary.
 
 use crate::ids::{MessageId, Sequence};
-use crate::sorted_blocks::{Keyed, SortedBlocks};
+use crate::sorted_blocks::{HasSortKey, SortedBlocks};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -18,7 +18,7 @@ pub(super) struct DeadLetterIds {
     collided: BTreeSet<(MessageId, Sequence)>,
 }
 
-impl Keyed for (u64, Sequence) {
+impl HasSortKey for (u64, Sequence) {
     type Key = u64;
 
     fn key(&self) -> u64 {

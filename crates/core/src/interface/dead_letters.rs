@@ -5,13 +5,13 @@
 
 use super::dead_letter_groups::{DeadLetterGroupKey, DeadLetterGroups};
 use super::dead_letter_ids::DeadLetterIds;
-use super::{DeadLetterPlace, Details, FailCause, Interface, StageLists};
+use super::{DeadLetterPlace, FailCause, Interface, MessageDetails, StageLists};
 use crate::ids::{
     BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
     Sequence, StageNumber, WallTime,
 };
 use crate::limits::DESTINATIONS_MAX;
-use crate::sorted_blocks::{Keyed, SortedBlocks};
+use crate::sorted_blocks::{HasSortKey, SortedBlocks};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ pub struct DeadLetter {
     /// The number of outages that the message waited through in its stage.
     pub outages: u32,
     /// Fields that only some messages have, such as the key.
-    pub details: Option<Box<Details>>,
+    pub details: Option<Box<MessageDetails>>,
     /// True while the message is parked by a key hold.
     pub parked: bool,
 }
@@ -144,7 +144,7 @@ impl DeadLetterSummary {
     }
 }
 
-impl Keyed for DeadLetterSummary {
+impl HasSortKey for DeadLetterSummary {
     type Key = DeadLetterKey;
 
     fn key(&self) -> DeadLetterKey {
@@ -154,7 +154,7 @@ impl Keyed for DeadLetterSummary {
 
 /// Where the redrive of a dead letter would start: the version of the message's stage list (`None` if that list was
 /// dropped), and the stage in that list (`None` if the message failed at a destination).
-type Progress = (Option<u64>, Option<StageNumber>);
+type RedriveStart = (Option<u64>, Option<StageNumber>);
 
 /// The summaries of an interface's dead letters, ordered by sequence. For one sequence, a failure in a stage sorts
 /// before failures at destinations.
@@ -168,10 +168,10 @@ pub struct DeadLetters {
     /// The number of dead letters of each destination, indexed by destination number.
     of_destinations: [u32; DESTINATIONS_MAX],
     /// The number of dead letters for each stage list version and stage at which a redrive would start.
-    by_progress: BTreeMap<Progress, u64>,
+    by_redrive_start: BTreeMap<RedriveStart, u64>,
     /// The stage list and stage of the dead letters whose messages were restarted from their original. For these dead
     /// letters, the values cannot be derived from the summary.
-    restarted: BTreeMap<DeadLetterKey, Progress>,
+    restarted: BTreeMap<DeadLetterKey, RedriveStart>,
     pub(super) groups: DeadLetterGroups,
 }
 
@@ -182,7 +182,7 @@ impl DeadLetters {
             ids: DeadLetterIds::new(),
             redriven: BTreeMap::new(),
             of_destinations: [0; DESTINATIONS_MAX],
-            by_progress: BTreeMap::new(),
+            by_redrive_start: BTreeMap::new(),
             restarted: BTreeMap::new(),
             groups: DeadLetterGroups::new(),
         }
@@ -236,12 +236,16 @@ impl DeadLetters {
     /// with the count.
     pub(super) fn of_list(&self, version: u64) -> impl Iterator<Item = (Option<StageNumber>, u64)> {
         let counts = self
-            .by_progress
+            .by_redrive_start
             .range((Some(version), None)..(Some(version + 1), None));
         counts.map(|((_, stage), count)| (*stage, *count))
     }
 
-    pub(super) fn progress_of(&self, summary: &DeadLetterSummary, lists: &StageLists) -> Progress {
+    pub(super) fn redrive_start_of(
+        &self,
+        summary: &DeadLetterSummary,
+        lists: &StageLists,
+    ) -> RedriveStart {
         let stage = match summary.group.place {
             DeadLetterPlace::Stage(stage) => Some(stage),
             DeadLetterPlace::Destination(_) => None,
@@ -273,8 +277,8 @@ impl DeadLetters {
             self.restarted
                 .insert(at, (version, Some(dead_letter.stage)));
         }
-        let progress = self.progress_of(&summary, lists);
-        *self.by_progress.entry(progress).or_default() += 1;
+        let progress = self.redrive_start_of(&summary, lists);
+        *self.by_redrive_start.entry(progress).or_default() += 1;
         self.groups.add(&summary, dead_letter.failed_at);
         self.summaries.insert(summary);
         self.ids.insert(dead_letter.message_id, at.sequence);
@@ -292,9 +296,9 @@ impl DeadLetters {
         lists: &StageLists,
     ) -> Option<DeadLetterSummary> {
         let removed = self.summaries.remove(at)?;
-        let progress = self.progress_of(&removed, lists);
-        if let Some(count @ 2..) = self.by_progress.remove(&progress) {
-            self.by_progress.insert(progress, count - 1);
+        let progress = self.redrive_start_of(&removed, lists);
+        if let Some(count @ 2..) = self.by_redrive_start.remove(&progress) {
+            self.by_redrive_start.insert(progress, count - 1);
         }
         self.restarted.remove(&at);
         self.groups.remove(&removed);
@@ -334,7 +338,7 @@ impl Interface {
         body: BodyId,
         payload_bytes: u32,
     ) {
-        self.rare.dead_letter_bytes += u64::from(payload_bytes);
+        self.extras.dead_letter_bytes += u64::from(payload_bytes);
         if body.origin() != sequence {
             self.retain_body(body.origin());
         }

@@ -47,7 +47,7 @@ impl Waiter {
 /// A message's failures that count no attempt, because they were excused or reported as `unavailable`. The status
 /// output shows this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct UncountedFailure {
     /// The message.
     pub sequence: Sequence,
     /// The dependency at which the message last failed.
@@ -61,15 +61,15 @@ pub struct Trouble {
 /// The circuit breaker state of one stage or destination of an interface: whether it waits for its dependency, and
 /// which message has been failing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct DependencyHealth {
     /// The wait of the suspended stage, or of the destination's head. The wait of an individual message in a stage is
     /// stored in that message's slot instead.
     pub waiter: Option<Waiter>,
     /// The most recent message whose failure the circuit breaker excused.
-    pub excused: Option<Trouble>,
+    pub excused: Option<UncountedFailure>,
     /// The message that was reported `unavailable` and may itself be the cause: the stage's suspect message, or the
     /// destination's head.
-    pub unavailable: Option<Trouble>,
+    pub unavailable: Option<UncountedFailure>,
     /// True if the dependency was accepting other messages when this message was last reported `unavailable`, which
     /// suggests a bad message rather than an outage.
     pub others_pass: bool,
@@ -80,7 +80,7 @@ pub struct Standing {
     pub bypassed_through: Sequence,
 }
 
-impl Standing {
+impl DependencyHealth {
     pub(super) const NONE: Self = Self {
         waiter: None,
         excused: None,
@@ -146,7 +146,7 @@ impl Interface {
     /// Returns a message that waits in `stage` because the circuit breaker excused its failure, with the stage's last
     /// excused failure. Prefers the first unreleased message, and falls back to the message that was excused last.
     #[must_use]
-    pub fn excused_in(&self, stage: StageNumber) -> Option<(Sequence, &Trouble)> {
+    pub fn excused_in(&self, stage: StageNumber) -> Option<(Sequence, &UncountedFailure)> {
         let trouble = self.stages.get(&stage)?.standing.excused.as_ref()?;
         let waits = |sequence: &Sequence| {
             self.slot(*sequence).is_some_and(|slot| {
@@ -162,7 +162,7 @@ impl Interface {
     /// Returns a destination's head and its failure, if the head waits because the circuit breaker excused the last
     /// answer.
     #[must_use]
-    pub fn excused_at(&self, number: DestinationNumber) -> Option<(Sequence, &Trouble)> {
+    pub fn excused_at(&self, number: DestinationNumber) -> Option<(Sequence, &UncountedFailure)> {
         let destination = self.destination(number)?;
         self.destination_waiter(destination)?;
         let standing = &destination.extension.standing;
@@ -176,7 +176,7 @@ impl Interface {
     /// Returns a message that keeps being reported `unavailable` in `stage` while other messages, of any interface,
     /// pass. Such a message is probably itself the cause.
     #[must_use]
-    pub fn suspect_in(&self, stage: StageNumber) -> Option<(Sequence, &Trouble)> {
+    pub fn suspect_in(&self, stage: StageNumber) -> Option<(Sequence, &UncountedFailure)> {
         let suspect = self.suspect_message(stage)?;
         let standing = &self.stages.get(&stage)?.standing;
         let trouble = standing.unavailable.as_ref()?;
@@ -187,7 +187,7 @@ impl Interface {
     /// Returns a destination's head if it keeps being answered with `unavailable` while the receiver accepts other
     /// messages. Such a message is probably itself the cause.
     #[must_use]
-    pub fn suspect_at(&self, number: DestinationNumber) -> Option<(Sequence, &Trouble)> {
+    pub fn suspect_at(&self, number: DestinationNumber) -> Option<(Sequence, &UncountedFailure)> {
         let standing = &self.destination(number)?.extension.standing;
         let trouble = standing.unavailable.as_ref()?;
         let is_message = self.slot(trouble.sequence)?.is_message_for(number);

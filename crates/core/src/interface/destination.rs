@@ -3,7 +3,9 @@
 //! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. The fields
 //! that only a failing destination needs are boxed, which keeps healthy destinations small.
 
-use super::{Contents, DestinationReplies, FailCause, Receiver, RepairHold, Standing};
+use super::{
+    BodyRef, DependencyHealth, DestinationReplies, FailCause, ReceiverProgress, RepairHold,
+};
 use crate::breaker::DependencyId;
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
 use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
@@ -24,7 +26,7 @@ pub struct Destination {
     /// The epoch of the latest grant. The epoch never decreases, even if the destination is removed and added again.
     pub epoch: Epoch,
     /// The consumer that currently has the grant, if any.
-    pub holder: Option<Holder>,
+    pub holder: Option<GrantHolder>,
     /// The time before which nothing is sent; [`ClusterTime::NEVER`] while the destination is held.
     pub suspended_until: ClusterTime,
     /// The number of failed attempts to deliver the head (checkpoint + 1).
@@ -70,11 +72,11 @@ pub struct Destination {
 pub struct DestinationDetails {
     /// The most recent unsuccessful tries to deliver the head, oldest first and at most
     /// [`TRIES_MAX`](crate::limits::TRIES_MAX).
-    pub tries: Vec<Try>,
+    pub tries: Vec<DeliveryTry>,
     /// Set while the destination is under a failure hold because the receiver refused the head.
-    pub refused: Option<Refused>,
+    pub refused: Option<HeadRefusal>,
     /// The contents that an operator's edit gave the head for this destination only, if any.
-    pub edited: Option<Contents>,
+    pub edited: Option<BodyRef>,
     /// The watermark at the time when this destination got its current number. Only later messages refer to the
     /// destination by that number.
     pub since: Sequence,
@@ -99,11 +101,11 @@ pub struct DestinationExtension {
     pub screened_through: Sequence,
     /// The numbers that this destination had before its current number, oldest first. Older records refer to the
     /// destination by these numbers.
-    pub earlier_numbers: Vec<Renumbered>,
+    pub earlier_numbers: Vec<FormerDestinationNumber>,
     /// What is known about messages that the receiver already has beyond the checkpoint. Stored only if it differs from
     /// the default.
     #[serde(skip)]
-    pub receiver: Receiver,
+    pub receiver: ReceiverProgress,
     /// The operator holds, one for each reason, oldest first. Since feature level 4, which allows only one hold.
     #[serde(skip)]
     pub operator_holds: Vec<OperatorHold>,
@@ -117,19 +119,19 @@ pub struct DestinationExtension {
     pub replies: DestinationReplies,
     /// The most recent range of acknowledged messages that the receiver has lost. Since feature level 7.
     #[serde(skip)]
-    pub gap: Option<Gap>,
+    pub gap: Option<ReceiverGap>,
     /// The repair hold on this destination, if any. Only the repair can end this hold; resuming the destination does
     /// not. Since feature level 7.
     #[serde(skip)]
     pub repair_hold: Option<RepairHold>,
     /// The destination's circuit breaker state. Since feature level 8.
     #[serde(skip)]
-    pub standing: Standing,
+    pub standing: DependencyHealth,
 }
 
 /// A range of messages that a receiver acknowledged and then lost, for example in a database failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap {
+pub struct ReceiverGap {
     /// The first lost sequence.
     pub from: Sequence,
     /// The last lost sequence.
@@ -169,7 +171,7 @@ pub struct OperatorHold {
 
 /// A number that a destination used to have, with the range of sequences whose records use that number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Renumbered {
+pub struct FormerDestinationNumber {
     /// The exclusive start of the range of sequences.
     pub after: Sequence,
     /// The inclusive end of the range of sequences.
@@ -190,7 +192,7 @@ static NONE: DestinationDetails = DestinationDetails {
         reported_through: None,
         screened_through: Sequence::ZERO,
         earlier_numbers: Vec::new(),
-        receiver: Receiver {
+        receiver: ReceiverProgress {
             received_through: Sequence::ZERO,
             ahead: None,
         },
@@ -199,7 +201,7 @@ static NONE: DestinationDetails = DestinationDetails {
         replies: DestinationReplies::NONE,
         gap: None,
         repair_hold: None,
-        standing: Standing::NONE,
+        standing: DependencyHealth::NONE,
     },
 };
 
@@ -235,7 +237,7 @@ fn read_details<'de, D: Deserializer<'de>>(
 
 /// A receiver's refusal of the head, which holds the destination until an operator decides or the hold expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refused {
+pub struct HeadRefusal {
     /// The cause to record in the dead letter if the message is given up.
     pub cause: FailCause,
     /// The time of the refusal in milliseconds, on the interface's clock, which stops while the interface is paused.
@@ -244,7 +246,7 @@ pub struct Refused {
 
 /// The result of one unsuccessful try to deliver a destination's head.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Try {
+pub struct DeliveryTry {
     /// Kind of the answer.
     pub kind: TryKind,
     /// Time of the answer.
@@ -270,7 +272,7 @@ pub enum TryKind {
 
 /// The consumer that has a destination's grant or owns a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holder {
+pub struct GrantHolder {
     /// The consumer's id.
     pub consumer: ConsumerId,
     /// The consumer's human-readable name.
@@ -316,7 +318,7 @@ impl Destination {
     /// Returns the receiver's gap if a repair has appended copies of the lost messages and delivery has not continued
     /// yet.
     #[must_use]
-    pub fn resent(&self) -> Option<Gap> {
+    pub fn resent_gap(&self) -> Option<ReceiverGap> {
         self.extension
             .gap
             .filter(|gap| gap.phase == GapPhase::Resent)
@@ -325,7 +327,7 @@ impl Destination {
     /// Returns true while the destination is held because its receiver is ahead of or behind the cluster. A decision
     /// about the head does not end such a hold.
     #[must_use]
-    pub fn is_out_of_step(&self) -> bool {
+    pub fn is_ahead_or_behind(&self) -> bool {
         self.ahead().is_some() || self.missing().is_some()
     }
 
@@ -361,7 +363,7 @@ impl Destination {
         let after = self.since;
         self.change_details(|details| {
             let earlier = &mut details.extension.earlier_numbers;
-            earlier.push(Renumbered {
+            earlier.push(FormerDestinationNumber {
                 after,
                 through,
                 number,
@@ -372,19 +374,19 @@ impl Destination {
     }
 
     /// Records the result of a delivery try for display to operators. If the list is full, the oldest try is dropped.
-    pub(crate) fn tried(&mut self, kind: TryKind, at: WallTime, reason: &str) {
+    pub(crate) fn record_try(&mut self, kind: TryKind, at: WallTime, reason: &str) {
         let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
         let reason = reason[..cut].to_owned();
         self.change_details(|DestinationDetails { tries, .. }| {
             if tries.len() == TRIES_MAX {
                 tries.remove(0);
             }
-            tries.push(Try { kind, at, reason });
+            tries.push(DeliveryTry { kind, at, reason });
         });
     }
 
     /// Resets all state about the current head, because the checkpoint is moving past that message.
-    pub(crate) fn head_is_done(&mut self) {
+    pub(crate) fn reset_head(&mut self) {
         self.attempts = 0;
         self.repeats = 0;
         self.reason = String::new();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The rarely used fields of a message, boxed so that most messages need no memory for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Details {
+pub struct MessageDetails {
     /// The key that related messages share, such as a patient id.
     pub key: Option<MessageKey>,
     /// If this message is a resend or a repair's copy, the sequence of the message that was copied.
@@ -29,7 +29,7 @@ pub struct Details {
     /// this time.
     pub failed_at_ms: u64,
     /// Why the failed message was given up, if it was. A message that is given up is released as a skip marker.
-    pub given_up: Option<GivenUp>,
+    pub given_up: Option<GiveUpCause>,
     /// The destinations for which the message was canceled after its release.
     pub cancelled_for: DestinationSet,
     /// The destinations for which the message was parked, or withdrawn by a repair, after its release. Since feature
@@ -58,7 +58,7 @@ pub struct Details {
 
 /// The reason why a failed message was given up, so that it is released as a skip marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum GivenUp {
+pub enum GiveUpCause {
     /// An operator skipped the message.
     ByOperator,
     /// The message's timed failure hold expired.
@@ -69,7 +69,7 @@ pub enum GivenUp {
     Rejected,
 }
 
-impl GivenUp {
+impl GiveUpCause {
     /// Returns true if the message has no dead letter, so that no later decision can redrive it in place.
     #[must_use]
     pub const fn is_final(self) -> bool {
@@ -77,7 +77,7 @@ impl GivenUp {
     }
 }
 
-impl Details {
+impl MessageDetails {
     /// Returns the destinations that a message can still reach: `chosen` once the message has passed all stages, and
     /// until then every destination that a stage may choose.
     #[must_use]
@@ -101,7 +101,7 @@ impl Details {
 
     /// Resets the fields that apply to one run of one stage. `defer_state` is kept, because a redrive needs it; the
     /// caller clears it when the message leaves the stage.
-    pub(crate) fn begin_again(&mut self) {
+    pub(crate) fn reset_stage_fields(&mut self) {
         self.timeouts = 0;
         self.deferrals = 0;
         self.deadline_ms = None;

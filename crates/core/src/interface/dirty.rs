@@ -9,7 +9,7 @@ use crate::ids::{DestinationNumber, Sequence, StageNumber};
 
 /// The parts of an interface that have changed since the last [`State::take_mutations`](crate::State::take_mutations).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dirty {
+pub(crate) struct UnsavedChanges {
     /// True if the interface is in `State::dirty`, the list of interfaces with unsaved changes.
     pub(crate) listed: bool,
     pub(crate) config: bool,
@@ -30,16 +30,16 @@ pub(crate) struct Dirty {
 
 /// Whether a slot has a row in the store, and whether that row is up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Saved {
+pub(crate) enum SlotRowState {
     /// The slot has no row yet, and is counted in [`UnsavedChanges::appended`]. Most messages finish before they get a
     /// row.
-    Never,
+    Absent,
     /// The slot's row is stale, and the slot is listed in [`UnsavedChanges::slots`].
-    Earlier,
-    AsItIs,
+    Stale,
+    UpToDate,
 }
 
-impl Dirty {
+impl UnsavedChanges {
     /// Returns a change set that marks every part of `interface` as changed.
     pub(crate) fn all(interface: &Interface) -> Self {
         Self {
@@ -56,7 +56,7 @@ impl Dirty {
 impl Interface {
     /// Takes the interface's unsaved changes, limited to `slots_max` slots. The result lists both changed and appended
     /// slots in `slots`. If more slots remain, the interface stays marked as dirty.
-    pub(crate) fn take_dirty(&mut self, slots_max: usize) -> Dirty {
+    pub(crate) fn take_dirty(&mut self, slots_max: usize) -> UnsavedChanges {
         let mut taken = std::mem::take(&mut self.dirty);
         if taken.slots.len() > slots_max {
             let some = taken.slots.split_off(taken.slots.len() - slots_max);
@@ -76,8 +76,8 @@ impl Interface {
         let Some(slot) = self.slot_mut(sequence) else {
             return;
         };
-        if slot.saved == Saved::AsItIs {
-            slot.saved = Saved::Earlier;
+        if slot.saved == SlotRowState::UpToDate {
+            slot.saved = SlotRowState::Stale;
             self.dirty.slots.push(sequence);
         }
     }

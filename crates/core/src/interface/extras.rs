@@ -5,7 +5,7 @@
 
 use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
-use super::reentered::Reentered;
+use super::reentered::CopyIndexEntry;
 use super::{
     DeadLetters, FinalRejections, HeldKey, Interface, ListedRejection, Order, Producer, Quarantine,
     RejectedMessages, Repairs, StageLists, StageState, TimeOrder,
@@ -14,7 +14,7 @@ use crate::ids::{
     DeadLetterKey, DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber,
     WallTime,
 };
-use crate::variants::Variants;
+use crate::variants::IdVariants;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -41,13 +41,13 @@ pub struct InterfaceExtras {
     pub producers: BTreeMap<String, Producer>,
     /// Maps id to sequence for the finished messages that are remembered only because their producer may not have
     /// received the ingest response.
-    pub(crate) known: BTreeMap<MessageId, Sequence>,
+    pub(crate) unreceived_ids: BTreeMap<MessageId, Sequence>,
     /// The messages whose id needs special tracking for deduplication: corrected, discarded and copied messages, and
     /// corrections.
-    pub(crate) variants: Variants,
+    pub(crate) variants: IdVariants,
     /// The reference count of each origin's stored bodies: the number of unfinished copies of the origin plus the
     /// number of dead letters of copies.
-    pub(crate) bodies: BTreeMap<Sequence, u32>,
+    pub(crate) body_refs: BTreeMap<Sequence, u32>,
     /// The origins whose payloads and headers are retained because a copy was delivered and is still within the
     /// retention period.
     pub(crate) kept_bodies: KeptBodies,
@@ -60,10 +60,10 @@ pub struct InterfaceExtras {
     pub listed_rejections: BTreeMap<DeadLetterKey, ListedRejection>,
     /// An index of the unreleased copies that have a key, with which release keeps each key in order. An entry's class
     /// is true if the copy is a second delivery to one destination, such as a resend.
-    pub(crate) made: BTreeSet<Reentered<bool>>,
+    pub(crate) unreleased_copies: BTreeSet<CopyIndexEntry<bool>>,
     /// An index of the messages with a key that redrive one destination's dead letter. An entry is removed when that
     /// destination has passed the message.
-    pub(crate) redelivered: BTreeSet<Reentered<DestinationNumber>>,
+    pub(crate) destination_redrives: BTreeSet<CopyIndexEntry<DestinationNumber>>,
     /// Maps each edited origin to its number of edits.
     pub(crate) edits: BTreeMap<Sequence, u16>,
     /// For each origin that was edited after a restore: the first edit number of each later incarnation, oldest first.
@@ -79,9 +79,9 @@ pub struct InterfaceExtras {
     /// work.
     pub has_work_left: bool,
     /// The number of key holds begun so far, from which each new hold gets its generation.
-    pub key_holds: u64,
+    pub key_holds_begun: u64,
     /// The number of message ids derived so far for copies and corrections. The counter makes each derived id unique.
-    pub redrives: u64,
+    pub derived_ids: u64,
     /// The state of the interface's current and recent repairs.
     pub repairs: Repairs,
     /// How far the timestamps of the interface's messages are out of order because a clock was set back.
@@ -90,7 +90,7 @@ pub struct InterfaceExtras {
     pub quarantine: Option<Box<Quarantine>>,
     /// The name of an invariant that was broken when this replica loaded its state. The leader loops ignore the
     /// interface until a log entry quarantines it. Replicas may disagree on this value, so apply never depends on it.
-    pub(crate) suspect: Option<&'static str>,
+    pub(crate) broken_at_load: Option<&'static str>,
 }
 
 /// The empty extras, which `Deref` returns for an interface that has allocated none.
@@ -103,10 +103,10 @@ static NONE: InterfaceExtras = InterfaceExtras {
     order_bytes: 0,
     expired_orders: 0,
     producers: BTreeMap::new(),
-    known: BTreeMap::new(),
-    variants: Variants::new(),
-    bodies: BTreeMap::new(),
-    made: BTreeSet::new(),
+    unreceived_ids: BTreeMap::new(),
+    variants: IdVariants::new(),
+    body_refs: BTreeMap::new(),
+    unreleased_copies: BTreeSet::new(),
     edits: BTreeMap::new(),
     later_edits: BTreeMap::new(),
     held_keys: BTreeMap::new(),
@@ -117,9 +117,9 @@ static NONE: InterfaceExtras = InterfaceExtras {
     rejected_messages: RejectedMessages::new(),
     final_rejections: FinalRejections::NONE,
     listed_rejections: BTreeMap::new(),
-    redelivered: BTreeSet::new(),
-    key_holds: 0,
-    redrives: 0,
+    destination_redrives: BTreeSet::new(),
+    key_holds_begun: 0,
+    derived_ids: 0,
     repairs: Repairs::NONE,
     time_order: TimeOrder {
         fallen_ms: 0,
@@ -127,15 +127,15 @@ static NONE: InterfaceExtras = InterfaceExtras {
         copied_at: WallTime(0),
     },
     quarantine: None,
-    suspect: None,
+    broken_at_load: None,
 };
 
 /// A lazily allocated [`InterfaceExtras`]. Any mutable access allocates the whole box, so code that runs for every
 /// message must not write to it.
 #[derive(Clone, Default)]
-pub(crate) struct ExtrasParts(Option<Box<InterfaceExtras>>);
+pub(crate) struct LazyExtras(Option<Box<InterfaceExtras>>);
 
-impl Deref for ExtrasParts {
+impl Deref for LazyExtras {
     type Target = InterfaceExtras;
 
     fn deref(&self) -> &InterfaceExtras {
@@ -143,13 +143,13 @@ impl Deref for ExtrasParts {
     }
 }
 
-impl DerefMut for ExtrasParts {
+impl DerefMut for LazyExtras {
     fn deref_mut(&mut self) -> &mut InterfaceExtras {
         self.0.get_or_insert_with(|| Box::new(NONE.clone()))
     }
 }
 
-impl fmt::Debug for ExtrasParts {
+impl fmt::Debug for LazyExtras {
     // Prints the contents whether or not the box is allocated, because replicas with equal states may differ in that.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let rare: &InterfaceExtras = self;
@@ -161,7 +161,7 @@ impl Deref for Interface {
     type Target = InterfaceExtras;
 
     fn deref(&self) -> &InterfaceExtras {
-        &self.rare
+        &self.extras
     }
 }
 
@@ -259,6 +259,6 @@ mod tests {
         state.apply(&Production, 1, entry, &mut Vec::new());
         let there = state.interface(interface).unwrap();
         assert_eq!(there.finished_through(), sequence);
-        assert!(there.rare.0.is_none());
+        assert!(there.extras.0.is_none());
     }
 }

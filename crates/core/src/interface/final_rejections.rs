@@ -82,7 +82,7 @@ impl Interface {
 
     /// Returns true if the expiry of records and payloads is suspended. An open repair may need any of them. So may the
     /// repair of a listed final rejection, which resends the later messages with the same key.
-    pub(crate) fn keeps_messages(&self, level: FeatureLevel) -> bool {
-        self.repairs.keep_messages(level) || !self.listed_rejections.is_empty()
+    pub(crate) fn is_expiry_suspended(&self, level: FeatureLevel) -> bool {
+        self.repairs.is_expiry_suspended(level) || !self.listed_rejections.is_empty()
     }
 }

@@ -127,28 +127,28 @@ impl Interface {
         held: HeldKey,
     ) {
         let holds = match scope {
-            None => &mut self.rare.held_keys,
-            Some(number) => self.rare.destination_holds.entry(number).or_default(),
+            None => &mut self.extras.held_keys,
+            Some(number) => self.extras.destination_holds.entry(number).or_default(),
         };
         holds.insert(key, held);
     }
 
     pub(crate) fn remove_hold(&mut self, scope: Option<DestinationNumber>, key: &MessageKey) {
         let Some(number) = scope else {
-            self.rare.held_keys.remove(key);
+            self.extras.held_keys.remove(key);
             return;
         };
-        if let Some(holds) = self.rare.destination_holds.get_mut(&number) {
+        if let Some(holds) = self.extras.destination_holds.get_mut(&number) {
             holds.remove(key);
             if holds.is_empty() {
-                self.rare.destination_holds.remove(&number);
+                self.extras.destination_holds.remove(&number);
             }
         }
     }
 
     pub(crate) fn index_parked(&mut self, at: DeadLetterKey, dead_letter: &DeadLetter) {
         if let (true, Some(key)) = (dead_letter.parked, dead_letter.key()) {
-            let of_scope = self.rare.parked.entry(at.destination).or_default();
+            let of_scope = self.extras.parked.entry(at.destination).or_default();
             let of_key = of_scope.entry(key.clone()).or_default();
             of_key.insert((dead_letter.body.origin(), at.sequence));
         }
@@ -161,7 +161,7 @@ impl Interface {
         if !dead_letter.parked {
             return;
         }
-        let Some(of_scope) = self.rare.parked.get_mut(&at.destination) else {
+        let Some(of_scope) = self.extras.parked.get_mut(&at.destination) else {
             return;
         };
         if let Some(of_key) = of_scope.get_mut(key) {
@@ -171,7 +171,7 @@ impl Interface {
             }
         }
         if of_scope.is_empty() {
-            self.rare.parked.remove(&at.destination);
+            self.extras.parked.remove(&at.destination);
         }
     }
 }

@@ -81,7 +81,10 @@ impl Interface {
 
     /// Returns the number of dead letters and unfinished copies that refer to the stored bodies of `origin`.
     pub(crate) fn body_uses(&self, origin: Sequence) -> usize {
-        let counted = self.bodies.get(&origin).map_or(0, |count| *count as usize);
+        let counted = self
+            .body_refs
+            .get(&origin)
+            .map_or(0, |count| *count as usize);
         if self.dead_letters.is_empty() {
             return counted;
         }
@@ -94,6 +97,6 @@ impl Interface {
 
     /// Increments the reference count of an origin's stored bodies, on behalf of a copy or of a copy's dead letter.
     pub(crate) fn retain_body(&mut self, origin: Sequence) {
-        *self.rare.bodies.entry(origin).or_default() += 1;
+        *self.extras.body_refs.entry(origin).or_default() += 1;
     }
 }

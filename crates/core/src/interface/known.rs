@@ -5,17 +5,17 @@
 //! message is.
 
 use super::{Interface, Slot, Slots};
-use crate::hours::{hour_of, is_over};
+use crate::hours::{has_hour_expired, hour_of};
 use crate::id_index::IdIndex;
 use crate::ids::{ClusterTime, Digest, MessageId, ProducerSession, Sequence};
 use crate::limits::DEDUP_HOURS;
-use crate::remembered::{DERIVED, Finished, NOBODY, Remembered};
+use crate::remembered::{DERIVED, DedupEntry, DedupQueue, NO_SESSION};
 use crate::session::{Session, UnreceivedAnswer};
-use crate::variants::Variant;
+use crate::variants::IdVariant;
 
 /// How a producer's message, given its id and digest, relates to the messages that the interface already knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sent {
+pub(crate) enum IngestMatch {
     /// The id is not known, so the message is new.
     New,
     /// The id belongs to the message `sequence`. The new message is a duplicate if the digests match, and a conflict
@@ -31,14 +31,14 @@ pub(crate) enum Sent {
 
 impl Interface {
     /// Classifies a producer's message as new, already known, or a correction.
-    pub(crate) fn sent(&self, message_id: MessageId, digest: Digest) -> Sent {
-        let known = |(sequence, variant): (Sequence, &Variant)| Sent::Known {
+    pub(crate) fn match_ingest(&self, message_id: MessageId, digest: Digest) -> IngestMatch {
+        let known = |(sequence, variant): (Sequence, &IdVariant)| IngestMatch::Known {
             sequence,
             message_id: variant.message_id,
         };
         let Some((newest, variant)) = self.variants.of(message_id).next() else {
             let sequence = self.sequence_of(message_id);
-            return sequence.map_or(Sent::New, |sequence| Sent::Known {
+            return sequence.map_or(IngestMatch::New, |sequence| IngestMatch::Known {
                 sequence,
                 message_id,
             });
@@ -46,7 +46,7 @@ impl Interface {
         let mut variants = self.variants.of(message_id);
         match variants.find(|(_, variant)| variant.digest == digest) {
             Some(same) => known(same),
-            None if variant.discarded => Sent::Correction(newest),
+            None if variant.discarded => IngestMatch::Correction(newest),
             None => known((newest, variant)),
         }
     }
@@ -55,7 +55,10 @@ impl Interface {
     /// capacity limits do not apply.
     #[must_use]
     pub fn is_known(&self, message_id: MessageId, digest: Digest) -> bool {
-        matches!(self.sent(message_id, digest), Sent::Known { .. })
+        matches!(
+            self.match_ingest(message_id, digest),
+            IngestMatch::Known { .. }
+        )
     }
 
     /// Returns the sequence of the message that `slot` corrects, if any. A redrive of a correction corrects the same
@@ -67,11 +70,11 @@ impl Interface {
 
     /// Returns true while deduplication must still recognize a message: the message is in memory or was recently
     /// discarded, or a copy can still be delivered.
-    pub(crate) fn keeps(&self, sequence: Sequence) -> bool {
+    pub(crate) fn is_still_known(&self, sequence: Sequence) -> bool {
         let variant = self.variants.get(sequence);
         variant.is_some_and(|variant| variant.retained_since.is_some())
             || self.identity_of(sequence).is_some()
-            || self.bodies.contains_key(&sequence)
+            || self.body_refs.contains_key(&sequence)
     }
 
     /// Returns the sequence of the message whose own id is `message_id`. Searches the unfinished messages, the recently
@@ -91,12 +94,12 @@ impl Interface {
                 here = Some(at);
             }
         }
-        here.or_else(|| self.known.get(&message_id).copied())
+        here.or_else(|| self.unreceived_ids.get(&message_id).copied())
             .or_else(|| self.dead_letters.sequence_of(message_id))
     }
 
-    fn messages(&self) -> Messages<'_> {
-        Messages {
+    fn messages(&self) -> MessagesByPlace<'_> {
+        MessagesByPlace {
             slots: &self.slots,
             remembered: &self.remembered,
             last: self.last_sequence,
@@ -104,8 +107,8 @@ impl Interface {
     }
 
     /// Borrows the id index mutably, together with a view of the messages that the index refers to.
-    fn ids_and_messages(&mut self) -> (&mut IdIndex, Messages<'_>) {
-        let messages = Messages {
+    fn ids_and_messages(&mut self) -> (&mut IdIndex, MessagesByPlace<'_>) {
+        let messages = MessagesByPlace {
             slots: &self.slots,
             remembered: &self.remembered,
             last: self.last_sequence,
@@ -114,7 +117,7 @@ impl Interface {
     }
 
     /// Changes the id of an unfinished message, and updates the id index.
-    pub(crate) fn rename(&mut self, sequence: Sequence, message_id: MessageId) {
+    pub(crate) fn change_message_id(&mut self, sequence: Sequence, message_id: MessageId) {
         let Some(slot) = self.slot_mut(sequence) else {
             return;
         };
@@ -131,7 +134,7 @@ impl Interface {
     }
 
     /// Rebuilds the id index from all remembered and unfinished messages.
-    pub(crate) fn index_ids(&mut self) {
+    pub(crate) fn rebuild_id_index(&mut self) {
         let mut ids = IdIndex::with_capacity(self.remembered.len() + self.slots.len());
         let messages = self.messages();
         let remembered = self
@@ -146,13 +149,13 @@ impl Interface {
     }
 
     /// Shrinks the id index after messages were removed from it.
-    pub(crate) fn release_ids(&mut self) {
+    pub(crate) fn shrink_id_index(&mut self) {
         let (ids, messages) = self.ids_and_messages();
         ids.release_memory(|place| messages.id(place));
     }
 
     /// Evicts the oldest finished message from the deduplication queue and the id index, and returns that message.
-    pub(crate) fn pop_remembered(&mut self) -> Option<(Sequence, Finished)> {
+    pub(crate) fn pop_remembered(&mut self) -> Option<(Sequence, DedupEntry)> {
         let (sequence, finished) = self.remembered.pop()?;
         self.ids.remove(finished.message_id, place_of(sequence));
         Some((sequence, finished))
@@ -216,10 +219,10 @@ impl Interface {
 
     /// Returns a known message's [`IdVariant`] entry. If the message has none yet, returns the entry that it would get
     /// as the first message of its id.
-    pub(crate) fn variant_of(&self, sequence: Sequence) -> Option<Variant> {
+    pub(crate) fn variant_of(&self, sequence: Sequence) -> Option<IdVariant> {
         let first = || {
             let (message_id, digest) = self.identity_of(sequence)?;
-            Some(Variant {
+            Some(IdVariant {
                 sent_as: message_id,
                 message_id,
                 digest,
@@ -281,22 +284,22 @@ impl Interface {
     }
 
     /// Builds the deduplication queue's entry for a finished message. `derived` is true if the message is a copy.
-    pub(crate) fn finished_as(
+    pub(crate) fn dedup_entry(
         &self,
         sequence: Sequence,
         message_id: MessageId,
         digest: Digest,
         (session, derived): (Option<ProducerSession>, bool),
-    ) -> Finished {
+    ) -> DedupEntry {
         let of = |known: &&Session| Some(known.id) == session && known.since <= sequence;
         let number = self.sessions.iter().find(of).map(|session| session.number);
-        Finished {
+        DedupEntry {
             message_id,
             digest,
             tag: if derived {
                 DERIVED
             } else {
-                number.unwrap_or(NOBODY)
+                number.unwrap_or(NO_SESSION)
             },
         }
     }
@@ -304,7 +307,7 @@ impl Interface {
     /// Returns the maximum number of finished messages that this interface may remember for deduplication. `share` is
     /// the per-interface limit that the cluster-wide cap imposes. After a restore, the result can exceed both `share`
     /// and `dedup_messages`.
-    pub(crate) fn kept_max(&self, share: u64, now: ClusterTime) -> usize {
+    pub(crate) fn dedup_capacity(&self, share: u64, now: ClusterTime) -> usize {
         let restored = self
             .awaits_resends(now)
             .map_or(0, |restored| restored.known_messages);
@@ -315,8 +318,8 @@ impl Interface {
     }
 
     /// Returns true if the deduplication state has entries to evict, because they are too old or too many.
-    pub(crate) fn knows_too_much(&self, share: u64, now: ClusterTime) -> bool {
-        let old = |hour: u32| is_over(hour, DEDUP_HOURS, self.dedup_time(now));
+    pub(crate) fn needs_dedup_eviction(&self, share: u64, now: ClusterTime) -> bool {
+        let old = |hour: u32| has_hour_expired(hour, DEDUP_HOURS, self.dedup_time(now));
         let oldest = if self.remembered.is_empty() {
             None
         } else {
@@ -327,7 +330,7 @@ impl Interface {
             oldest.is_some_and(|(_, unreceived)| old(unreceived.hour))
         };
         let discarded = self.variants.oldest_retained();
-        self.remembered.counted() > self.kept_max(share, now)
+        self.remembered.counted() > self.dedup_capacity(share, now)
             || oldest.is_some_and(old)
             || discarded.is_some_and(|(since, _)| old(hour_of(since)))
             || self.sessions.iter().any(unreceived)
@@ -335,18 +338,18 @@ impl Interface {
 
     /// Removes an id from `unreceived_ids`, unless the id has since been mapped to a sequence other than `sequence`.
     pub(crate) fn forget_id(&mut self, message_id: MessageId, sequence: Sequence) {
-        if self.known.get(&message_id) == Some(&sequence) {
-            self.rare.known.remove(&message_id);
+        if self.unreceived_ids.get(&message_id) == Some(&sequence) {
+            self.extras.unreceived_ids.remove(&message_id);
         }
     }
 
     /// Rebuilds the interface's derived data from its messages and dead letters: the id indexes, the indexes of copies,
     /// the body reference counts and the dead letters' total size.
-    pub(crate) fn derive(&mut self) {
-        self.index_ids();
-        self.rare.known.clear();
-        self.rare.bodies.clear();
-        self.rare.dead_letter_bytes = 0;
+    pub(crate) fn rebuild_indexes(&mut self) {
+        self.rebuild_id_index();
+        self.extras.unreceived_ids.clear();
+        self.extras.body_refs.clear();
+        self.extras.dead_letter_bytes = 0;
         for dead_letter in self.dead_letters.iter().copied().collect::<Vec<_>>() {
             self.count_dead_letter(
                 dead_letter.sequence,
@@ -355,14 +358,18 @@ impl Interface {
             );
         }
         let unreleased = self.unreleased();
-        let made = unreleased.filter_map(|(sequence, slot)| self.made_as(sequence, slot));
-        self.rare.made = made.collect();
+        let made =
+            unreleased.filter_map(|(sequence, slot)| self.unreleased_copy_entry(sequence, slot));
+        self.extras.unreleased_copies = made.collect();
         let slots = self.slots();
-        let redelivered = slots.filter_map(|(sequence, slot)| self.redelivered_as(sequence, slot));
-        self.rare.redelivered = redelivered.collect();
+        let redelivered =
+            slots.filter_map(|(sequence, slot)| self.destination_redrive_entry(sequence, slot));
+        self.extras.destination_redrives = redelivered.collect();
         for session in &self.sessions {
             for (sequence, unreceived) in &session.unreceived {
-                self.rare.known.insert(unreceived.message_id, *sequence);
+                self.extras
+                    .unreceived_ids
+                    .insert(unreceived.message_id, *sequence);
             }
         }
         let made = self.slots().filter(|(at, slot)| slot.origin() != *at);
@@ -374,14 +381,14 @@ impl Interface {
 
 /// A view of an interface's unfinished and remembered messages, addressed by *place*: the low 32 bits of the sequence,
 /// which is what [`IdIndex`] stores.
-struct Messages<'a> {
+struct MessagesByPlace<'a> {
     slots: &'a Slots,
-    remembered: &'a Remembered,
+    remembered: &'a DedupQueue,
     /// The last sequence assigned.
     last: Sequence,
 }
 
-impl Messages<'_> {
+impl MessagesByPlace<'_> {
     /// Recovers a full sequence from its low 32 bits. The result is unambiguous, because the messages are fewer than
     /// 2^32 and end at `last`.
     fn sequence(&self, place: u32) -> Sequence {

@@ -1,6 +1,6 @@
 //! The history that a message passes on to its copies, so that a repair does not need the records of earlier versions.
 
-use super::Details;
+use super::MessageDetails;
 use crate::ids::{DestinationSet, MessageKey, Sequence};
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub enum EditStart {
     Delivery,
 }
 
-impl Details {
+impl MessageDetails {
     /// Returns the key that the producer gave the message. Below feature level 7 that key is not stored, so the current
     /// key is returned.
     #[must_use]

@@ -45,19 +45,19 @@ pub struct OrderItem {
 }
 
 /// The maximum encoding overhead (tags and lengths) of one item in the assembled message, in bytes.
-const ITEM_BYTES: u64 = 16;
+const ITEM_OVERHEAD_BYTES: u64 = 16;
 
 impl OrderItem {
     /// Returns an upper bound on the item's size in the assembled message, in bytes.
     pub(crate) fn bytes(&self, key: &str) -> u64 {
-        ITEM_BYTES + key.len() as u64 + u64::from(self.payload_bytes)
+        ITEM_OVERHEAD_BYTES + key.len() as u64 + u64::from(self.payload_bytes)
     }
 }
 
 impl Interface {
     /// Adds a new item to an unfinished multipart order. Returns false if there is no such order.
     pub(crate) fn add_item(&mut self, order: MessageId, key: String, item: OrderItem) -> bool {
-        let rare = &mut *self.rare;
+        let rare = &mut *self.extras;
         let Some(order) = rare.orders.get_mut(&order) else {
             return false;
         };
@@ -70,10 +70,10 @@ impl Interface {
 
     /// Removes and returns a multipart order, and updates the interface's totals.
     pub(crate) fn remove_order(&mut self, order: MessageId) -> Option<Order> {
-        let order = self.rare.orders.remove(&order)?;
-        self.rare.order_bytes -= order.bytes;
+        let order = self.extras.orders.remove(&order)?;
+        self.extras.order_bytes -= order.bytes;
         if order.row.expired_at.is_some() {
-            self.rare.expired_orders -= 1;
+            self.extras.expired_orders -= 1;
         }
         Some(order)
     }

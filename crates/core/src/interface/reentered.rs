@@ -4,26 +4,26 @@
 //! per-destination key checks (*screening*) can tell whether a message would overtake such a copy, without scanning a
 //! window or backlog of millions.
 
-use super::{GivenUp, Interface, Slot, Status};
+use super::{GiveUpCause, Interface, Slot, Status};
 use crate::config::OnFailure;
 use crate::ids::{DestinationNumber, MessageKey, Sequence};
 use crate::limits::SCREENED_AHEAD;
 
 /// The maximum number of index entries that one overtaking check examines. If more entries remain, the check
 /// conservatively reports that the message would overtake.
-const LOOKED_AT_MAX: usize = 2 * SCREENED_AHEAD as usize;
+const ENTRIES_EXAMINED_MAX: usize = 2 * SCREENED_AHEAD as usize;
 
 /// An entry in an index of copies that have a key, ordered by class, key, origin and sequence. `class` partitions the
 /// index, for example by destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Reentered<C> {
+pub(crate) struct CopyIndexEntry<C> {
     pub(crate) class: C,
     key: MessageKey,
     origin: Sequence,
     sequence: Sequence,
 }
 
-impl<C: Copy> Reentered<C> {
+impl<C: Copy> CopyIndexEntry<C> {
     fn of(class: C, sequence: Sequence, slot: &Slot) -> Option<Self> {
         let origin = slot.origin();
         if origin == sequence {
@@ -53,63 +53,71 @@ impl<C: Copy> Reentered<C> {
 impl Interface {
     /// Returns a message's entry for [`InterfaceExtras::unreleased_copies`](super::InterfaceExtras::unreleased_copies);
     /// `None` unless the message is an unreleased copy with a key.
-    pub(crate) fn made_as(&self, sequence: Sequence, slot: &Slot) -> Option<Reentered<bool>> {
+    pub(crate) fn unreleased_copy_entry(
+        &self,
+        sequence: Sequence,
+        slot: &Slot,
+    ) -> Option<CopyIndexEntry<bool>> {
         if slot.origin() == sequence || sequence <= self.watermark {
             return None;
         }
-        Reentered::of(slot.is_second_delivery(), sequence, slot)
+        CopyIndexEntry::of(slot.is_second_delivery(), sequence, slot)
     }
 
     /// Returns a message's entry for
     /// [`InterfaceExtras::destination_redrives`](super::InterfaceExtras::destination_redrives); `None` unless the
     /// message has a key and redrives the dead letter of a destination that has not passed the message yet.
-    pub(crate) fn redelivered_as(
+    pub(crate) fn destination_redrive_entry(
         &self,
         sequence: Sequence,
         slot: &Slot,
-    ) -> Option<Reentered<DestinationNumber>> {
+    ) -> Option<CopyIndexEntry<DestinationNumber>> {
         let number = slot.redrive_of()?.destination?;
         let is_ahead = sequence > self.destination(number)?.reported_through();
         if is_ahead {
-            Reentered::of(number, sequence, slot)
+            CopyIndexEntry::of(number, sequence, slot)
         } else {
             None
         }
     }
 
     /// Adds a message to each index of copies in which it belongs.
-    pub(crate) fn index_reentered(&mut self, sequence: Sequence, slot: &Slot) {
-        if let Some(entry) = self.made_as(sequence, slot) {
-            self.rare.made.insert(entry);
+    pub(crate) fn index_copy(&mut self, sequence: Sequence, slot: &Slot) {
+        if let Some(entry) = self.unreleased_copy_entry(sequence, slot) {
+            self.extras.unreleased_copies.insert(entry);
         }
-        if let Some(entry) = self.redelivered_as(sequence, slot) {
-            self.rare.redelivered.insert(entry);
+        if let Some(entry) = self.destination_redrive_entry(sequence, slot) {
+            self.extras.destination_redrives.insert(entry);
         }
     }
 
     /// Runs `change` on an unreleased message, and updates the indexes of copies. Use this for any change that can
     /// affect the message's index entries, such as a new key.
-    pub(crate) fn change_made(&mut self, sequence: Sequence, change: impl FnOnce(&mut Slot)) {
-        let made = |of: &Self| of.made_as(sequence, of.slot(sequence)?);
-        let redelivered = |of: &Self| of.redelivered_as(sequence, of.slot(sequence)?);
+    pub(crate) fn change_and_reindex(
+        &mut self,
+        sequence: Sequence,
+        change: impl FnOnce(&mut Slot),
+    ) {
+        let made = |of: &Self| of.unreleased_copy_entry(sequence, of.slot(sequence)?);
+        let redelivered = |of: &Self| of.destination_redrive_entry(sequence, of.slot(sequence)?);
         let destination = self
             .slot(sequence)
             .and_then(|slot| slot.redrive_of()?.destination);
-        let unscreened = destination.filter(|number| !self.screens(*number));
+        let unscreened = destination.filter(|number| !self.needs_screening(*number));
         if let Some(before) = made(self) {
-            self.rare.made.remove(&before);
+            self.extras.unreleased_copies.remove(&before);
         }
         if let Some(before) = redelivered(self) {
-            self.rare.redelivered.remove(&before);
+            self.extras.destination_redrives.remove(&before);
         }
         if let Some(slot) = self.slot_mut(sequence) {
             change(slot);
         }
         if let Some(after) = made(self) {
-            self.rare.made.insert(after);
+            self.extras.unreleased_copies.insert(after);
         }
         if let Some(after) = redelivered(self) {
-            self.rare.redelivered.insert(after);
+            self.extras.destination_redrives.insert(after);
             if let Some(number) = unscreened {
                 self.screen_from_watermark(number);
             }
@@ -118,33 +126,33 @@ impl Interface {
 
     /// Iterates over the unreleased copies with this key whose origins are earlier than `origin`. `second_deliveries`
     /// selects either the copies that go to one destination without passing stages, or all the others.
-    pub(crate) fn made_before(
+    pub(crate) fn earlier_copies(
         &self,
         second_deliveries: bool,
         key: &MessageKey,
         origin: Sequence,
     ) -> impl Iterator<Item = (Sequence, &Slot)> + use<'_> {
-        let entries = self
-            .made
-            .range(Reentered::before(second_deliveries, key, origin));
+        let entries =
+            self.unreleased_copies
+                .range(CopyIndexEntry::before(second_deliveries, key, origin));
         entries.filter_map(|entry| Some((entry.sequence, self.slot(entry.sequence)?)))
     }
 
     /// Returns true if releasing `head`, the first unreleased message, would overtake a copy with the same key and an
     /// earlier origin that is queued behind `head`.
     pub(crate) fn overtakes(&self, head: &Slot) -> bool {
-        if self.made.is_empty() || head.is_second_delivery() {
+        if self.unreleased_copies.is_empty() || head.is_second_delivery() {
             return false;
         }
         let Some(key) = head.key() else {
             return false;
         };
-        let earlier = self.made_before(false, key, head.origin());
+        let earlier = self.earlier_copies(false, key, head.origin());
         any_or_too_many(earlier.map(|(_, slot)| match slot.status {
             Status::Pending | Status::Ready => true,
             // A skipped message can still be delivered, because an operator may revise the skip until the message is
             // released.
-            Status::Failed(_) => !slot.given_up().is_some_and(GivenUp::is_final),
+            Status::Failed(_) => !slot.given_up().is_some_and(GiveUpCause::is_final),
             Status::Filtered | Status::Cancelled | Status::Parked => false,
         }))
     }
@@ -160,9 +168,9 @@ impl Interface {
         let Some(key) = slot.key() else {
             return false;
         };
-        let earlier = self
-            .redelivered
-            .range(Reentered::before(number, key, slot.origin()));
+        let earlier =
+            self.destination_redrives
+                .range(CopyIndexEntry::before(number, key, slot.origin()));
         any_or_too_many(earlier.map(|entry| {
             let slot = if entry.sequence > sequence {
                 self.slot(entry.sequence)
@@ -181,21 +189,23 @@ impl Interface {
 
     /// Returns true while a destination's released messages must be *screened* before sending: each may have to be
     /// parked or moved to the tail to keep its key in order.
-    pub(crate) fn screens(&self, number: DestinationNumber) -> bool {
+    pub(crate) fn needs_screening(&self, number: DestinationNumber) -> bool {
         let has_redeliveries = || {
             let key = MessageKey::new(&[0]).expect("one byte is a key, and the lowest");
-            let first = Reentered::before(number, &key, Sequence::ZERO).start;
-            let first = self.redelivered.range(first..).next();
+            let first = CopyIndexEntry::before(number, &key, Sequence::ZERO).start;
+            let first = self.destination_redrives.range(first..).next();
             first.is_some_and(|entry| entry.class == number)
         };
         self.destination_holds.contains_key(&number)
-            || !self.redelivered.is_empty() && self.holds_keys_for(number) && has_redeliveries()
+            || !self.destination_redrives.is_empty()
+                && self.holds_keys_for(number)
+                && has_redeliveries()
     }
 
     /// If a destination has just begun to need screening for held keys, starts the screening at the watermark. Messages
     /// that are already released are exempt, because they may have been sent.
     pub(crate) fn screen_from_watermark(&mut self, number: DestinationNumber) {
-        if self.screens(number) {
+        if self.needs_screening(number) {
             self.set_screened(number, self.watermark);
         }
     }
@@ -211,7 +221,7 @@ impl Interface {
     #[must_use]
     pub fn sendable_through(&self, number: DestinationNumber) -> Sequence {
         if let Some(destination) = self.destination(number)
-            && self.screens(number)
+            && self.needs_screening(number)
         {
             destination
                 .extension
@@ -224,5 +234,9 @@ impl Interface {
 }
 
 fn any_or_too_many(mut answers: impl Iterator<Item = bool>) -> bool {
-    answers.by_ref().take(LOOKED_AT_MAX).any(|answer| answer) || answers.next().is_some()
+    answers
+        .by_ref()
+        .take(ENTRIES_EXAMINED_MAX)
+        .any(|answer| answer)
+        || answers.next().is_some()
 }

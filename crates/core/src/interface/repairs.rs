@@ -1,6 +1,6 @@
 //! The repair state of an interface, and the undelivered messages that a repair can withdraw or move.
 
-use super::{Destination, GivenUp, Interface, OperatorHold, Status};
+use super::{Destination, GiveUpCause, Interface, OperatorHold, Status};
 use crate::command::RepairBasis;
 use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, Sequence, WallTime};
 use crate::level::FeatureLevel;
@@ -146,7 +146,7 @@ impl Repairs {
 
     /// Returns true if the expiry of the interface's records and payloads is suspended, because an open repair may need
     /// any of them.
-    pub(crate) fn keep_messages(&self, level: FeatureLevel) -> bool {
+    pub(crate) fn is_expiry_suspended(&self, level: FeatureLevel) -> bool {
         level >= FeatureLevel::CHECKED_REPAIRS
             && (self.current().is_some() || self.open.check.is_some())
     }
@@ -240,7 +240,7 @@ impl Interface {
         RepairBasis {
             last_sequence: self.last_sequence,
             watermark: self.watermark,
-            derived_ids: self.redrives,
+            derived_ids: self.derived_ids,
         }
     }
 
@@ -265,7 +265,7 @@ impl Interface {
             let slot = self.slot(at.sequence)?;
             let place = match (slot.status, slot.given_up()) {
                 (Status::Filtered | Status::Cancelled | Status::Parked, _)
-                | (_, Some(GivenUp::Discarded | GivenUp::Rejected)) => return None,
+                | (_, Some(GiveUpCause::Discarded | GiveUpCause::Rejected)) => return None,
                 (_, Some(_)) => WaitingPlace::Failed,
                 (_, None) => WaitingPlace::Unreleased,
             };

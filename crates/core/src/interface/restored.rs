@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 /// The restore-related state of an interface: branch points and restore holds. An interface has this state if it was
 /// restored at least once, or was created from a template that had a restore hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Restored {
+pub struct RestoreState {
     /// The branch point of each earlier incarnation of the interface, oldest first.
-    pub branches: Vec<Branch>,
+    pub branches: Vec<BranchPoint>,
     /// True while a restore hold stops the stages and deliveries.
     pub delivery_held: bool,
     /// The clock by which multipart orders expire. The clock is stopped while a restore hold stops ingest.
@@ -37,7 +37,7 @@ pub struct Restored {
 
 /// The point up to which an interface's histories before and after one restore agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Branch {
+pub struct BranchPoint {
     /// The incarnation that ended.
     pub incarnation: Incarnation,
     /// The watermark at the branch point. The old and new histories have the same outcomes up to this sequence.
@@ -49,7 +49,7 @@ pub struct Branch {
 
 /// Tracks the messages that a destination's receiver already has beyond the checkpoint. Since feature level 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Receiver {
+pub struct ReceiverProgress {
     /// Messages up to this sequence count as acknowledged without being sent. The value is reset to 0 once the
     /// checkpoint reaches it.
     pub received_through: Sequence,
@@ -66,7 +66,7 @@ pub struct ReceiverAhead {
     pub sequence: Sequence,
     /// The branch point at which the position's incarnation ended. `None` if that incarnation has forked or is not an
     /// ancestor of the current one, so that the position cannot be interpreted.
-    pub branch: Option<Branch>,
+    pub branch: Option<BranchPoint>,
     /// True once an operator has ended the position hold.
     pub is_decided: bool,
 }
@@ -76,7 +76,7 @@ impl ReceiverAhead {
     /// unknown.
     #[must_use]
     pub fn beyond(&self) -> u64 {
-        let beyond = |branch: Branch| self.sequence.0.saturating_sub(branch.watermark.0);
+        let beyond = |branch: BranchPoint| self.sequence.0.saturating_sub(branch.watermark.0);
         self.branch.map_or(0, beyond)
     }
 
@@ -90,7 +90,7 @@ impl ReceiverAhead {
     /// Returns how many of the receiver's sequences beyond the branch point the cluster has lost.
     #[must_use]
     pub fn lost(&self) -> u64 {
-        let lost = |branch: Branch| self.sequence.0.saturating_sub(branch.last_sequence.0);
+        let lost = |branch: BranchPoint| self.sequence.0.saturating_sub(branch.last_sequence.0);
         self.branch.map_or(0, lost)
     }
 }
@@ -115,7 +115,7 @@ impl Destination {
     /// Sets the time before which nothing is sent. Does nothing while the destination is held because its receiver is
     /// ahead or behind.
     pub(crate) fn suspend_until(&mut self, until: ClusterTime) {
-        if !self.is_out_of_step() {
+        if !self.is_ahead_or_behind() {
             self.suspended_until = until;
         }
     }
@@ -132,7 +132,7 @@ impl Destination {
 impl Interface {
     /// Returns the branch point of each earlier incarnation of the interface, oldest first.
     #[must_use]
-    pub fn branches(&self) -> &[Branch] {
+    pub fn branches(&self) -> &[BranchPoint] {
         self.restored
             .as_ref()
             .map_or(&[], |restored| &restored.branches)
@@ -161,7 +161,7 @@ impl Interface {
         incarnation: Incarnation,
         sequence: Sequence,
     ) -> bool {
-        !destination.is_out_of_step()
+        !destination.is_ahead_or_behind()
             && self.shared_through(incarnation, sequence) < destination.last_acknowledged
     }
 
@@ -283,7 +283,7 @@ impl Interface {
     }
 
     /// Returns the restore state while senders may still resend what the last restore lost; `None` outside that period.
-    pub(crate) fn awaits_resends(&self, now: ClusterTime) -> Option<&Restored> {
+    pub(crate) fn awaits_resends(&self, now: ClusterTime) -> Option<&RestoreState> {
         self.restored
             .as_deref()
             .filter(|restored| now < restored.resends_until)

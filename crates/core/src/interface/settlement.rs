@@ -5,7 +5,7 @@
 //! it needs no row of its own. On an interface with one destination, a plain acknowledgment needs no settlement,
 //! because the record's finish time implies it.
 
-use super::{AwaitedReplies, Destination, Details, Slot, TryKind};
+use super::{AwaitedReplies, Destination, MessageDetails, Slot, TryKind};
 use crate::ids::{DestinationNumber, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -82,7 +82,11 @@ impl Settlement {
     /// Returns the settlement of a message that was acknowledged without any failed attempt. The message counts as sent
     /// once and accepted, or as never sent if an operator marked it as received.
     #[must_use]
-    pub const fn at_once(destination: DestinationNumber, by: Decider, at: WallTime) -> Self {
+    pub const fn without_failures(
+        destination: DestinationNumber,
+        by: Decider,
+        at: WallTime,
+    ) -> Self {
         let (sent, reply) = match by {
             Decider::Operator => (0, ReplyKind::None),
             _ => (1, ReplyKind::Accepted),
@@ -98,7 +102,7 @@ impl Settlement {
 
 /// How to interpret a finished message's record for a destination that has no explicit settlement in the record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unlisted {
+pub enum ImpliedSettlement {
     /// The message finished below feature level 5, when no settlements were recorded.
     #[default]
     NotRecorded,
@@ -201,7 +205,7 @@ impl Destination {
     }
 }
 
-impl Details {
+impl MessageDetails {
     /// Returns how the message's delivery to `destination` ended, if an explicit settlement is stored.
     #[must_use]
     pub fn settlement(&self, destination: DestinationNumber) -> Option<Settlement> {

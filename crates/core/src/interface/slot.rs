@@ -4,7 +4,7 @@
 //! rarely used fields, and omits the sequence, which follows from the slot's position in the interface's queue.
 
 use super::slot_row::SlotRow;
-use super::{DeadLetter, Details, GivenUp, Saved, Setbacks, SlotHistory};
+use super::{DeadLetter, GiveUpCause, MessageDetails, Setbacks, SlotHistory, SlotRowState};
 use crate::command::Header;
 use crate::ids::{
     BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
@@ -47,9 +47,9 @@ pub struct Slot {
     /// The session of the producer that sent the message, if the producer gave one.
     pub session: Option<ProducerSession>,
     /// Fields that only some messages have, such as the key.
-    pub details: Option<Box<Details>>,
+    pub details: Option<Box<MessageDetails>>,
     /// Whether the slot has a row in the store, and whether that row is up to date.
-    pub(crate) saved: Saved,
+    pub(crate) saved: SlotRowState,
 }
 
 impl Deref for Slot {
@@ -111,7 +111,7 @@ impl Status {
     /// parked for that destination only.
     pub(super) const fn for_destination(
         self,
-        details: Option<&Details>,
+        details: Option<&MessageDetails>,
         destination: DestinationNumber,
     ) -> Self {
         match details {
@@ -151,11 +151,11 @@ impl Slot {
             destinations: dead_letter.destinations,
             session: None,
             details: dead_letter.details.map(|mut details| {
-                details.begin_again();
+                details.reset_stage_fields();
                 details.cancelled_for = DestinationSet::NONE;
                 details
             }),
-            saved: Saved::Never,
+            saved: SlotRowState::Absent,
         }
     }
 
@@ -237,7 +237,7 @@ impl Slot {
 
     /// Returns why the message was given up after failing, or `None` if it was not.
     #[must_use]
-    pub fn given_up(&self) -> Option<GivenUp> {
+    pub fn given_up(&self) -> Option<GiveUpCause> {
         self.details.as_deref()?.given_up
     }
 
@@ -295,12 +295,12 @@ impl Slot {
     }
 
     /// Returns the message's rarely used fields for writing, and allocates them if necessary.
-    pub(crate) fn details_mut(&mut self) -> &mut Details {
+    pub(crate) fn details_mut(&mut self) -> &mut MessageDetails {
         self.details.get_or_insert_default()
     }
 
     /// Runs `change` on the message's attempts, losses, backoff time and rejections.
-    pub(crate) fn set_back(&mut self, change: impl FnOnce(&mut Setbacks)) {
+    pub(crate) fn change_setbacks(&mut self, change: impl FnOnce(&mut Setbacks)) {
         self.past.change(|past| change(&mut past.setbacks));
     }
 
@@ -314,7 +314,7 @@ impl Slot {
         self.stage = next;
         if let Some(details) = &mut self.details {
             details.defer_state = Box::default();
-            details.begin_again();
+            details.reset_stage_fields();
         }
         if next == end {
             self.status = Status::Ready;
@@ -331,7 +331,7 @@ impl Slot {
             past.redrive_of = Some(key);
         });
         if let Some(details) = &mut self.details {
-            details.begin_again();
+            details.reset_stage_fields();
         }
     }
 }

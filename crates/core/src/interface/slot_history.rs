@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use std::fmt;
 
 /// The number of stage times that fit into `SlotHistory::Short`.
-const SHORT: usize = 3;
+const SHORT_STAGES_MAX: usize = 3;
 
 const _: () = assert!(
     size_of::<SlotHistory>() == 16,
@@ -25,14 +25,14 @@ pub(crate) enum SlotHistory {
     Short {
         stages: u8,
         outages_before: u16,
-        times: [u32; SHORT],
+        times: [u32; SHORT_STAGES_MAX],
     },
-    Long(Box<Long>),
+    Long(Box<LongSlotHistory>),
 }
 
 /// The heap-allocated form of [`SlotHistory`], which can represent any history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Long {
+pub(crate) struct LongSlotHistory {
     pub(crate) redrive_of: Option<DeadLetterKey>,
     pub(crate) stage_times: SmallVec<[u32; 8]>,
     pub(crate) turn_entered: Turn,
@@ -65,7 +65,7 @@ impl Setbacks {
     };
 }
 
-impl Long {
+impl LongSlotHistory {
     /// Records that the message enters a stage in `turn`, and resets the attempts, losses and delays from before.
     pub(crate) fn enter_stage(&mut self, turn: Turn) {
         self.turn_entered = turn;
@@ -78,7 +78,7 @@ impl Long {
 
     /// Converts this history to the inline form; `None` if that form cannot represent it.
     fn short(&self) -> Option<SlotHistory> {
-        let mut times = [0; SHORT];
+        let mut times = [0; SHORT_STAGES_MAX];
         let stages = self.stage_times.len();
         times.get_mut(..stages)?.copy_from_slice(&self.stage_times);
         let short = SlotHistory::Short {
@@ -154,8 +154,8 @@ impl SlotHistory {
         }
     }
 
-    pub(crate) fn to_long(&self) -> Long {
-        Long {
+    pub(crate) fn to_long(&self) -> LongSlotHistory {
+        LongSlotHistory {
             redrive_of: self.redrive_of().copied(),
             stage_times: SmallVec::from_slice(self.stage_times()),
             turn_entered: self.turn_entered(),
@@ -168,7 +168,7 @@ impl SlotHistory {
     }
 
     /// Runs `change` on the long form of the history, and converts the result back to the inline form if possible.
-    pub(crate) fn change(&mut self, change: impl FnOnce(&mut Long)) {
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut LongSlotHistory)) {
         let mut long = self.to_long();
         change(&mut long);
         *self = long.into();
@@ -203,13 +203,13 @@ impl Default for SlotHistory {
         Self::Short {
             stages: 0,
             outages_before: 0,
-            times: [0; SHORT],
+            times: [0; SHORT_STAGES_MAX],
         }
     }
 }
 
-impl From<Long> for SlotHistory {
-    fn from(long: Long) -> Self {
+impl From<LongSlotHistory> for SlotHistory {
+    fn from(long: LongSlotHistory) -> Self {
         long.short().unwrap_or_else(|| Self::Long(Box::new(long)))
     }
 }
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn it_keeps_what_it_is_given_in_either_form() {
-        let changes: [fn(&mut Long); 9] = [
+        let changes: [fn(&mut LongSlotHistory); 9] = [
             |past| past.is_unchained = true,
             |past| past.redrive_of = Some(DeadLetterKey::of(Sequence(7))),
             |past| past.turn_entered = Turn(99),

@@ -2,8 +2,8 @@
 //!
 //! The stored form is a separate type, so that the layout in memory can change without changing the storage format.
 
-use super::slot_history::Long;
-use super::{Details, Saved, Setbacks, Slot, Status};
+use super::slot_history::LongSlotHistory;
+use super::{MessageDetails, Setbacks, Slot, SlotRowState, Status};
 use crate::ids::{
     BodyId, ClusterTime, DeadLetterKey, DestinationSet, Digest, MessageId, ProducerSession,
     StageNumber, Turn, WallTime,
@@ -35,7 +35,7 @@ pub(super) struct SlotRow {
     rejected: DestinationSet,
     session: Option<ProducerSession>,
     outages_before: u32,
-    details: Option<Box<Details>>,
+    details: Option<Box<MessageDetails>>,
 }
 
 impl From<Slot> for SlotRow {
@@ -70,7 +70,7 @@ impl From<Slot> for SlotRow {
 
 impl From<SlotRow> for Slot {
     fn from(row: SlotRow) -> Self {
-        let past = Long {
+        let past = LongSlotHistory {
             redrive_of: row.redrive_of,
             stage_times: row.stage_times,
             turn_entered: row.turn_entered,
@@ -103,7 +103,7 @@ impl From<SlotRow> for Slot {
             destinations: row.destinations,
             session: row.session,
             details: row.details,
-            saved: Saved::AsItIs,
+            saved: SlotRowState::UpToDate,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Deadlines must not advance during an outage or a pause. They are measured on a clock that can be stopped, so pausing
 //! them changes one value instead of every waiting message.
 
-use super::Standing;
+use super::DependencyHealth;
 use crate::ids::{ClusterTime, Sequence, Turn, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ pub struct StageState {
     pub suspect: Option<SuspectMessage>,
     /// The stage's circuit breaker state. Since feature level 8.
     #[serde(skip)]
-    pub standing: Standing,
+    pub standing: DependencyHealth,
 }
 
 /// The earliest message in a stage that was reported `unavailable` and has had no other outcome since. This message,

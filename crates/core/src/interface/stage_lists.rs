@@ -5,7 +5,7 @@
 //! message was restarted from its original, its details name the list instead. An interface without a live change
 //! stores no lists.
 
-use super::{DeadLetter, Details, Interface, Slot, Status};
+use super::{DeadLetter, Interface, MessageDetails, Slot, Status};
 use crate::config::{InterfaceConfig, StageConfig};
 use crate::ids::{BodyId, Sequence, StageNumber};
 use crate::limits::{STAGE_LISTS_MAX, STAGE_NUMBERS_MAX, STAGES_MAX};
@@ -87,14 +87,14 @@ impl StageLists {
     }
 
     /// Returns the version of the stage list that a message follows; `None` if that list has been dropped.
-    pub(super) fn version_of(&self, body: BodyId, details: Option<&Details>) -> Option<u64> {
+    pub(super) fn version_of(&self, body: BodyId, details: Option<&MessageDetails>) -> Option<u64> {
         if self.lists.is_empty() {
             return Some(0);
         }
         self.find(body, details).map(|at| self.lists[at].version)
     }
 
-    fn find(&self, body: BodyId, details: Option<&Details>) -> Option<usize> {
+    fn find(&self, body: BodyId, details: Option<&MessageDetails>) -> Option<usize> {
         let named = details.map_or(0, |details| details.stage_list);
         self.lists.iter().rposition(|list| match named {
             0 => list.after < body.origin() && body.origin() <= list.through,
@@ -109,7 +109,7 @@ impl StageLists {
         &self,
         config: &InterfaceConfig,
         body: BodyId,
-        details: Option<&Details>,
+        details: Option<&MessageDetails>,
     ) -> &[StageNumber] {
         if self.lists.is_empty() {
             return &BY_POSITION[..config.stages.len()];
@@ -180,7 +180,7 @@ impl Interface {
     pub(crate) fn note_list_of_copy(&mut self, sequence: Sequence, slot: &Slot) {
         let found = self.stage_lists.find(slot.body, slot.details.as_deref());
         if let Some(at) = found.filter(|at| *at < self.stage_lists.earlier().len()) {
-            self.rare.stage_lists.lists[at].used_through = sequence;
+            self.extras.stage_lists.lists[at].used_through = sequence;
             self.dirty.config = true;
         }
     }
@@ -312,7 +312,7 @@ impl Interface {
             .filter(|dead_letter| {
                 let (version, from) = self
                     .dead_letters
-                    .progress_of(dead_letter, &self.stage_lists);
+                    .redrive_start_of(dead_letter, &self.stage_lists);
                 lists().any(|list| Some(list.version) == version && leads_there(list, from))
             });
         found.first_dead_letters = first

@@ -2,12 +2,12 @@
 //!
 //! Apply and queries share this classification, so the search index agrees with what a query reads from a record.
 
-use super::{Details, FailCause, Slot, Status};
+use super::{FailCause, MessageDetails, Slot, Status};
 use crate::ids::{DestinationNumber, DestinationSet};
 
 /// The reason why a destination did not get a message that was routed to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Undelivered {
+pub enum UndeliveredCause {
     /// The message failed in a stage, or the receiver refused it.
     Failed,
     /// A stage filtered the message.
@@ -18,13 +18,13 @@ pub enum Undelivered {
     Parked,
 }
 
-impl Undelivered {
+impl UndeliveredCause {
     /// Classifies a message's outcome at a destination to which it is routed. `None` if the message was delivered or
     /// still can be.
     pub(crate) fn of(
         status: Status,
         rejected: DestinationSet,
-        details: Option<&Details>,
+        details: Option<&MessageDetails>,
         destination: DestinationNumber,
     ) -> Option<Self> {
         match status.for_destination(details, destination) {
@@ -43,10 +43,10 @@ impl Slot {
     /// Returns why `destination` does not get this message. `None` if the message was delivered there, still can be, or
     /// is not routed there.
     #[must_use]
-    pub fn undelivered(&self, destination: DestinationNumber) -> Option<Undelivered> {
+    pub fn undelivered(&self, destination: DestinationNumber) -> Option<UndeliveredCause> {
         let details = self.details.as_deref();
         if self.destinations.contains(destination) {
-            Undelivered::of(self.status, self.rejected, details, destination)
+            UndeliveredCause::of(self.status, self.rejected, details, destination)
         } else {
             None
         }

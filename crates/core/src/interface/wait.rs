@@ -3,14 +3,14 @@
 //! Release, the invariants, the leader's timers and the explanations for operators all call `wait_of`, so they cannot
 //! disagree about what blocks an interface (guarantee 8).
 
-use super::{GivenUp, Interface, Refused, Slot, Status, destination_number};
+use super::{GiveUpCause, HeadRefusal, Interface, Slot, Status, destination_number};
 use crate::config::{InterfaceConfig, OnFailure};
 use crate::ids::{ClusterTime, DestinationNumber, MessageKey, Sequence};
 use crate::limits::PARKED_MAX;
 
 /// The reason why the first unreleased message, and so every later message, cannot be released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wait {
+pub enum ReleaseWait {
     /// The message is still in a stage.
     Stage,
     /// The message has failed, and is held until an operator decides.
@@ -27,11 +27,11 @@ pub enum Wait {
 impl OnFailure {
     /// Returns the wait that this policy imposes on later messages, for a failure at `failed_at_ms` on the interface's
     /// clock. `None` if later messages do not wait.
-    const fn wait(self, failed_at_ms: u64) -> Option<Wait> {
+    const fn wait(self, failed_at_ms: u64) -> Option<ReleaseWait> {
         match self {
             Self::Skip | Self::HoldKey => None,
-            Self::Hold { ms } => Some(Wait::Until(failed_at_ms.saturating_add(ms))),
-            Self::HoldThenHalt { .. } | Self::Halt => Some(Wait::Operator),
+            Self::Hold { ms } => Some(ReleaseWait::Until(failed_at_ms.saturating_add(ms))),
+            Self::HoldThenHalt { .. } | Self::Halt => Some(ReleaseWait::Operator),
         }
     }
 }
@@ -40,36 +40,44 @@ impl Interface {
     /// Returns what would block the release of `slot` if it were the first unreleased message; `None` if it could be
     /// released.
     #[must_use]
-    pub fn wait_of(&self, slot: &Slot) -> Option<Wait> {
+    pub fn wait_of(&self, slot: &Slot) -> Option<ReleaseWait> {
         let has_capacity = match slot.status {
-            Status::Pending => return Some(Wait::Stage),
-            Status::Failed(_) if slot.given_up().is_some_and(GivenUp::is_final) => true,
-            Status::Failed(_) => match self.decision_of(slot, &self.config) {
+            Status::Pending => return Some(ReleaseWait::Stage),
+            Status::Failed(_) if slot.given_up().is_some_and(GiveUpCause::is_final) => true,
+            Status::Failed(_) => match self.failure_hold_of(slot, &self.config) {
                 None => {
-                    !self.dead_letters_full() && (!self.parks(slot) || self.may_park(None, slot))
+                    !self.dead_letters_full()
+                        && (!self.must_park(slot) || self.may_park(None, slot))
                 }
                 decision => return decision,
             },
-            Status::Ready => !self.parks(slot) || self.has_capacity_to_park(None, slot),
+            Status::Ready => !self.must_park(slot) || self.has_capacity_to_park(None, slot),
             Status::Filtered | Status::Cancelled | Status::Parked => true,
         };
         if has_capacity {
-            self.repairs.unfinished.is_some().then_some(Wait::Repair)
+            self.repairs
+                .unfinished
+                .is_some()
+                .then_some(ReleaseWait::Repair)
         } else {
-            Some(Wait::DeadLetters)
+            Some(ReleaseWait::DeadLetters)
         }
     }
 
     /// Returns the failure hold that a message would cause under `config`; `None` if the message has not failed or
     /// causes no such hold.
-    pub(crate) fn decision_of(&self, slot: &Slot, config: &InterfaceConfig) -> Option<Wait> {
+    pub(crate) fn failure_hold_of(
+        &self,
+        slot: &Slot,
+        config: &InterfaceConfig,
+    ) -> Option<ReleaseWait> {
         let decides = matches!(slot.status, Status::Failed(_)) && slot.given_up().is_none();
-        if !decides || self.parks(slot) {
+        if !decides || self.must_park(slot) {
             return None;
         }
         let failures = self.failures_in_a_row + 1;
         if config.halt_after_failures > 0 && failures >= config.halt_after_failures {
-            return Some(Wait::Operator);
+            return Some(ReleaseWait::Operator);
         }
         if config.hold_key && slot.key().is_some() {
             return None;
@@ -77,14 +85,14 @@ impl Interface {
         match slot.details.as_deref() {
             Some(details) => config.on_failure.wait(details.failed_at_ms),
             // The message failed under a version that did not record failure times, so a timed hold cannot expire.
-            None => (config.on_failure != OnFailure::Skip).then_some(Wait::Operator),
+            None => (config.on_failure != OnFailure::Skip).then_some(ReleaseWait::Operator),
         }
     }
 
     /// Returns the time at which a destination's failure hold expires, in milliseconds on the interface's clock; `None`
     /// if only an operator can end the hold.
     #[must_use]
-    pub fn held_until_ms(&self, number: DestinationNumber, refused: Refused) -> Option<u64> {
+    pub fn held_until_ms(&self, number: DestinationNumber, refused: HeadRefusal) -> Option<u64> {
         self.held_until_ms_under(&self.config, number, refused)
     }
 
@@ -97,8 +105,8 @@ impl Interface {
     ) -> Option<Sequence> {
         let time_ms = self.time_ms(now);
         let head = self.watermark.next();
-        let holds = |config| match self.decision_of(self.slot(head)?, config)? {
-            Wait::Until(until_ms) => (time_ms < until_ms).then_some(head),
+        let holds = |config| match self.failure_hold_of(self.slot(head)?, config)? {
+            ReleaseWait::Until(until_ms) => (time_ms < until_ms).then_some(head),
             _ => Some(head),
         };
         let refused = self
@@ -124,7 +132,7 @@ impl Interface {
     }
 
     /// Returns true if a READY or failed message must be parked at its release, because its key is held.
-    pub(crate) fn parks(&self, slot: &Slot) -> bool {
+    pub(crate) fn must_park(&self, slot: &Slot) -> bool {
         if self.held_keys.is_empty() || slot.given_up().is_some() {
             return false;
         }
@@ -197,7 +205,7 @@ impl Interface {
         &self,
         config: &InterfaceConfig,
         number: DestinationNumber,
-        refused: Refused,
+        refused: HeadRefusal,
     ) -> Option<u64> {
         let halts = self.halts_under(config, number);
         if halts {
@@ -206,7 +214,7 @@ impl Interface {
         let config = config.destinations.get(usize::from(number.0))?;
         match config.on_failure.wait(refused.at_ms) {
             None => Some(refused.at_ms),
-            Some(Wait::Until(until_ms)) => Some(until_ms),
+            Some(ReleaseWait::Until(until_ms)) => Some(until_ms),
             Some(_) => None,
         }
     }

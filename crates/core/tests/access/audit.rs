@@ -122,7 +122,7 @@ fn rows_expire_without_another_action_from_level_7_on() {
         for (day, kept) in [(90, &[0, 1][..]), (92, left)] {
             cluster.now = day * DAY_MS;
             let entry = cluster.entry(Vec::new());
-            cluster.bench.apply(&entry, Replica::Restarts);
+            cluster.bench.apply(&entry, ReplicaAction::Restarts);
             assert_eq!(cluster.kept_days(), kept);
         }
         cluster.read_on(&[93]);

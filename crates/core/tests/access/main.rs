@@ -11,7 +11,7 @@ use ordo_core::{
     AccessChange, ChangeAccess, ClusterTime, Command, Entry, FeatureLevel, Operate, RaiseLevel,
     Refusal, Reply, WallTime,
 };
-use ordo_test_support::state_machine::bench::{Bench, Replica};
+use ordo_test_support::state_machine::bench::{Bench, ReplicaAction};
 use std::sync::Arc;
 
 const ADMIN: RoleGrant = RoleGrant::everywhere(Role::Admin);
@@ -56,7 +56,7 @@ impl Cluster {
 
     fn apply(&mut self, command: Command) -> Reply {
         let entry = self.entry(vec![command]);
-        self.bench.apply(&entry, Replica::Restarts).remove(0)
+        self.bench.apply(&entry, ReplicaAction::Restarts).remove(0)
     }
 
     fn operate(&mut self, change: AccessChange) -> Reply {

@@ -5,7 +5,7 @@ use ordo_core::{
     ClusterTime, Command, DestinationNumber, Entry, EventKind, FeatureLevel, INDEX_BLOCK, IndexKey,
     InterfaceConfig, Key, RaiseLevel, Row, WallTime,
 };
-use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::bench::ReplicaAction;
 use ordo_test_support::state_machine::scenario::{Scenario, Words, play, play_on, run};
 
 fn at_level_3() -> Scenario {
@@ -18,7 +18,7 @@ fn at_level_3() -> Scenario {
         commands: vec![Command::RaiseLevel(RaiseLevel { level })],
         level,
     };
-    scenario.bench.apply(&entry, Replica::Restarts);
+    scenario.bench.apply(&entry, ReplicaAction::Restarts);
     scenario
 }
 
@@ -375,7 +375,7 @@ fn a_block_has_terms_for_what_none_of_its_messages_had() {
         commands,
         level: FeatureLevel::V4,
     };
-    scenario.bench.apply(&entry, Replica::Gathers);
+    scenario.bench.apply(&entry, ReplicaAction::Gathers);
     // The second replica restarts within the first block. The destinations change within the fourth.
     play_on(
         &mut scenario,

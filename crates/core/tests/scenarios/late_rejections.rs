@@ -2,7 +2,7 @@
 
 use ordo_core::limits::LATE_REJECTIONS_MAX;
 use ordo_core::{Command, DestinationNumber, DismissRejections, Entry, Reply, Sequence};
-use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::bench::ReplicaAction;
 use ordo_test_support::state_machine::scenario::{Scenario, Words, play, play_on};
 
 const EXPIRE: &str = "time +900000000\nforget 9999 -> done";
@@ -16,7 +16,7 @@ fn apply(scenario: &mut Scenario, commands: Vec<Command>) {
         commands,
         level: state.level(),
     };
-    for reply in scenario.bench.apply(&entry, Replica::Restarts) {
+    for reply in scenario.bench.apply(&entry, ReplicaAction::Restarts) {
         assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! What feature level 3 corrects about order, ids and payloads.
 
-use ordo_core::{Activity, DestinationNumber, Sequence, WallTime};
+use ordo_core::{DestinationNumber, InterfaceActivity, Sequence, WallTime};
 use ordo_test_support::state_machine::scenario::{play, play_on, run};
 use std::time::Duration;
 
@@ -186,7 +186,7 @@ fn the_last_activity_is_kept_from_level_3_and_ignores_duplicates_and_skips() {
         ack default 1                   -> checkpoint 1
     ",
     );
-    assert_eq!(scenario.interface().activity, Activity::default());
+    assert_eq!(scenario.interface().activity, InterfaceActivity::default());
     play_on(
         &mut scenario,
         "
@@ -205,10 +205,10 @@ fn the_last_activity_is_kept_from_level_3_and_ignores_duplicates_and_skips() {
         refused default 3               -> checkpoint 3
     ",
     );
-    let expected = Activity {
+    let expected = InterfaceActivity {
         accepted_at,
         delivered_at: WallTime(accepted_at.0 + 1_000),
-        ..Activity::default()
+        ..InterfaceActivity::default()
     };
     assert_eq!(scenario.interface().activity, expected);
 }

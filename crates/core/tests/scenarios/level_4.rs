@@ -1,7 +1,7 @@
 //! What feature level 4 corrects about recorded times.
 
 use ordo_core::{Command, Entry, FeatureLevel, RaiseLevel, WallTime};
-use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::bench::ReplicaAction;
 use ordo_test_support::state_machine::scenario::{Words, play};
 
 #[test]
@@ -23,7 +23,7 @@ fn recorded_times_follow_a_clock_that_is_set_back_by_more_than_the_tolerance() {
                 commands: vec![raise.clone(), ingest],
                 level,
             };
-            scenario.bench.apply(&entry, Replica::Restarts);
+            scenario.bench.apply(&entry, ReplicaAction::Restarts);
             scenario.interface().activity.accepted_at.0
         });
         assert_eq!(recorded, expected, "level {level}");

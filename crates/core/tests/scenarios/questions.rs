@@ -6,7 +6,7 @@ use ordo_core::{
 };
 use ordo_test_support::commands::{ack, create, entry, grant, message};
 use ordo_test_support::state_machine::scenario::{Scenario, id_of, play, run};
-use ordo_test_support::state_machine::store::Store;
+use ordo_test_support::state_machine::store::MapStore;
 
 #[test]
 fn a_watch_reports_how_each_message_ends_for_each_destination() {
@@ -374,7 +374,7 @@ fn what_operators_did_is_kept_for_ninety_days() {
 }
 
 /// The rows of one entry that delivers so many messages.
-fn delivered(messages: u64, level: ordo_core::FeatureLevel) -> Store {
+fn delivered(messages: u64, level: ordo_core::FeatureLevel) -> MapStore {
     let interface = InterfaceId(id_of("lab"));
     let config = InterfaceConfig::default();
     let mut commands = vec![create(interface, "lab", config), grant(interface)];
@@ -388,7 +388,7 @@ fn delivered(messages: u64, level: ordo_core::FeatureLevel) -> Store {
     let mut entry = entry(1, 0, commands);
     entry.level = level;
     let mut state = State::default();
-    let mut store = Store::default();
+    let mut store = MapStore::default();
     let replies = state.apply(&Production, 1, entry, &mut Vec::new());
     let checkpoint = Sequence(messages);
     assert_eq!(replies.last(), Some(&Reply::Answered { checkpoint }));

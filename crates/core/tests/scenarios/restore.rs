@@ -5,7 +5,7 @@ use ordo_core::{
     HeldInterfaces, Incarnation, InterfaceId, Key, MessageId, QuarantineInterface, ReceiverAhead,
     Refusal, Reply, Row, Rules, Sequence, SharedHistory, WallTime,
 };
-use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::bench::ReplicaAction;
 use ordo_test_support::state_machine::scenario::{Scenario, Words, id_of, play, play_on, run};
 use uuid::Uuid;
 
@@ -37,7 +37,10 @@ fn entry(scenario: &Scenario, time_ms: u64, command: Command) -> Entry {
 
 pub(super) fn apply(scenario: &mut Scenario, time_ms: u64, command: Command) -> Reply {
     let entry = entry(scenario, time_ms, command);
-    scenario.bench.apply(&entry, Replica::Restarts).remove(0)
+    scenario
+        .bench
+        .apply(&entry, ReplicaAction::Restarts)
+        .remove(0)
 }
 
 pub(super) fn ahead(scenario: &Scenario) -> Option<ReceiverAhead> {
@@ -131,7 +134,7 @@ fn a_copy_gets_the_restore_holds_that_its_template_still_has() {
         assert_eq!(scenario.bench.state.held_interfaces(), expected, "{ended}");
         let loaded = scenario.bench.store.load();
         assert_eq!(loaded.held_interfaces(), expected, "{ended}");
-        assert_eq!(loaded.suspects().count(), 0, "{ended}");
+        assert_eq!(loaded.broken_at_load().count(), 0, "{ended}");
     }
     restored(
         "interface new to=his like=lab -> version 1
@@ -341,7 +344,7 @@ fn rules_can_move_the_branch_point() {
     #[derive(Debug)]
     struct Trusting;
     impl Rules for Trusting {
-        fn old_position_counts(&self, _: Sequence, position: Sequence) -> Sequence {
+        fn limit_old_position(&self, _: Sequence, position: Sequence) -> Sequence {
             position
         }
     }
@@ -769,7 +772,10 @@ fn damaged_rows_about_a_restore_are_found_when_the_state_is_loaded() {
         let mut store = scenario.bench.store.clone();
         store.rows.values_mut().for_each(damage);
         let state = store.load();
-        let suspects: Vec<_> = state.suspects().map(|(it, name)| (it.id, name)).collect();
+        let suspects: Vec<_> = state
+            .broken_at_load()
+            .map(|(it, name)| (it.id, name))
+            .collect();
         assert_eq!(suspects, [(InterfaceId(id_of("lab")), invariant)]);
     }
 }

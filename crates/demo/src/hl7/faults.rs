@@ -20,8 +20,8 @@ const LAB_DOWN: Duration = Duration::from_secs(4);
 /// Minimum time from killing a node to restarting it.
 const NODE_DOWN: Duration = Duration::from_secs(2);
 /// Timeout for recovering from a fault: for a node to catch up, or for deliveries to resume.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The injected faults, and the time to recover from each.
 #[derive(Debug, Serialize)]
@@ -129,11 +129,14 @@ impl FaultScript<'_> {
                 {
                     return;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(PATIENCE, caught_up).await.is_err() {
-            bail!("node {id} did not catch up within {} s", PATIENCE.as_secs());
+        if timeout(RECOVERY_TIMEOUT, caught_up).await.is_err() {
+            bail!(
+                "node {id} did not catch up within {} s",
+                RECOVERY_TIMEOUT.as_secs()
+            );
         }
         let took = seconds(start.elapsed());
         self.screen.note(&format!(
@@ -203,10 +206,10 @@ impl FaultScript<'_> {
                 {
                     return;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(PATIENCE, go_on)
+        timeout(RECOVERY_TIMEOUT, go_on)
             .await
             .with_context(|| format!("deliveries to {name} did not resume"))
     }

@@ -10,7 +10,7 @@ use futures_util::future::try_join_all;
 use futures_util::{SinkExt, StreamExt};
 use ordo_client::Uuid;
 use ordo_gateway::mllp::{MllpCodec, PAYLOAD_BYTES_MAX};
-use ordo_hl7::ack::{AckMode, ReceivedAck, Verdict};
+use ordo_hl7::ack::{AckMode, AckVerdict, ReceivedAck};
 use ordo_hl7::msh::Msh;
 use ordo_tls::{Connector, Io};
 use tokio::net::TcpStream;
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_util::codec::Framed;
 
-use super::follower::Event;
+use super::follower::DemoEvent;
 use super::identities::GATEWAY_HOST;
 use super::messages::DemoMessage;
 
@@ -30,11 +30,11 @@ const REPLY_MAX: Duration = Duration::from_secs(15);
 const SILENCE: Duration = Duration::from_millis(500);
 /// Timeout for sending one message, including all retries.
 const TRY_MAX: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// How the gateway replied to the messages that the hospital sent on one interface.
 #[derive(Clone, Debug, Default)]
-pub struct Fed {
+pub struct FeedOutcome {
     /// Indexes of the accepted messages in sending order, excluding duplicates of an earlier message.
     pub accepted: Vec<usize>,
     /// Number of accepted messages that have the same id as an earlier message.
@@ -48,7 +48,7 @@ pub struct Fed {
 
 /// The gateway's HL7 acknowledgment of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum GatewayReply {
     /// The message was accepted (HL7 code AA or CA).
     Accepted,
     /// The message was refused (HL7 code AE, AR, CE or CR).
@@ -67,8 +67,8 @@ pub async fn run(
     tls: Option<&Connector>,
     rate: f64,
     tally: &watch::Sender<u64>,
-    events: &UnboundedSender<Event>,
-) -> Result<Vec<Fed>> {
+    events: &UnboundedSender<DemoEvent>,
+) -> Result<Vec<FeedOutcome>> {
     let period = Duration::from_secs_f64(endpoints.len() as f64 / rate);
     let interfaces = endpoints.iter().enumerate().map(|(index, address)| {
         // Stagger the interfaces' start times, so that their sends are spread evenly over a period.
@@ -76,35 +76,35 @@ pub async fn run(
             tokio::time::Instant::now() + period.mul_f64(index as f64 / endpoints.len() as f64);
         let mut pace = interval_at(first, period);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut line = PhoneLine {
+        let mut line = ReconnectingMllpClient {
             address: *address,
             tls,
             connection: None,
         };
         async move {
-            let mut fed = Fed::default();
+            let mut fed = FeedOutcome::default();
             let mut known = HashSet::new();
             for (place, message) in messages[index].iter().enumerate() {
                 pace.tick().await;
-                tell(
+                send_event(
                     events,
-                    Event::Sent {
+                    DemoEvent::Sent {
                         index,
                         place,
                         at: Instant::now(),
                     },
                 );
                 let reply = line.send(message).await?;
-                tell(
+                send_event(
                     events,
-                    Event::Answered {
+                    DemoEvent::Answered {
                         index,
                         place,
                         at: Instant::now(),
                         reply: reply.clone(),
                     },
                 );
-                fed.book(place, message.id, &reply, &mut known);
+                fed.record_reply(place, message.id, &reply, &mut known);
                 tally.send_modify(|answered| *answered += 1);
             }
             anyhow::Ok(fed)
@@ -113,23 +113,23 @@ pub async fn run(
     try_join_all(interfaces).await
 }
 
-fn tell(events: &UnboundedSender<Event>, event: Event) {
+fn send_event(events: &UnboundedSender<DemoEvent>, event: DemoEvent) {
     // Sending fails only after the demo has ended and dropped the receiver.
     let _ = events.send(event);
 }
 
-impl Fed {
-    fn book(
+impl FeedOutcome {
+    fn record_reply(
         &mut self,
         place: usize,
         id: Option<Uuid>,
-        reply: &Reply,
+        reply: &GatewayReply,
         known: &mut HashSet<Option<Uuid>>,
     ) {
         match reply {
-            Reply::Accepted if known.insert(id) => self.accepted.push(place),
-            Reply::Accepted => self.repeated += 1,
-            Reply::Refused { text, .. } => {
+            GatewayReply::Accepted if known.insert(id) => self.accepted.push(place),
+            GatewayReply::Accepted => self.repeated += 1,
+            GatewayReply::Refused { text, .. } => {
                 self.refused += 1;
                 if text.starts_with("rejected: ") && known.insert(id) {
                     self.rejected += 1;
@@ -145,21 +145,21 @@ impl Fed {
 }
 
 /// An MLLP connection that is reopened when it breaks.
-struct PhoneLine<'a> {
+struct ReconnectingMllpClient<'a> {
     address: SocketAddr,
     tls: Option<&'a Connector>,
     connection: Option<Framed<Box<dyn Io>, MllpCodec>>,
 }
 
-impl PhoneLine<'_> {
-    async fn send(&mut self, message: &DemoMessage) -> Result<Reply> {
+impl ReconnectingMllpClient<'_> {
+    async fn send(&mut self, message: &DemoMessage) -> Result<GatewayReply> {
         let tries = async {
             loop {
                 if let Some(reply) = self.try_send(message).await {
                     return reply;
                 }
                 self.connection = None;
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             }
         };
         match timeout(TRY_MAX, tries).await {
@@ -175,7 +175,7 @@ impl PhoneLine<'_> {
 
     /// Makes one attempt to send a message. Returns `None` if the outcome is unknown, in which case the caller must
     /// resend.
-    async fn try_send(&mut self, message: &DemoMessage) -> Option<Reply> {
+    async fn try_send(&mut self, message: &DemoMessage) -> Option<GatewayReply> {
         if self.connection.is_none() {
             let stream = TcpStream::connect(self.address).await.ok()?;
             stream.set_nodelay(true).ok()?;
@@ -194,17 +194,17 @@ impl PhoneLine<'_> {
         let connection = self.connection.as_mut()?;
         connection.send(message.payload.clone()).await.ok()?;
         let mode = Msh::scan(&message.payload).map_or(AckMode::Original, |msh| AckMode::of(&msh));
-        let is_answered = mode.code(Verdict::Accept).is_some();
+        let is_answered = mode.code(AckVerdict::Accept).is_some();
         let limit = if is_answered { REPLY_MAX } else { SILENCE };
         let reply = match timeout(limit, connection.next()).await {
             Ok(reply) => reply?.ok()?,
             Err(_) if is_answered => return None,
-            Err(_) => return Some(Reply::Accepted),
+            Err(_) => return Some(GatewayReply::Accepted),
         };
         let ack = ReceivedAck::read(&reply).ok()?;
         Some(match ack.code.verdict() {
-            Verdict::Accept => Reply::Accepted,
-            Verdict::Error | Verdict::Reject => Reply::Refused {
+            AckVerdict::Accept => GatewayReply::Accepted,
+            AckVerdict::Error | AckVerdict::Reject => GatewayReply::Refused {
                 code: ack.code.as_str().to_owned(),
                 text: ack.text,
             },
@@ -219,16 +219,31 @@ mod tests {
 
     #[test]
     fn a_repeated_message_is_not_accepted_twice() {
-        let mut fed = Fed::default();
+        let mut fed = FeedOutcome::default();
         let mut known = HashSet::new();
-        let refused = Reply::Refused {
+        let refused = GatewayReply::Refused {
             code: "AE".into(),
             text: String::new(),
         };
-        fed.book(0, Some(Uuid::from_u128(1)), &Reply::Accepted, &mut known);
-        fed.book(1, Some(Uuid::from_u128(1)), &Reply::Accepted, &mut known);
-        fed.book(2, Some(Uuid::from_u128(2)), &refused, &mut known);
-        fed.book(3, Some(Uuid::from_u128(2)), &Reply::Accepted, &mut known);
+        fed.record_reply(
+            0,
+            Some(Uuid::from_u128(1)),
+            &GatewayReply::Accepted,
+            &mut known,
+        );
+        fed.record_reply(
+            1,
+            Some(Uuid::from_u128(1)),
+            &GatewayReply::Accepted,
+            &mut known,
+        );
+        fed.record_reply(2, Some(Uuid::from_u128(2)), &refused, &mut known);
+        fed.record_reply(
+            3,
+            Some(Uuid::from_u128(2)),
+            &GatewayReply::Accepted,
+            &mut known,
+        );
         assert_eq!(
             (fed.accepted.as_slice(), fed.repeated, fed.refused),
             (&[0, 3][..], 1, 1)

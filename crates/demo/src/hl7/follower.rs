@@ -12,10 +12,10 @@ use ordo_client::{Admin, MessageSelector, SkipReason, Uuid};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::timeout;
 
-use super::super::screen::{Line, Screen, Tone};
+use super::super::screen::{MessageLine, Screen, Tone};
 use super::INTERFACES;
-use super::feed::Reply;
-use super::messages::{DemoMessage, Messages};
+use super::feed::GatewayReply;
+use super::messages::{DemoMessage, DemoMessages};
 use super::routing::LABS;
 use crate::stages::DEMO_STAGES;
 
@@ -25,7 +25,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(150);
 /// Something that happened to a message during the demo. In the variants, `index` identifies the interface, `lab` the
 /// laboratory, and `place` the message's position among those sent on the interface.
 #[derive(Debug)]
-pub enum Event {
+pub enum DemoEvent {
     /// The hospital sent the message.
     Sent {
         index: usize,
@@ -37,7 +37,7 @@ pub enum Event {
         index: usize,
         place: usize,
         at: Instant,
-        reply: Reply,
+        reply: GatewayReply,
     },
     /// A worker is about to report that the message has completed a stage.
     Worked {
@@ -69,9 +69,9 @@ pub enum Event {
 
 /// The outcomes and latencies observed during the whole run.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct RunObservations {
     /// The observations for each interface, in the order of `INTERFACES`.
-    pub interfaces: [SeenInterface; INTERFACES.len()],
+    pub interfaces: [InterfaceObservations; INTERFACES.len()],
     /// Latency of each delivery, from the hospital's send to the arrival at a laboratory.
     pub from_sent: Vec<Duration>,
     /// Latency of each delivery, from the gateway's acknowledgment to the arrival at a laboratory.
@@ -80,16 +80,16 @@ pub struct Seen {
 
 /// The outcomes observed on one interface.
 #[derive(Debug, Default)]
-pub struct SeenInterface {
+pub struct InterfaceObservations {
     /// For each laboratory, the outcome of every sequence that was routed to it, keyed by sequence.
-    pub fates: [BTreeMap<u64, Fate>; LABS.len()],
+    pub fates: [BTreeMap<u64, SequenceOutcome>; LABS.len()],
     /// Number of messages that finished their stages while an earlier message was still being processed.
     pub early: u64,
 }
 
 /// Whether a sequence was delivered to one laboratory or skipped, and which message it carried.
 #[derive(Clone, Copy, Debug)]
-pub struct Fate {
+pub struct SequenceOutcome {
     /// Id under which the hospital sent the message.
     pub id: Uuid,
     /// The message's first sequence.
@@ -99,11 +99,11 @@ pub struct Fate {
 }
 
 /// Consumes the demo's events, prints each message's progress, and collects the observations for the final report.
-pub struct Follower<'a> {
+pub struct MessageFollower<'a> {
     interfaces: Vec<FollowedInterface<'a>>,
     admin: &'a Admin,
     screen: &'a Screen,
-    seen: Seen,
+    seen: RunObservations,
     /// Number of outcomes reported so far, one for each sequence and laboratory.
     reported: u64,
     /// The final value of `reported`; `None` until the `End` event announces it.
@@ -134,9 +134,9 @@ struct MessageTrack {
     arrived: [Option<Instant>; LABS.len()],
 }
 
-impl<'a> Follower<'a> {
+impl<'a> MessageFollower<'a> {
     /// Creates a follower for the messages that the hospital is going to send.
-    pub fn new(messages: &'a Messages, admin: &'a Admin, screen: &'a Screen) -> Self {
+    pub fn new(messages: &'a DemoMessages, admin: &'a Admin, screen: &'a Screen) -> Self {
         let interfaces = INTERFACES
             .iter()
             .zip(&messages.by_interface)
@@ -145,7 +145,7 @@ impl<'a> Follower<'a> {
             interfaces: interfaces.collect(),
             admin,
             screen,
-            seen: Seen::default(),
+            seen: RunObservations::default(),
             reported: 0,
             expected: None,
             done: 0,
@@ -154,33 +154,38 @@ impl<'a> Follower<'a> {
     }
 
     /// Handles events until the cluster has reported as many outcomes as [`DemoEvent::End`] announced.
-    pub async fn run(mut self, mut events: UnboundedReceiver<Event>) -> Result<Seen> {
+    pub async fn run(
+        mut self,
+        mut events: UnboundedReceiver<DemoEvent>,
+    ) -> Result<RunObservations> {
         while self.expected != Some(self.reported) {
             let event = timeout(SILENCE_MAX, events.recv()).await.ok().flatten();
-            self.take(event.context("the cluster did not report the outcome of every message")?)
-                .await?;
+            self.handle_event(
+                event.context("the cluster did not report the outcome of every message")?,
+            )
+            .await?;
         }
         Ok(self.seen)
     }
 
-    async fn take(&mut self, event: Event) -> Result<()> {
+    async fn handle_event(&mut self, event: DemoEvent) -> Result<()> {
         match event {
-            Event::Sent { index, place, at } => {
+            DemoEvent::Sent { index, place, at } => {
                 self.interfaces[index].tracks[place].sent = Some(at);
             }
-            Event::Answered {
+            DemoEvent::Answered {
                 index,
                 place,
                 at,
                 reply,
-            } => self.answered(index, place, at, &reply),
-            Event::Worked {
+            } => self.record_reply(index, place, at, &reply),
+            DemoEvent::Worked {
                 index,
                 id,
                 sequence,
                 stage,
-            } => self.worked(index, id, sequence, stage),
-            Event::Crashed {
+            } => self.record_stage_completion(index, id, sequence, stage),
+            DemoEvent::Crashed {
                 index,
                 id,
                 sequence,
@@ -189,20 +194,20 @@ impl<'a> Follower<'a> {
                 let text = format!("{worker} is gone; another worker takes its place");
                 self.print(index, id, sequence, ("CRASHED", Tone::Bad), &text);
             }
-            Event::Arrived { index, lab, id, at } => self.arrived(index, lab, id, at),
-            Event::Reported(event) => self.record(&event).await?,
-            Event::End { outcomes } => self.expected = Some(outcomes),
+            DemoEvent::Arrived { index, lab, id, at } => self.record_arrival(index, lab, id, at),
+            DemoEvent::Reported(event) => self.record(&event).await?,
+            DemoEvent::End { outcomes } => self.expected = Some(outcomes),
         }
         Ok(())
     }
 
-    fn answered(&mut self, index: usize, place: usize, at: Instant, reply: &Reply) {
+    fn record_reply(&mut self, index: usize, place: usize, at: Instant, reply: &GatewayReply) {
         let interface = &mut self.interfaces[index];
         match reply {
-            Reply::Accepted => {
+            GatewayReply::Accepted => {
                 interface.tracks[place].accepted.get_or_insert(at);
             }
-            Reply::Refused { code, text } => {
+            GatewayReply::Refused { code, text } => {
                 let message = &interface.messages[place];
                 let text = if message.label == message.control_id {
                     format!("the sender is told {code}: {text}")
@@ -215,7 +220,7 @@ impl<'a> Follower<'a> {
         }
     }
 
-    fn worked(&mut self, index: usize, id: Uuid, sequence: u64, stage: usize) {
+    fn record_stage_completion(&mut self, index: usize, id: Uuid, sequence: u64, stage: usize) {
         let interface = &mut self.interfaces[index];
         let done = interface.stages_done.entry(sequence).or_default();
         *done = (*done).max(stage + 1);
@@ -233,7 +238,7 @@ impl<'a> Follower<'a> {
         self.print(index, id, sequence, ("READY", Tone::Faint), &waits);
     }
 
-    fn arrived(&mut self, index: usize, lab: usize, id: Uuid, at: Instant) {
+    fn record_arrival(&mut self, index: usize, lab: usize, id: Uuid, at: Instant) {
         let interface = &mut self.interfaces[index];
         // Ignore a message that the hospital never sent. The final report counts it as unexpected.
         let Some(&place) = interface.by_id.get(&id) else {
@@ -272,7 +277,7 @@ impl<'a> Follower<'a> {
         };
         let id = Uuid::from_slice(&event.message_id).unwrap_or_default();
         let sequence = event.sequence;
-        let fate = Fate {
+        let fate = SequenceOutcome {
             id,
             origin: event.origin,
             skipped,
@@ -387,11 +392,11 @@ impl<'a> FollowedInterface<'a> {
         (word, tone): (&str, Tone),
         text: &str,
     ) {
-        screen.message(&Line {
+        screen.message(&MessageLine {
             interface: self.name,
             sequence,
             message_type: &message.message_type,
-            control_id: &message.shown,
+            control_id: &message.display_id,
             word,
             tone,
             text,

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ordo_cli_support::nodes::{CertificateFiles, Nodes, Security};
+use ordo_cli_support::nodes::{CertificateFiles, LocalClusterSecurity, Nodes};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, Cluster};
-use ordo_tls::issue::{Issued, Subject, valid_for};
+use ordo_tls::issue::{CertificateSubject, IssuedCertificate, valid_for};
 use ordo_tls::{Mode, Settings};
 
 use super::routing::LABS;
@@ -28,7 +28,7 @@ pub const GATEWAY_HOST: &str = "127.0.0.1";
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
 
 /// A cluster client for each participant of the demo, carrying that participant's credentials.
-pub struct Identities {
+pub struct ParticipantIdentities {
     pub gateway: Cluster,
     /// The workers' clients, indexed by stage and then by worker.
     pub workers: Vec<Vec<Cluster>>,
@@ -52,7 +52,7 @@ pub struct MllpTls {
     pub labs: Vec<Settings>,
 }
 
-impl Identities {
+impl ParticipantIdentities {
     /// Creates the identities and grants their roles; the interfaces must exist. If the nodes are not secure, all
     /// participants share `cluster`.
     pub async fn create(nodes: &Nodes, cluster: &Cluster, admin: &Admin) -> Result<Self> {
@@ -98,7 +98,7 @@ impl Identities {
 }
 
 impl MllpTls {
-    fn create(security: &Security, gateway: &CertificateFiles) -> Result<Self> {
+    fn create(security: &LocalClusterSecurity, gateway: &CertificateFiles) -> Result<Self> {
         let presenting = |files: &CertificateFiles| Settings {
             mode: Mode::Required,
             certificate: Some(files.certificate.clone()),
@@ -115,11 +115,11 @@ impl MllpTls {
         let mut send = Vec::new();
         let mut labs = Vec::new();
         for lab in LABS {
-            let subject = Subject {
+            let subject = CertificateSubject {
                 name: lab.to_owned(),
                 hosts: vec![lab.to_owned()],
             };
-            let issued = Issued::self_signed(&subject, valid_for(VALID_FOR))?;
+            let issued = IssuedCertificate::self_signed(&subject, valid_for(VALID_FOR))?;
             let written = issued.write(directory, lab);
             written.with_context(|| format!("writing the certificate of {lab}"))?;
             labs.push(listening(&CertificateFiles {

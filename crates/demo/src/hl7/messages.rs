@@ -5,9 +5,9 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use ordo_cli_support::files::files_of;
+use ordo_cli_support::files::list_hl7_files;
 use ordo_client::Uuid;
-use ordo_hl7::message::Message;
+use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::{Msh, printable};
 
 use super::routing::FACILITIES;
@@ -36,7 +36,7 @@ pub struct DemoMessage {
     /// The HL7 control id (MSH-10), by which the laboratories identify the message.
     pub control_id: String,
     /// The control id for display: printable characters only, truncated to fit a column.
-    pub shown: String,
+    pub display_id: String,
     /// The HL7 message type (MSH-9).
     pub message_type: String,
     /// The raw HL7 message.
@@ -51,7 +51,7 @@ impl DemoMessage {
             .and_then(|msh| msh.control_id().ok())
             .unwrap_or_default();
         Self {
-            shown: printable(control_id, 20),
+            display_id: printable(control_id, 20),
             control_id: String::from_utf8_lossy(control_id).into_owned(),
             id: msh.and_then(|msh| msh.message_id().ok()),
             message_type: msh
@@ -64,19 +64,19 @@ impl DemoMessage {
 
     /// Returns the patient's identifier (PID-3.1), or an empty vector if there is none.
     pub fn patient(&self) -> Vec<u8> {
-        let message = Message::read(&self.payload).ok();
+        let message = Hl7Message::read(&self.payload).ok();
         let identifier = message.and_then(|message| message.field("PID", 3));
         identifier.map_or_else(Vec::new, |field| field.component(1).to_vec())
     }
 }
 
 /// All messages that the demo's hospital sends.
-pub struct Messages {
+pub struct DemoMessages {
     /// The messages of each interface, in sending order.
     pub by_interface: [Vec<DemoMessage>; INTERFACES.len()],
     /// The orders that are scripted to fail. `None` for the user's files, with `--no-faults`, or if there are too few
     /// messages.
-    story: Option<Story>,
+    failures: Option<ScriptedFailures>,
     /// True if the interfaces use the safe preset and patient keys. False for the user's files: any number of them may
     /// be invalid on purpose, and no operator is present to resolve the resulting holds.
     pub are_safe: bool,
@@ -84,32 +84,32 @@ pub struct Messages {
 
 /// Positions, within their interfaces, of the orders that are scripted to fail.
 #[derive(Clone, Copy)]
-struct Story {
+struct ScriptedFailures {
     /// Position on [`INTENSIVE`] of the poison order, which crashes every worker that enriches it.
-    deadly: usize,
+    poison: usize,
     /// Position on [`SURGERY`] of an order that fails in `enrich` and holds all later messages.
     blocking: usize,
     /// Positions on [`WARDS`] of three orders for one patient. The first fails in `enrich`, which parks the other two.
     patient: [usize; 3],
 }
 
-impl Story {
+impl ScriptedFailures {
     /// Chooses the positions for interfaces that have `messages` messages each. Returns `None` for fewer than 10.
     fn among(messages: usize) -> Option<Self> {
         let middle = messages / 2;
         (messages >= 10).then_some(Self {
-            deadly: messages / 10,
+            poison: messages / 10,
             blocking: messages / 6,
             patient: [middle, middle + 2, middle + 4],
         })
     }
 }
 
-impl Messages {
+impl DemoMessages {
     /// Generates the messages or reads them from files, as the command line specifies.
     pub fn of(args: &Args) -> Result<Self> {
         let files = match &args.dir {
-            Some(directory) => files_of(directory)?.into(),
+            Some(directory) => list_hl7_files(directory)?.into(),
             None => args.file.clone(),
         };
         if files.is_empty() {
@@ -121,7 +121,7 @@ impl Messages {
         }
         Ok(Self {
             by_interface,
-            story: None,
+            failures: None,
             are_safe: false,
         })
     }
@@ -131,7 +131,7 @@ impl Messages {
         let story = if args.no_faults {
             None
         } else {
-            Story::among(count / INTERFACES.len())
+            ScriptedFailures::among(count / INTERFACES.len())
         };
         let mut generators: Vec<_> = INTERFACES
             .iter()
@@ -161,20 +161,20 @@ impl Messages {
         }
         Self {
             by_interface,
-            story,
+            failures: story,
             are_safe: true,
         }
     }
 
     /// Returns true if the run includes the scripted failures: a worker crash, a stage outage, a held interface and a
     /// held key.
-    pub fn have_story(&self) -> bool {
-        self.story.is_some()
+    pub fn have_scripted_failures(&self) -> bool {
+        self.failures.is_some()
     }
 
     /// Returns the id of the poison order, which crashes every worker that enriches it, if the run has one.
-    pub fn deadly(&self) -> Option<Uuid> {
-        self.by_interface[INTENSIVE][self.story?.deadly].id
+    pub fn poison_id(&self) -> Option<Uuid> {
+        self.by_interface[INTENSIVE][self.failures?.poison].id
     }
 
     /// Returns the total number of messages on all interfaces.
@@ -185,7 +185,7 @@ impl Messages {
 
 /// Returns the faulty beginning of the ORC segment for the message at position `place` of interface `index`, or `None`
 /// if that message is to be valid.
-fn flaw_of(index: usize, place: usize, story: Option<Story>) -> Option<&'static str> {
+fn flaw_of(index: usize, place: usize, story: Option<ScriptedFailures>) -> Option<&'static str> {
     match (index, story) {
         (0, _) if (place + 1).is_multiple_of(INCOMPLETE_EVERY) => Some(INCOMPLETE),
         (SURGERY, Some(story)) if place == story.blocking => Some(LOCAL_CODE),
@@ -200,7 +200,7 @@ pub fn has_local_code(payload: &[u8]) -> bool {
 }
 
 /// Replaces a ward's nonstandard order control code with the standard one, as an operator would after asking the ward.
-pub fn completed(payload: &[u8]) -> Bytes {
+pub fn with_standard_code(payload: &[u8]) -> Bytes {
     replaced(payload, LOCAL_CODE, COMPLETE)
 }
 
@@ -221,7 +221,7 @@ fn read(path: &Path) -> Result<DemoMessage> {
 
 /// Counts the messages whose bytes equal those of an earlier message, apart from the timestamp (MSH-7) and the control
 /// id (MSH-10). A laboratory can't tell such messages from duplicates that arose in transit.
-pub fn same_effects<'a>(messages: impl Iterator<Item = &'a DemoMessage>) -> u64 {
+pub fn count_content_duplicates<'a>(messages: impl Iterator<Item = &'a DemoMessage>) -> u64 {
     let mut seen = HashSet::new();
     let repeated = messages.filter(|message| !seen.insert(effect(&message.payload)));
     repeated.count() as u64
@@ -257,7 +257,10 @@ mod tests {
         let one = message("MSH|^~\\&|A|B|C|D|2026||ORM^O01|1|P|2.3\rPID|1||7\r");
         let again = message("MSH|^~\\&|A|B|C|D|2027||ORM^O01|2|P|2.3\rPID|1||7\r");
         let other = message("MSH|^~\\&|A|B|C|D|2027||ORM^O01|3|P|2.3\rPID|1||8\r");
-        assert_eq!(same_effects([&one, &again, &other].into_iter()), 1);
+        assert_eq!(
+            count_content_duplicates([&one, &again, &other].into_iter()),
+            1
+        );
         assert_eq!(
             (one.control_id.as_str(), one.message_type.as_str()),
             ("1", "ORM^O01")
@@ -277,7 +280,7 @@ mod tests {
     #[test]
     fn generated_orders_have_a_story_if_there_are_enough() {
         let messages = |messages, no_faults| {
-            Messages::generate(&Args {
+            DemoMessages::generate(&Args {
                 messages,
                 rate: 20.0,
                 file: Vec::new(),
@@ -290,7 +293,10 @@ mod tests {
         };
         for count in [40, 60, 97, 200, 1_000] {
             let all = messages(count, false);
-            assert!(all.have_story() && all.deadly().is_some(), "{count}");
+            assert!(
+                all.have_scripted_failures() && all.poison_id().is_some(),
+                "{count}"
+            );
             assert_eq!(all.count(), count);
             let is_valid =
                 |payload: &[u8]| matches!(validate(payload), StageResult::Complete { .. });
@@ -304,12 +310,15 @@ mod tests {
                 assert!(
                     wrong
                         .iter()
-                        .all(|order| !has_local_code(&completed(&order.payload)))
+                        .all(|order| !has_local_code(&with_standard_code(&order.payload)))
                 );
             }
             let patients = all.by_interface[WARDS].iter().map(DemoMessage::patient);
             assert_eq!(patients.filter(|patient| patient == b"4711").count(), 3);
         }
-        assert!(!messages(39, false).have_story() && !messages(200, true).have_story());
+        assert!(
+            !messages(39, false).have_scripted_failures()
+                && !messages(200, true).have_scripted_failures()
+        );
     }
 }

@@ -31,14 +31,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use ordo_cli_support::args::Global;
-use ordo_cli_support::nodes::{Console, Interrupted, Left, Nodes, Setup};
+use ordo_cli_support::nodes::{Console, DetachedNodes, InterruptedError, LocalNodesOptions, Nodes};
 use ordo_cli_support::output::{self, Output};
 use ordo_cli_support::shutdown::Signals;
 use ordo_format::values::shell_word;
 use serde_json::json;
 
 use super::screen::Screen;
-use messages::Messages;
+use messages::DemoMessages;
 use report::Report;
 
 /// The demo's interfaces, one for each ordering system, as (name, prefix of the generated control ids).
@@ -94,19 +94,19 @@ fn rate(text: &str) -> Result<f64, String> {
 pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let output = Output::new(global.output);
-    let messages = Messages::of(&args)?;
+    let messages = DemoMessages::of(&args)?;
     let all = messages.by_interface.iter().flatten();
-    let widths = all.map(|message| message.shown.len());
+    let widths = all.map(|message| message.display_id.len());
     let screen = Screen::new(output.is_json(), args.no_faults, widths.max().unwrap_or(0));
-    let setup = Setup {
+    let setup = LocalNodesOptions {
         keep: args.keep,
         secure: args.secure,
-        ..Setup::default()
+        ..LocalNodesOptions::default()
     };
     let mut nodes = Nodes::configure(setup).context("preparing three nodes")?;
     let played = tokio::select! {
         played = scenario::play(&args, &messages, &screen, &mut nodes) => played,
-        () = signals.arrived() => Err(Interrupted.into()),
+        () = signals.recv() => Err(InterruptedError.into()),
     };
     screen.finish();
     match played {
@@ -126,10 +126,10 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
             })
         }
         Err(error) => {
-            let last_words = if error.is::<Interrupted>() {
+            let last_words = if error.is::<InterruptedError>() {
                 String::new()
             } else {
-                nodes.last_words()
+                nodes.recent_log_problems()
             };
             nodes.end().await;
             if !last_words.is_empty() {
@@ -151,10 +151,10 @@ fn show(report: &Report, output: Output, args: &Args) -> Result<()> {
 fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> {
     let addresses = nodes.addresses().join(",");
     let admin = nodes.security().map(|security| security.admin().clone());
-    let Left {
+    let DetachedNodes {
         mut pids,
         directory,
-    } = nodes.leave();
+    } = nodes.detach();
     pids.extend(console.map(|console| console.pid));
     if output.is_json() {
         let mut left = json!({ "cluster": addresses, "pids": pids, "folder": directory });
@@ -213,7 +213,7 @@ mod tests {
 
     use clap::Parser;
 
-    use super::super::Story;
+    use super::super::DemoCommand;
     use super::*;
 
     #[derive(Parser)]
@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn its_short_name_is_demo_alone() {
         let line = Line::try_parse_from(["demo", "hl7", "--messages", "60"]).unwrap();
-        assert!(matches!(line.args.story, Some(Story::Hl7(args)) if args.messages == 60));
+        assert!(matches!(line.args.story, Some(DemoCommand::Hl7(args)) if args.messages == 60));
         assert_eq!(args(&["--messages", "60"]).unwrap().messages, 60);
     }
 

@@ -11,14 +11,14 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::super::screen::Screen;
-use super::messages::completed;
+use super::messages::with_standard_code;
 
 /// How long to wait for a hold to appear after the hospital has received its last reply.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A simulated operator who corrects failed orders.
-pub struct Operator<'a> {
+pub struct OnCallOperator<'a> {
     pub admin: &'a Admin,
     pub screen: &'a Screen,
     /// Number of messages that the gateway has replied to so far. Reaches `total` at the end of the run.
@@ -26,7 +26,7 @@ pub struct Operator<'a> {
     pub total: u64,
 }
 
-impl Operator<'_> {
+impl OnCallOperator<'_> {
     /// Waits until at least `behind` messages of the interface are held behind a failed order, and then corrects that
     /// order.
     pub async fn correct(&self, interface: &str, behind: u64) -> Result<()> {
@@ -37,7 +37,7 @@ impl Operator<'_> {
                 .clone()
                 .wait_for(|count| *count >= self.total)
                 .await;
-            sleep(PATIENCE).await;
+            sleep(HOLD_TIMEOUT).await;
         };
         tokio::select! {
             corrected = self.find_and_correct(interface, behind) => corrected,
@@ -59,7 +59,7 @@ impl Operator<'_> {
                 None if has_decided => return Ok(()),
                 None => {}
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -82,7 +82,7 @@ impl Operator<'_> {
         ));
         let dead_letter = self.admin.get_dead_letter(interface, *sequence, "").await?;
         let edit = MessageEdit {
-            payload: completed(&dead_letter.payload),
+            payload: with_standard_code(&dead_letter.payload),
             headers: dead_letter.headers,
             from_original: false,
         };

@@ -10,24 +10,24 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::super::screen::Screen;
-use super::follower::Seen;
+use super::follower::RunObservations;
 
 /// The failure reason that the workers report during the outage.
 pub const ERROR: &str = "the routing directory answered HTTP 500";
 /// During the outage, calls hang until this many messages have called, and then all fail together. This opens the
 /// circuit breaker before any message has used up its attempts, whatever the message rate. The breaker needs five
 /// messages, and the three that the operator requeues may not count.
-const HANGING: usize = 8;
+const HANGING_CALLS: usize = 8;
 /// Duration of the outage. Longer than the two backoffs (at most 1 s and 2 s) after which a message would fail
 /// permanently without the circuit breaker.
-const DOWN: Duration = Duration::from_millis(3_500);
+const OUTAGE_DURATION: Duration = Duration::from_millis(3_500);
 
 /// A simulated service that the stage `route` calls for every message, and that has one outage.
 #[derive(Clone)]
-pub struct Directory(watch::Sender<Calls>);
+pub struct RoutingDirectory(watch::Sender<DirectoryCalls>);
 
 #[derive(Default)]
-struct Calls {
+struct DirectoryCalls {
     /// Number of messages served before the outage begins; `None` if there is no outage, or once it is over.
     breaks_after: Option<usize>,
     served: HashSet<Uuid>,
@@ -42,12 +42,12 @@ pub struct StageOutage {
     pub failed: usize,
 }
 
-impl Directory {
+impl RoutingDirectory {
     /// Creates a directory whose outage begins after `breaks_after` messages, or never for `None`.
     pub fn new(breaks_after: Option<usize>) -> Self {
-        Self(watch::Sender::new(Calls {
+        Self(watch::Sender::new(DirectoryCalls {
             breaks_after,
-            ..Calls::default()
+            ..DirectoryCalls::default()
         }))
     }
 
@@ -74,7 +74,9 @@ impl Directory {
     async fn wait_until_failing(&self) {
         let mut calls = self.0.subscribe();
         // The wait cannot fail, because `self` holds the channel's sender.
-        let _ = calls.wait_for(|calls| calls.refused.len() >= HANGING).await;
+        let _ = calls
+            .wait_for(|calls| calls.refused.len() >= HANGING_CALLS)
+            .await;
     }
 
     /// Waits for the outage to begin, announces it on the screen, and ends it after `OUTAGE_DURATION`. The cluster is
@@ -84,7 +86,7 @@ impl Directory {
         screen.note(&format!(
             "every message fails in route with a plain error: {ERROR}"
         ));
-        sleep(DOWN).await;
+        sleep(OUTAGE_DURATION).await;
         self.0.send_modify(|calls| calls.breaks_after = None);
         let messages = self.0.borrow().refused.len();
         screen.note(&format!(
@@ -94,7 +96,7 @@ impl Directory {
 
     /// Counts the messages whose calls failed, and how many of them failed permanently. Returns `None` if there was no
     /// outage.
-    pub fn outage(&self, seen: &Seen) -> Option<StageOutage> {
+    pub fn outage(&self, seen: &RunObservations) -> Option<StageOutage> {
         let refused = &self.0.borrow().refused;
         let mut failed = refused.clone();
         let fates = seen

@@ -18,12 +18,12 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::follower::Event;
-use super::identities::{Identities, MllpTls};
-use super::messages::Messages;
-use super::outage::Directory;
+use super::follower::DemoEvent;
+use super::identities::{MllpTls, ParticipantIdentities};
+use super::messages::DemoMessages;
+use super::outage::RoutingDirectory;
 use super::routing::LABS;
-use super::workers::{Post, worker_name};
+use super::workers::{WorkerSupervisor, worker_name};
 use super::{Args, INTERFACES, SURGERY};
 use crate::lab::{Lab, LabAnswer, LabConfig};
 use crate::stages::DEMO_STAGES;
@@ -40,7 +40,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for the gateway to obtain the grants of all destinations.
 const GRANT_MAX: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The running laboratories, gateway and workers of the demo.
 pub struct Participants {
@@ -55,12 +55,12 @@ pub struct Participants {
 impl Participants {
     /// Starts the laboratories, the gateway and the workers, and waits until the gateway holds every grant.
     pub async fn start(
-        identities: &Identities,
+        identities: &ParticipantIdentities,
         admin: &Admin,
         args: &Args,
-        messages: &Messages,
-        directory: &Directory,
-        events: &UnboundedSender<Event>,
+        messages: &DemoMessages,
+        directory: &RoutingDirectory,
+        events: &UnboundedSender<DemoEvent>,
     ) -> Result<Self> {
         let mllp = identities.mllp.as_ref();
         let mut labs = <[Vec<Lab>; LABS.len()]>::default();
@@ -81,12 +81,12 @@ impl Participants {
         let stop_workers = CancellationToken::new();
         for (stage, name) in DEMO_STAGES.iter().enumerate() {
             for (cluster, number) in identities.workers[stage].iter().zip(1..) {
-                let post = Post {
+                let post = WorkerSupervisor {
                     cluster: cluster.clone(),
                     stage,
                     name: worker_name(name, number),
                     pace: (!args.no_faults).then_some(args.seed),
-                    deadly: messages.deadly(),
+                    poison_id: messages.poison_id(),
                     directory: directory.clone(),
                     events: events.clone(),
                 };
@@ -123,7 +123,7 @@ impl Participants {
 }
 
 /// Creates the interfaces.
-pub async fn create_interfaces(admin: &Admin, messages: &Messages) -> Result<()> {
+pub async fn create_interfaces(admin: &Admin, messages: &DemoMessages) -> Result<()> {
     for (index, (name, _)) in INTERFACES.iter().enumerate() {
         create_interface(admin, name, interface_config(index, messages)).await?;
     }
@@ -139,7 +139,7 @@ const KEEP_PAYLOAD_HOURS: u32 = 24;
 
 /// Builds the configuration of interface `index`. In a run with scripted failures, a failed order holds the whole
 /// `surgery` interface; on the other interfaces it holds only the same patient's orders.
-fn interface_config(index: usize, messages: &Messages) -> proto::InterfaceConfig {
+fn interface_config(index: usize, messages: &DemoMessages) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
         name: stage.to_owned(),
         on_reject: (messages.are_safe && stage == VALIDATE)
@@ -158,7 +158,7 @@ fn interface_config(index: usize, messages: &Messages) -> proto::InterfaceConfig
     let config = proto::InterfaceConfig {
         stages: stages.into(),
         destinations: destinations.into(),
-        on_failure: (messages.have_story() && index == SURGERY).then_some(hold),
+        on_failure: (messages.have_scripted_failures() && index == SURGERY).then_some(hold),
         indexed_headers: names.clone(),
         kept_headers: Some(proto::KeptHeaders { names }),
         keep_original: Some(true),
@@ -186,7 +186,7 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
                 {
                     break;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         anyhow::Ok(())
@@ -199,7 +199,7 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
 fn gateway_config(
     labs: &[Vec<Lab>],
     args: &Args,
-    messages: &Messages,
+    messages: &DemoMessages,
     mllp: Option<&MllpTls>,
 ) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -251,7 +251,7 @@ async fn open_lab(
     lab: usize,
     index: usize,
     tls: Option<Settings>,
-    events: UnboundedSender<Event>,
+    events: UnboundedSender<DemoEvent>,
 ) -> std::io::Result<Lab> {
     let opened = Lab::start(LabConfig {
         interface: Some(INTERFACES[index].0.to_owned()),
@@ -263,7 +263,7 @@ async fn open_lab(
         let at = Instant::now();
         if let Ok(id) = Msh::scan(message.payload).and_then(|msh| msh.message_id()) {
             // Sending fails only after the demo has ended and dropped the receiver.
-            let _ = events.send(Event::Arrived { index, lab, id, at });
+            let _ = events.send(DemoEvent::Arrived { index, lab, id, at });
         }
         LabAnswer::Accept
     });

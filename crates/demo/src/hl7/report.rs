@@ -11,9 +11,9 @@ use ordo_format::{Row, table};
 use serde::Serialize;
 
 use super::faults::Faults;
-use super::feed::Fed;
-use super::follower::{Fate, SeenInterface};
-use super::messages::{DemoMessage, same_effects};
+use super::feed::FeedOutcome;
+use super::follower::{InterfaceObservations, SequenceOutcome};
+use super::messages::{DemoMessage, count_content_duplicates};
 use super::outage::StageOutage;
 use super::routing::{LABS, is_for};
 use super::security::SecurityReport;
@@ -40,13 +40,13 @@ pub struct Report {
 }
 
 /// The inputs to the final check of one interface.
-pub struct Evidence<'a> {
+pub struct InterfaceEvidence<'a> {
     /// Messages that the hospital sent.
     pub messages: &'a [DemoMessage],
     /// How the gateway replied to the hospital's messages.
-    pub fed: &'a Fed,
+    pub feed: &'a FeedOutcome,
     /// The outcomes observed while the messages were processed and delivered.
-    pub seen: &'a SeenInterface,
+    pub observations: &'a InterfaceObservations,
     /// The interface's state at the end of the run.
     pub state: &'a Interface,
     /// True if order is required only among the messages of each patient, and not across the whole interface.
@@ -152,9 +152,16 @@ impl Report {
     }
 
     /// Checks one interface and adds the results. `labs` yields each laboratory's listener for that interface.
-    pub fn add<'a>(&mut self, evidence: &Evidence<'_>, labs: impl Iterator<Item = &'a Lab>) {
-        let Evidence {
-            fed, seen, state, ..
+    pub fn add<'a>(
+        &mut self,
+        evidence: &InterfaceEvidence<'_>,
+        labs: impl Iterator<Item = &'a Lab>,
+    ) {
+        let InterfaceEvidence {
+            feed: fed,
+            observations: seen,
+            state,
+            ..
         } = evidence;
         self.hospital.push(Hospital {
             interface: state.name.clone(),
@@ -237,9 +244,12 @@ impl Report {
 
 /// Returns a description of the problem if the cluster did not report an outcome for every sequence and every stored
 /// message.
-fn unaccounted(evidence: &Evidence<'_>) -> Vec<String> {
-    let Evidence {
-        fed, seen, state, ..
+fn unaccounted(evidence: &InterfaceEvidence<'_>) -> Vec<String> {
+    let InterfaceEvidence {
+        feed: fed,
+        observations: seen,
+        state,
+        ..
     } = evidence;
     let fates = || seen.fates.iter().flatten();
     let sequences: BTreeSet<u64> = fates().map(|(sequence, _)| *sequence).collect();
@@ -273,9 +283,9 @@ fn differences(place: &str, counts: &[(&str, u64, &str, u64)]) -> Vec<String> {
 }
 
 impl Account {
-    fn of(evidence: &Evidence<'_>, lab: usize, books: &Lab) -> Self {
+    fn of(evidence: &InterfaceEvidence<'_>, lab: usize, books: &Lab) -> Self {
         let state = evidence.state;
-        let fates = &evidence.seen.fates[lab];
+        let fates = &evidence.observations.fates[lab];
         let mut skipped: BTreeMap<String, u64> = BTreeMap::new();
         for reason in fates.values().filter_map(|fate| fate.skipped) {
             let reason = reason.as_str_name().trim_start_matches("SKIP_REASON_");
@@ -291,7 +301,7 @@ impl Account {
         let ids: Vec<_> = first.map(|message| message.control_id.clone()).collect();
         let same_control_id = (expected.len() - ids.len()) as u64;
         let judgement = books.judge(&state.name, &ids);
-        let same = same_effects(expected.iter().copied());
+        let same = count_content_duplicates(expected.iter().copied());
         Self {
             interface: state.name.clone(),
             lab: LABS[lab],
@@ -302,7 +312,7 @@ impl Account {
             same_control_id,
             filed: judgement.filed,
             repeats_on_the_wire: judgement.repeats.saturating_sub(same_control_id),
-            out_of_order: disorder(&books.filed(&state.name), evidence),
+            out_of_order: count_out_of_order(&books.filed(&state.name), evidence),
             lost: judgement.lost.len() as u64,
             unexpected: judgement.unexpected.len() as u64,
             duplicated_effects: judgement.duplicated_effects.saturating_sub(same),
@@ -361,22 +371,22 @@ impl Row for Account {
 
 /// Returns the messages that a laboratory must have filed: those that were accepted, routed to that laboratory, and not
 /// skipped in the end.
-fn expected<'a>(evidence: &Evidence<'a>, lab: usize) -> Vec<&'a DemoMessage> {
+fn expected<'a>(evidence: &InterfaceEvidence<'a>, lab: usize) -> Vec<&'a DemoMessage> {
     // Use each message's last outcome, because a message that was parked behind a failed order is delivered later under
     // a new sequence.
-    let fates = evidence.seen.fates[lab].values();
-    let last: HashMap<Uuid, &Fate> = fates.map(|fate| (fate.id, fate)).collect();
+    let fates = evidence.observations.fates[lab].values();
+    let last: HashMap<Uuid, &SequenceOutcome> = fates.map(|fate| (fate.id, fate)).collect();
     let is_wanted = |message: &&DemoMessage| {
         let fate = message.id.and_then(|id| last.get(&id));
         is_for(lab, &message.payload) && fate.is_none_or(|fate| fate.skipped.is_none())
     };
     let messages = evidence.messages;
-    let accepted = evidence.fed.accepted.iter().map(|place| &messages[*place]);
+    let accepted = evidence.feed.accepted.iter().map(|place| &messages[*place]);
     accepted.filter(is_wanted).collect()
 }
 
 /// Counts the messages that were filed out of order, that is, after a message that they had to precede.
-fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
+fn count_out_of_order(filed: &[String], evidence: &InterfaceEvidence<'_>) -> u64 {
     let messages = evidence.messages;
     // A laboratory files only the first of several messages with the same control id. Iterate in reverse so that the
     // map keeps the first.
@@ -448,37 +458,37 @@ mod tests {
     }
 
     /// Three orders for the first laboratory, of which the first failed at first and came again as sequence 4.
-    fn with_evidence(by_patient: bool, check: impl FnOnce(&Evidence<'_>)) {
+    fn with_evidence(by_patient: bool, check: impl FnOnce(&InterfaceEvidence<'_>)) {
         let messages = [(1, "7"), (2, "8"), (3, "7")].map(|(number, patient)| {
             let text =
                 format!("MSH|^~\\&|HIS|WARD|LIS|LAB|1||ORM^O01|{number}|P|2.3\rPID|1||{patient}\r");
             DemoMessage::new(number.to_string(), text.into())
         });
-        let fate = |place: usize, skipped| Fate {
+        let fate = |place: usize, skipped| SequenceOutcome {
             id: messages[place].id.unwrap(),
             origin: place as u64 + 1,
             skipped,
         };
-        let mut seen = SeenInterface::default();
+        let mut seen = InterfaceObservations::default();
         seen.fates[0] = BTreeMap::from([
             (1, fate(0, Some(SkipReason::Rejected))),
             (2, fate(1, None)),
             (3, fate(2, Some(SkipReason::HeldKey))),
             (4, fate(0, None)),
         ]);
-        let fed = Fed {
+        let fed = FeedOutcome {
             accepted: vec![0, 1, 2],
-            ..Fed::default()
+            ..FeedOutcome::default()
         };
         let state = Interface {
             name: "wards".to_owned(),
             last_sequence: 5,
             ..Interface::default()
         };
-        check(&Evidence {
+        check(&InterfaceEvidence {
             messages: &messages,
-            fed: &fed,
-            seen: &seen,
+            feed: &fed,
+            observations: &seen,
             state: &state,
             by_patient,
         });
@@ -505,7 +515,9 @@ mod tests {
         let late = |by_patient, filed: &[&str]| {
             let filed: Vec<_> = filed.iter().map(|id| (*id).to_owned()).collect();
             let mut late = 0;
-            with_evidence(by_patient, |evidence| late = disorder(&filed, evidence));
+            with_evidence(by_patient, |evidence| {
+                late = count_out_of_order(&filed, evidence)
+            });
             late
         };
         assert_eq!(

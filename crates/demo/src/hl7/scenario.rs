@@ -15,25 +15,25 @@ use tokio::time::{Instant, sleep};
 use super::super::screen::Screen;
 use super::faults::{FaultScript, behind, interfaces};
 use super::feed;
-use super::follower::{Event, Follower};
-use super::identities::{Identities, OPERATOR, READER, VIEWER};
-use super::messages::Messages;
-use super::operator::Operator;
-use super::outage::Directory;
+use super::follower::{DemoEvent, MessageFollower};
+use super::identities::{OPERATOR, ParticipantIdentities, READER, VIEWER};
+use super::messages::DemoMessages;
+use super::operator::OnCallOperator;
+use super::outage::RoutingDirectory;
 use super::participants::{Participants, create_interfaces};
-use super::report::{Evidence, Report};
+use super::report::{InterfaceEvidence, Report};
 use super::routing::LABS;
 use super::security::{self, SecurityReport};
 use super::{Args, INTERFACES, SURGERY, WARDS};
 
 /// After the last message is sent, the demo fails if deliveries make no progress for this long.
 const STANDSTILL_MAX: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the scenario on nodes that are configured but not yet started.
 pub async fn play(
     args: &Args,
-    messages: &Messages,
+    messages: &DemoMessages,
     screen: &Screen,
     nodes: &mut Nodes,
 ) -> Result<Report> {
@@ -45,7 +45,7 @@ pub async fn play(
     ));
     let admin = admin_of(&cluster);
     create_interfaces(&admin, messages).await?;
-    let identities = Identities::create(nodes, &cluster, &admin).await;
+    let identities = ParticipantIdentities::create(nodes, &cluster, &admin).await;
     let identities = identities.context("creating identities and granting their roles")?;
     let anonymous_refusal = introduce_security(nodes, screen).await?;
     let viewer = admin_of(&identities.viewer);
@@ -56,7 +56,11 @@ pub async fn play(
     let (events, happened) = mpsc::unbounded_channel();
     let total = messages.count();
     // The stage outage begins after 2/5 of the messages: between the leader kill (1/3) and the laboratory outage (2/3).
-    let directory = Directory::new(messages.have_story().then_some(total as usize * 2 / 5));
+    let directory = RoutingDirectory::new(
+        messages
+            .have_scripted_failures()
+            .then_some(total as usize * 2 / 5),
+    );
     let mut participants =
         Participants::start(&identities, &admin, args, messages, &directory, &events).await?;
     let endpoints = participants.endpoints();
@@ -81,7 +85,7 @@ pub async fn play(
         answered: tally.subscribe(),
         total,
     };
-    let operator = Operator {
+    let operator = OnCallOperator {
         admin: &on_call,
         screen,
         answered: tally.subscribe(),
@@ -102,7 +106,7 @@ pub async fn play(
         revoked.await.map(Some)
     };
     let decisions = async {
-        if messages.have_story() {
+        if messages.have_scripted_failures() {
             let held = operator.correct(INTERFACES[SURGERY].0, 3);
             // Wait until the patient's two later orders are parked behind the failed one.
             let held_key = operator.correct(INTERFACES[WARDS].0, 2);
@@ -120,21 +124,21 @@ pub async fn play(
             &events,
         );
         let (fed, faults, revocation, ()) = tokio::try_join!(feed, faults, revocation, decisions)?;
-        let interfaces = settle(&viewer).await?;
+        let interfaces = wait_until_delivered(&viewer).await?;
         let destinations = interfaces
             .iter()
             .flat_map(|interface| &interface.destinations);
         let outcomes = destinations.map(|destination| destination.delivered + destination.skipped);
         let outcomes = outcomes.sum();
         // Sending cannot fail, because the follower, which holds the receiver, lives as long as this future.
-        let _ = events.send(Event::End { outcomes });
+        let _ = events.send(DemoEvent::End { outcomes });
         anyhow::Ok((fed, faults, revocation, interfaces))
     };
-    let follower = Follower::new(messages, &viewer, screen);
+    let follower = MessageFollower::new(messages, &viewer, screen);
     let played = async { tokio::try_join!(story, follower.run(happened)) };
     let ((fed, faults, revocation, interfaces), seen) = tokio::select! {
         played = played => played?,
-        error = pass_on(identities.viewer.watch("", "0"), &events) => return Err(error),
+        error = forward_watch_events(identities.viewer.watch("", "0"), &events) => return Err(error),
     };
 
     let outage = directory.outage(&seen);
@@ -143,12 +147,12 @@ pub async fn play(
         report.add_outage(outage);
     }
     for (index, state) in interfaces.iter().enumerate() {
-        let evidence = Evidence {
+        let evidence = InterfaceEvidence {
             messages: &messages.by_interface[index],
-            fed: &fed[index],
-            seen: &seen.interfaces[index],
+            feed: &fed[index],
+            observations: &seen.interfaces[index],
             state,
-            by_patient: index == WARDS && messages.have_story(),
+            by_patient: index == WARDS && messages.have_scripted_failures(),
         };
         report.add(&evidence, participants.labs.iter().map(|lab| &lab[index]));
     }
@@ -189,9 +193,9 @@ async fn introduce_security(nodes: &Nodes, screen: &Screen) -> Result<Option<Str
 }
 
 /// Describes how a failed order affects the later orders of interface `index`.
-fn failure_text(index: usize, messages: &Messages) -> &'static str {
+fn failure_text(index: usize, messages: &DemoMessages) -> &'static str {
     match index {
-        SURGERY if messages.have_story() => {
+        SURGERY if messages.have_scripted_failures() => {
             "a failed order blocks later orders until an operator resolves it"
         }
         _ if messages.are_safe => "a failed order blocks later orders for the same patient",
@@ -200,12 +204,15 @@ fn failure_text(index: usize, messages: &Messages) -> &'static str {
 }
 
 /// Forwards the events of the cluster's watch stream to the follower until the stream fails, and returns the error.
-async fn pass_on(mut watch: ordo_client::Watch, events: &UnboundedSender<Event>) -> Error {
+async fn forward_watch_events(
+    mut watch: ordo_client::Watch,
+    events: &UnboundedSender<DemoEvent>,
+) -> Error {
     loop {
         match watch.next().await {
             Ok(event) => {
                 // Sending fails only after the demo has ended and dropped the receiver.
-                let _ = events.send(Event::Reported(event));
+                let _ = events.send(DemoEvent::Reported(event));
             }
             Err(error) => {
                 return Error::new(error).context("watching message outcomes");
@@ -215,7 +222,7 @@ async fn pass_on(mut watch: ordo_client::Watch, events: &UnboundedSender<Event>)
 }
 
 /// Waits until every laboratory's checkpoint has reached the last sequence, and returns the interfaces' final state.
-async fn settle(admin: &Admin) -> Result<Vec<Interface>> {
+async fn wait_until_delivered(admin: &Admin) -> Result<Vec<Interface>> {
     let mut before = 0;
     let mut since = Instant::now();
     loop {
@@ -232,6 +239,6 @@ async fn settle(admin: &Admin) -> Result<Vec<Interface>> {
                 "deliveries stalled with {left} remaining; run the demo with --keep, then `ordo why`"
             );
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

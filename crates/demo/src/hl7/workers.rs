@@ -13,9 +13,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::INTERFACES;
-use super::follower::Event;
+use super::follower::DemoEvent;
 use super::messages::has_local_code;
-use super::outage::{self, Directory};
+use super::outage::{self, RoutingDirectory};
 use super::routing::{LABS, is_for};
 use crate::stages::{DEMO_STAGES, StageResult, demo_stage, outcome_of};
 
@@ -27,7 +27,7 @@ pub fn worker_name(stage: &str, number: usize) -> String {
 }
 
 /// Runs one worker of a stage, and restarts the worker after each crash.
-pub struct Post {
+pub struct WorkerSupervisor {
     /// The cluster client, with the worker's credentials.
     pub cluster: Cluster,
     /// The worker's stage, as an index in [`DEMO_STAGES`].
@@ -37,14 +37,14 @@ pub struct Post {
     /// Seed for the worker's simulated processing times; `None` for no delay.
     pub pace: Option<u64>,
     /// Id of the poison order, which crashes every worker of the stage `enrich` that processes it.
-    pub deadly: Option<Uuid>,
+    pub poison_id: Option<Uuid>,
     /// The service that the stage `route` depends on.
-    pub directory: Directory,
+    pub directory: RoutingDirectory,
     /// Channel on which the worker tells the demo's follower of completed stages and crashes.
-    pub events: UnboundedSender<Event>,
+    pub events: UnboundedSender<DemoEvent>,
 }
 
-impl Post {
+impl WorkerSupervisor {
     /// Runs the worker until `stop` is cancelled, and then drains the assignments in flight. Returns an error if the
     /// cluster refuses the worker.
     pub async fn work(self, stop: CancellationToken) -> Result<()> {
@@ -63,7 +63,7 @@ impl Post {
 
     async fn process(&self, assignment: &Assignment, crash: &CancellationToken) -> Outcome {
         if let Some(seed) = self.pace {
-            sleep(think(seed, self.stage, assignment)).await;
+            sleep(processing_time(seed, self.stage, assignment)).await;
         }
         let stage_name = DEMO_STAGES[self.stage];
         let id = assignment.message_id();
@@ -74,8 +74,8 @@ impl Post {
         let Some((index, stage)) = index.zip(demo_stage(stage_name)) else {
             return Outcome::reject("the demonstration has no such interface");
         };
-        if stage_name == "enrich" && self.deadly == Some(id) {
-            self.tell(Event::Crashed {
+        if stage_name == "enrich" && self.poison_id == Some(id) {
+            self.send_event(DemoEvent::Crashed {
                 index,
                 id,
                 sequence,
@@ -93,7 +93,7 @@ impl Post {
         }
         let result = stage(payload);
         if matches!(result, StageResult::Complete { .. }) {
-            self.tell(Event::Worked {
+            self.send_event(DemoEvent::Worked {
                 index,
                 id,
                 sequence,
@@ -108,13 +108,13 @@ impl Post {
         outcome.for_destinations(labs.map(|lab| LABS[lab]))
     }
 
-    fn tell(&self, event: Event) {
+    fn send_event(&self, event: DemoEvent) {
         // Sending fails only after the demo has ended and dropped the receiver.
         let _ = self.events.send(event);
     }
 }
 
-fn start(post: &Arc<Post>, crash: &CancellationToken) -> Result<Worker> {
+fn start(post: &Arc<WorkerSupervisor>, crash: &CancellationToken) -> Result<Worker> {
     let working = Arc::clone(post);
     let crash = crash.clone();
     let builder = post.cluster.worker().name(&post.name);
@@ -130,7 +130,7 @@ fn start(post: &Arc<Post>, crash: &CancellationToken) -> Result<Worker> {
 
 /// Returns the simulated processing time of an assignment: usually a few milliseconds, but sometimes up to a second,
 /// like a lookup in a busy system. The slow cases let later messages finish before earlier ones.
-fn think(seed: u64, stage: usize, assignment: &Assignment) -> Duration {
+fn processing_time(seed: u64, stage: usize, assignment: &Assignment) -> Duration {
     let mixed = seed ^ (assignment.message_id().as_u64_pair().0) ^ (stage as u64);
     let mut random = StdRng::seed_from_u64(mixed);
     let is_slow = DEMO_STAGES[stage] == "enrich" && random.random_bool(0.08);

@@ -90,14 +90,14 @@ impl LabJudgement {
 
 #[derive(Default)]
 pub(super) struct Records {
-    interfaces: BTreeMap<String, Record>,
+    interfaces: BTreeMap<String, InterfaceRecords>,
     pub(super) connections: u64,
     pub(super) unreadable: u64,
     pub(super) framing_errors: u64,
 }
 
 #[derive(Default)]
-struct Record {
+struct InterfaceRecords {
     counts: LabInterface,
     /// The filed control ids, in filing order.
     filed: Vec<String>,
@@ -109,7 +109,7 @@ struct Record {
     messages: Vec<Bytes>,
 }
 
-pub(super) struct Arrival<'a> {
+pub(super) struct LabArrival<'a> {
     pub(super) control_id: &'a str,
     pub(super) number: Option<u64>,
     pub(super) msh: &'a Msh<'a>,
@@ -118,7 +118,7 @@ pub(super) struct Arrival<'a> {
 
 /// Returns the interface name under which a control id is recorded, and the number at the end of the id, if any.
 /// `fixed` overrides the name, which otherwise is the id's prefix.
-pub(super) fn book_under<'a>(
+pub(super) fn classify_control_id<'a>(
     fixed: Option<&'a str>,
     control_id: &'a str,
 ) -> (&'a str, Option<u64>) {
@@ -139,7 +139,7 @@ pub(super) fn book_under<'a>(
 
 impl Records {
     pub(super) fn arrived(&self, interface: &str, control_id: &str) -> u64 {
-        let arrived = |record: &Record| {
+        let arrived = |record: &InterfaceRecords| {
             record
                 .arrived
                 .get(control_id)
@@ -151,7 +151,7 @@ impl Records {
     pub(super) fn receive(
         &mut self,
         interface: &str,
-        arrival: &Arrival<'_>,
+        arrival: &LabArrival<'_>,
         answer: &LabAnswer,
         config: &LabConfig,
     ) {
@@ -217,7 +217,7 @@ impl Records {
     }
 
     pub(super) fn judge(&self, interface: &str, expected: &[String]) -> LabJudgement {
-        let nothing = Record::default();
+        let nothing = InterfaceRecords::default();
         let record = self.interfaces.get(interface).unwrap_or(&nothing);
         let place: BTreeMap<&str, usize> = expected.iter().map(String::as_str).zip(0..).collect();
         let mut seen = BTreeSet::new();
@@ -252,8 +252,8 @@ impl Records {
     }
 }
 
-impl Record {
-    fn file(&mut self, arrival: &Arrival<'_>) {
+impl InterfaceRecords {
+    fn file(&mut self, arrival: &LabArrival<'_>) {
         self.counts.filed += 1;
         self.filed.push(arrival.control_id.to_owned());
         if let Some(number) = arrival.number {
@@ -264,7 +264,10 @@ impl Record {
             }
             self.numbers.insert(number);
         }
-        if !self.effects.insert(effect(arrival.msh, arrival.payload)) {
+        if !self
+            .effects
+            .insert(content_digest(arrival.msh, arrival.payload))
+        {
             self.counts.duplicated_effects += 1;
         }
     }
@@ -280,7 +283,7 @@ impl Record {
 }
 
 /// Hashes a message's content: everything except the timestamp (MSH-7) and the control id (MSH-10).
-fn effect(msh: &Msh<'_>, payload: &[u8]) -> u64 {
+fn content_digest(msh: &Msh<'_>, payload: &[u8]) -> u64 {
     // Use fixed hash keys. The digest never leaves the process, but runs should be reproducible.
     let mut hasher = DefaultHasher::new();
     for number in (2..=25).filter(|number| !matches!(number, 7 | 10)) {
@@ -300,8 +303,8 @@ mod tests {
 
     #[test]
     fn control_ids_are_booked_by_prefix_and_number() {
-        assert_eq!(book_under(None, "RAD-000017"), ("RAD", Some(17)));
-        assert_eq!(book_under(None, "A-B-3"), ("A-B", Some(3)));
+        assert_eq!(classify_control_id(None, "RAD-000017"), ("RAD", Some(17)));
+        assert_eq!(classify_control_id(None, "A-B-3"), ("A-B", Some(3)));
         for id in [
             "Q1283",
             "-5",
@@ -310,9 +313,12 @@ mod tests {
             "RAD-99999999999999999999999",
             "C8E-D58C80DB0FDE",
         ] {
-            assert_eq!(book_under(None, id), (UNNUMBERED, None), "{id}");
+            assert_eq!(classify_control_id(None, id), (UNNUMBERED, None), "{id}");
         }
-        assert_eq!(book_under(Some("west"), "RAD-000017"), ("west", Some(17)));
-        assert_eq!(book_under(Some("west"), "Q1283"), ("west", None));
+        assert_eq!(
+            classify_control_id(Some("west"), "RAD-000017"),
+            ("west", Some(17))
+        );
+        assert_eq!(classify_control_id(Some("west"), "Q1283"), ("west", None));
     }
 }

@@ -8,7 +8,7 @@ use ordo_client::{Cluster, Uuid};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::super::screen::{Line, Screen, Tone};
+use super::super::screen::{MessageLine, Screen, Tone};
 use super::{ORDERS, SHIPPED};
 
 /// The recipient of an order.
@@ -169,7 +169,7 @@ impl Board {
             Progress::Told => ("NOTIFIED", Tone::Good, ""),
             _ => (word.as_str(), Tone::Faint, ""),
         };
-        self.screen.message(&Line {
+        self.screen.message(&MessageLine {
             interface: ORDERS,
             sequence: (order.sequence > 0).then_some(order.sequence),
             message_type: "",

@@ -43,14 +43,14 @@ pub async fn place_orders(shop: &JsonClient, orders: u64, day: Duration, seed: u
     let mut pace = interval(day * PLACED_WITHIN_DAYS / u32::try_from(orders)?);
     for number in 1..=orders {
         pace.tick().await;
-        let order = draw(number, &mut random);
+        let order = random_order(number, &mut random);
         let placed = place(shop, number, &order).await;
         placed.with_context(|| format!("placing order {number}"))?;
     }
     Ok(())
 }
 
-fn draw(number: u64, random: &mut StdRng) -> NewOrder {
+fn random_order(number: u64, random: &mut StdRng) -> NewOrder {
     let first = random.random_range(0..ARTICLES.len());
     let articles = (first..first + random.random_range(2..=4)).map(|at| at % ARTICLES.len());
     let items = articles.map(|at| (ARTICLES[at].to_owned(), random.random_range(1..=6)));
@@ -71,13 +71,13 @@ async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
     // For every third order, send each request twice, as an impatient user would. The requests are idempotent.
     let times = if number.is_multiple_of(3) { 2 } else { 1 };
     for _ in 0..times {
-        let begin = shop.insist::<()>(Method::PUT, &path, Some(&customer));
+        let begin = shop.call_with_retries::<()>(Method::PUT, &path, Some(&customer));
         begin.await?;
     }
     for (at, (article, count)) in order.items.iter().enumerate() {
         if at == 1 && number.is_multiple_of(4) {
             // Simulate a browser crash: a new browser knows only the order's URL, and resumes from the stored items.
-            let basket: Basket = shop.insist(Method::GET, &path, None).await?;
+            let basket: Basket = shop.call_with_retries(Method::GET, &path, None).await?;
             let is_there = basket.items == order.items[..at];
             ensure!(
                 is_there && basket.customer.as_ref() == Some(&order.customer),
@@ -87,7 +87,7 @@ async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
         let path = format!("{path}/items/{article}");
         let count = json!(count);
         for _ in 0..times {
-            let add = shop.insist::<()>(Method::PUT, &path, Some(&count));
+            let add = shop.call_with_retries::<()>(Method::PUT, &path, Some(&count));
             add.await?;
         }
     }
@@ -95,7 +95,7 @@ async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
     let articles = json!(order.items.len());
     let mut sequences = Vec::new();
     for _ in 0..times {
-        let finish = shop.insist::<u64>(Method::POST, &path, Some(&articles));
+        let finish = shop.call_with_retries::<u64>(Method::POST, &path, Some(&articles));
         sequences.push(finish.await?);
     }
     sequences.dedup();

@@ -19,17 +19,22 @@ use tokio::net::TcpListener;
 use tokio::time::{Instant, sleep};
 
 /// The carrier cycles through these behaviors for the first request of each new booking. Retries always succeed.
-const MANNERS: [Manner; 4] = [Manner::Fail, Manner::Answer, Manner::Vanish, Manner::Dawdle];
+const BOOKING_BEHAVIORS: [BookingBehavior; 4] = [
+    BookingBehavior::Fail,
+    BookingBehavior::Answer,
+    BookingBehavior::NeverAnswer,
+    BookingBehavior::AnswerLate,
+];
 /// Numbers of the parcels that the carrier loses. They ship only after a search is requested.
-const LOST: [u64; 2] = [2, 5];
+const LOST_PARCELS: [u64; 2] = [2, 5];
 
 #[derive(Clone, Copy)]
-enum Manner {
+enum BookingBehavior {
     Answer,
     /// Books the shipment, and replies half a simulated day later.
-    Dawdle,
+    AnswerLate,
     /// Books the shipment, but never replies.
-    Vanish,
+    NeverAnswer,
     /// Replies with HTTP 500 without booking the shipment.
     Fail,
 }
@@ -61,13 +66,13 @@ pub struct Books {
     pub turned_away: u64,
 }
 
-struct Office {
+struct CarrierServer {
     day: Duration,
-    desk: Mutex<Desk>,
+    desk: Mutex<CarrierState>,
 }
 
 #[derive(Default)]
-struct Desk {
+struct CarrierState {
     closed: bool,
     /// Number of requests for each booking, keyed by the shop's idempotency key.
     requests: BTreeMap<Uuid, u64>,
@@ -86,7 +91,7 @@ struct Parcel {
 
 /// Prints the listening address, and then serves the carrier's API until the parent process exits.
 pub async fn serve(day: Duration) -> Result<()> {
-    let office = Office {
+    let office = CarrierServer {
         day,
         desk: Mutex::default(),
     };
@@ -108,21 +113,21 @@ pub async fn serve(day: Duration) -> Result<()> {
 }
 
 async fn book(
-    State(office): State<Arc<Office>>,
+    State(office): State<Arc<CarrierServer>>,
     Path(key): Path<Uuid>,
     Json(order): Json<Uuid>,
 ) -> Result<Json<Shipment>, StatusCode> {
     let (shipment, manner) = office.book(key, order)?;
     match manner {
-        Manner::Dawdle => sleep(office.day / 2).await,
-        Manner::Vanish => pending().await,
-        Manner::Answer | Manner::Fail => {}
+        BookingBehavior::AnswerLate => sleep(office.day / 2).await,
+        BookingBehavior::NeverAnswer => pending().await,
+        BookingBehavior::Answer | BookingBehavior::Fail => {}
     }
     Ok(Json(shipment))
 }
 
 async fn show(
-    State(office): State<Arc<Office>>,
+    State(office): State<Arc<CarrierServer>>,
     Path(number): Path<u64>,
 ) -> Result<Json<Shipment>, StatusCode> {
     let desk = office.open_desk()?;
@@ -130,7 +135,7 @@ async fn show(
 }
 
 async fn search(
-    State(office): State<Arc<Office>>,
+    State(office): State<Arc<CarrierServer>>,
     Path(number): Path<u64>,
 ) -> Result<Json<Shipment>, StatusCode> {
     let mut desk = office.open_desk()?;
@@ -143,12 +148,12 @@ async fn search(
 
 /// Opens or closes the carrier. Like `show_books`, this endpoint exists only for the demo script, and works while the
 /// carrier is closed.
-async fn set_open(State(office): State<Arc<Office>>, Json(open): Json<bool>) -> Json<()> {
+async fn set_open(State(office): State<Arc<CarrierServer>>, Json(open): Json<bool>) -> Json<()> {
     office.desk().closed = !open;
     Json(())
 }
 
-async fn show_books(State(office): State<Arc<Office>>) -> Json<Books> {
+async fn show_books(State(office): State<Arc<CarrierServer>>) -> Json<Books> {
     let desk = office.desk();
     let numbers = 1..=desk.parcels.len() as u64;
     Json(Books {
@@ -160,12 +165,12 @@ async fn show_books(State(office): State<Arc<Office>>) -> Json<Books> {
     })
 }
 
-impl Office {
-    fn desk(&self) -> MutexGuard<'_, Desk> {
+impl CarrierServer {
+    fn desk(&self) -> MutexGuard<'_, CarrierState> {
         self.desk.lock()
     }
 
-    fn open_desk(&self) -> Result<MutexGuard<'_, Desk>, StatusCode> {
+    fn open_desk(&self) -> Result<MutexGuard<'_, CarrierState>, StatusCode> {
         let mut desk = self.desk();
         if desk.closed {
             desk.turned_away += 1;
@@ -175,16 +180,16 @@ impl Office {
     }
 
     /// Books a shipment, or finds the one already booked under the same key. Also returns how the carrier is to reply.
-    fn book(&self, key: Uuid, order: Uuid) -> Result<(Shipment, Manner), StatusCode> {
+    fn book(&self, key: Uuid, order: Uuid) -> Result<(Shipment, BookingBehavior), StatusCode> {
         let mut desk = self.open_desk()?;
         let before = desk.requests.len();
         let requests = desk.requests.entry(key).or_default();
         *requests += 1;
         let manner = match *requests {
-            1 => MANNERS[before % MANNERS.len()],
-            _ => Manner::Answer,
+            1 => BOOKING_BEHAVIORS[before % BOOKING_BEHAVIORS.len()],
+            _ => BookingBehavior::Answer,
         };
-        if matches!(manner, Manner::Fail) {
+        if matches!(manner, BookingBehavior::Fail) {
             desk.errors += 1;
             return Err(StatusCode::INTERNAL_SERVER_ERROR);
         }
@@ -197,13 +202,13 @@ impl Office {
                 key,
                 order,
                 booked: now,
-                leaves: (!LOST.contains(&number)).then(|| now + self.day * days),
+                leaves: (!LOST_PARCELS.contains(&number)).then(|| now + self.day * days),
             });
         }
         Ok((self.shipment(&desk, number)?, manner))
     }
 
-    fn shipment(&self, desk: &Desk, number: u64) -> Result<Shipment, StatusCode> {
+    fn shipment(&self, desk: &CarrierState, number: u64) -> Result<Shipment, StatusCode> {
         let parcel = (1..).zip(&desk.parcels).find(|(at, _)| *at == number);
         let (_, parcel) = parcel.ok_or(StatusCode::NOT_FOUND)?;
         let now = Instant::now();
@@ -213,7 +218,7 @@ impl Office {
             requests: desk.requests.get(&parcel.key).copied().unwrap_or(0),
             labelled: now >= parcel.booked + self.day / 2,
             shipped: parcel.leaves.is_some_and(|leaves| now >= leaves),
-            lost: LOST.contains(&number),
+            lost: LOST_PARCELS.contains(&number),
         })
     }
 }
@@ -225,7 +230,7 @@ mod tests {
 
     #[test]
     fn a_booking_that_is_asked_for_again_has_the_first_ones_number() {
-        let office = Office {
+        let office = CarrierServer {
             day: Duration::from_secs(1),
             desk: Mutex::default(),
         };

@@ -50,7 +50,7 @@ pub async fn close_the_carrier(
     let set_open = async |open: bool| {
         let body = json!(open);
         carrier
-            .insist::<()>(Method::PUT, "/open", Some(&body))
+            .call_with_retries::<()>(Method::PUT, "/open", Some(&body))
             .await
     };
     set_open(false).await?;
@@ -59,7 +59,9 @@ pub async fn close_the_carrier(
     ));
     sleep(day * CLOSED_DAYS).await;
     let turned_away = loop {
-        let books: Books = carrier.insist(Method::GET, "/books", None).await?;
+        let books: Books = carrier
+            .call_with_retries(Method::GET, "/books", None)
+            .await?;
         if books.turned_away > 0 {
             break books.turned_away;
         }

@@ -15,15 +15,15 @@ use tokio::time::{Instant, sleep, timeout};
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Timeout for a retried call, including all retries.
-const INSIST_MAX: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A JSON-over-HTTP client for one server.
 #[derive(Clone)]
 pub struct JsonClient {
     client: Client<HttpConnector, Body>,
     address: SocketAddr,
-    patience: Duration,
+    call_timeout: Duration,
 }
 
 /// Why an HTTP call failed.
@@ -53,7 +53,7 @@ impl JsonClient {
         Self {
             client: Client::builder(TokioExecutor::new()).build_http(),
             address,
-            patience,
+            call_timeout: patience,
         }
     }
 
@@ -64,14 +64,14 @@ impl JsonClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<T, CallFailure> {
-        timeout(self.patience, self.exchange(method, path, body))
+        timeout(self.call_timeout, self.exchange(method, path, body))
             .await
-            .unwrap_or(Err(CallFailure::Unanswered(self.patience)))
+            .unwrap_or(Err(CallFailure::Unanswered(self.call_timeout)))
     }
 
     /// Makes an idempotent call, and retries after timeouts, connection errors and status 503, for up to
     /// `RETRY_TIMEOUT`.
-    pub async fn insist<T: DeserializeOwned>(
+    pub async fn call_with_retries<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -80,8 +80,8 @@ impl JsonClient {
         let start = Instant::now();
         loop {
             match self.call(method.clone(), path, body).await {
-                Err(failure) if !failure.is_refusal() && start.elapsed() < INSIST_MAX => {
-                    sleep(PAUSE).await;
+                Err(failure) if !failure.is_refusal() && start.elapsed() < RETRY_TIMEOUT => {
+                    sleep(RETRY_PAUSE).await;
                 }
                 result => return result,
             }

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ordo_cli_support::args::Global;
-use ordo_cli_support::nodes::{Interrupted, Nodes, Setup};
+use ordo_cli_support::nodes::{InterruptedError, LocalNodesOptions, Nodes};
 use ordo_cli_support::output::Output;
 use ordo_cli_support::shutdown::Signals;
 use ordo_format::values;
@@ -99,17 +99,18 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let mut signals = Signals::new()?;
     let output = Output::new(global.output);
     let screen = Arc::new(Screen::new(output.is_json(), false, NAME_WIDTH));
-    let mut nodes = Nodes::configure(Setup::default()).context("preparing three nodes")?;
+    let mut nodes =
+        Nodes::configure(LocalNodesOptions::default()).context("preparing three nodes")?;
     let played = tokio::select! {
         played = scenario::play(&args, &screen, &mut nodes) => played.map(Some),
-        () = signals.arrived() => if args.serve {
+        () = signals.recv() => if args.serve {
             Ok(None)
         } else {
-            Err(Interrupted.into())
+            Err(InterruptedError.into())
         },
     };
     let last_words = match &played {
-        Err(error) if !error.is::<Interrupted>() => nodes.last_words(),
+        Err(error) if !error.is::<InterruptedError>() => nodes.recent_log_problems(),
         _ => String::new(),
     };
     nodes.end().await;

@@ -54,14 +54,14 @@ impl<'a> Staff<'a> {
             };
             let idle = page.dead_letters.into_iter();
             for dead_letter in idle.filter(|dead_letter| dead_letter.redriven_as == 0) {
-                if let Err(error) = self.look_after(dead_letter).await {
+                if let Err(error) = self.resolve_dead_letter(dead_letter).await {
                     tracing::info!(%error, "a dead letter could not be redriven; retrying at the next poll");
                 }
             }
         }
     }
 
-    async fn look_after(&self, dead_letter: DeadLetter) -> Result<()> {
+    async fn resolve_dead_letter(&self, dead_letter: DeadLetter) -> Result<()> {
         let sequence = dead_letter.sequence;
         let mut holds = self.admin.all_held(ORDERS).await?.into_iter();
         // The dead letter's key is held only once all earlier orders are released. Until then, wait for a later poll.
@@ -84,7 +84,9 @@ impl<'a> Staff<'a> {
             let number = headers.find(|header| header.name == SHIPMENT);
             let number = number.context("it has no shipment")?.value;
             let path = format!("/shipments/{number}/search");
-            let search = self.carrier.insist::<Shipment>(Method::POST, &path, None);
+            let search = self
+                .carrier
+                .call_with_retries::<Shipment>(Method::POST, &path, None);
             search.await?;
             found = format!("Bob's Post has found its parcel {number}, and ");
         }

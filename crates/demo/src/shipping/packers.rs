@@ -12,7 +12,7 @@ use ordo_client::{Assignment, Cluster, Outcome};
 
 use super::super::screen::Screen;
 use super::ORDERS;
-use super::part::Part;
+use super::part::DemoSubprocess;
 
 /// Packs orders until the parent process exits. When the worker receives its `stands_still_at`th order, it prints that
 /// order's sequence and hangs, so that the parent can kill it with the order in flight.
@@ -41,10 +41,15 @@ pub async fn pack(cluster: &Cluster, day: Duration, stands_still_at: u64) -> Res
 
 /// Keeps one packer process running. The first process is killed while working on its `killed_at`th order (never, for
 /// 0), and is replaced.
-pub async fn employ(nodes: &str, day: Duration, mut killed_at: u64, screen: &Screen) -> Result<()> {
+pub async fn supervise_packer(
+    nodes: &str,
+    day: Duration,
+    mut killed_at: u64,
+    screen: &Screen,
+) -> Result<()> {
     loop {
         let number = killed_at.to_string();
-        let mut packer = Part::start(day, &["--cluster", nodes, "--packer", &number])?;
+        let mut packer = DemoSubprocess::start(day, &["--cluster", nodes, "--packer", &number])?;
         let order = packer.line().await.context("a packer")?;
         let pid = packer.kill().await?;
         screen.note(&format!(

@@ -10,12 +10,12 @@ use tokio::process::{Child, ChildStdout, Command};
 
 /// A child process that runs this same program as the carrier or as a packer. The child is killed when this value is
 /// dropped. It also exits if the parent dies, because its standard input is a pipe from the parent.
-pub struct Part {
+pub struct DemoSubprocess {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
 }
 
-impl Part {
+impl DemoSubprocess {
     /// Spawns `ordo demo shipping` with the day length and these additional arguments.
     pub fn start(day: Duration, args: &[&str]) -> Result<Self> {
         let day_ms = u64::try_from(day.as_millis()).unwrap_or(u64::MAX);

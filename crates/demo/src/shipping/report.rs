@@ -13,7 +13,7 @@ use super::board::ShopOrder;
 use super::carrier::{Books, Shipment};
 
 /// The records collected at the end of the run, which are the input to the final check.
-pub struct Findings {
+pub struct ShippingEvidence {
     /// The shop's orders, as the web page shows them.
     pub orders: Vec<ShopOrder>,
     /// The carrier's records of shipments and failed requests.
@@ -89,7 +89,7 @@ fn list<T: ToString>(numbers: &[T]) -> String {
     numbers.join(", ")
 }
 
-impl Findings {
+impl ShippingEvidence {
     fn shipments(&self, order: Uuid) -> impl Iterator<Item = &Shipment> {
         let shipments = self.books.shipments.iter();
         shipments.filter(move |shipment| shipment.order == order)
@@ -154,7 +154,7 @@ impl Findings {
 
 impl Report {
     /// Checks the collected records and builds the report.
-    pub fn new(findings: Findings) -> Self {
+    pub fn new(findings: ShippingEvidence) -> Self {
         let mut rows = Vec::new();
         let mut problems = Vec::new();
         for order in &findings.orders {
@@ -163,7 +163,7 @@ impl Report {
             problems.extend(wrong.map(|text| format!("order #{} {text}", row.order)));
             rows.push(row);
         }
-        let Findings {
+        let ShippingEvidence {
             books,
             mails,
             dead_letters,
@@ -234,7 +234,7 @@ mod tests {
     use super::*;
 
     /// What there is to find after a story with one order, which went well.
-    fn findings() -> Findings {
+    fn findings() -> ShippingEvidence {
         let order = Uuid::from_u128(1);
         let notice = Uuid::from_u128(2);
         let customer = Customer {
@@ -247,7 +247,7 @@ mod tests {
             ..Default::default()
         };
         message.set_status(MessageStatus::Delivered);
-        Findings {
+        ShippingEvidence {
             orders: vec![ShopOrder {
                 id: order,
                 customer,
@@ -277,7 +277,7 @@ mod tests {
     #[test]
     fn what_went_wrong_is_found() {
         assert!(Report::new(findings()).is_clean());
-        let spoil: [fn(&mut Findings); 7] = [
+        let spoil: [fn(&mut ShippingEvidence); 7] = [
             |found| found.mails.clear(),
             |found| found.mails.push((2, Uuid::from_u128(2))),
             |found| found.mails.insert(0, (2, Uuid::from_u128(3))),

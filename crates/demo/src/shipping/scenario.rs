@@ -17,21 +17,21 @@ use super::board::{Board, Progress, ShopOrder};
 use super::json_client::JsonClient;
 use super::mail::{self, Mailer};
 use super::overdue::Staff;
-use super::part::Part;
-use super::report::{Findings, Report};
+use super::part::DemoSubprocess;
+use super::report::{Report, ShippingEvidence};
 use super::{Args, ORDERS, SHIPPED, browser, faults, packers, stages, web};
 
 /// Timeout for calls to the cluster, which may have to wait for a leader election.
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// Lower bound on the timeout for calls to the carrier, which otherwise is one simulated day.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const CARRIER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// The demo fails if no order makes progress for this many simulated days plus `STANDSTILL`. That is longer than any
 /// order's deadline.
 const STANDSTILL_DAYS: u32 = 20;
 const STANDSTILL: Duration = Duration::from_secs(60);
 
 /// The components that the scenario's script drives and observes.
-struct Story<'a> {
+struct ShippingScenario<'a> {
     args: &'a Args,
     cluster: &'a Cluster,
     screen: &'a Screen,
@@ -51,10 +51,10 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
     ));
     stages::create_interfaces(&admin(&cluster), day).await?;
 
-    let mut post = Part::start(day, &["--carrier"])?;
+    let mut post = DemoSubprocess::start(day, &["--carrier"])?;
     let address = post.line().await.context("the carrier")?;
     screen.note(&format!("the carrier, Bob's Post, is at {address}"));
-    let carrier = JsonClient::new(address.parse()?, day.max(PATIENCE_MIN));
+    let carrier = JsonClient::new(address.parse()?, day.max(CARRIER_TIMEOUT_MIN));
     let board = Arc::new(Board::new(Arc::clone(screen)));
     let _clerk = stages::start(&cluster, carrier.clone(), Arc::clone(&board), day)?;
     let mail_server = match &args.smtp {
@@ -69,7 +69,7 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
     let address = listener.local_addr()?;
     screen.note(&format!("the shop is at http://{address}/"));
 
-    let shop = Story {
+    let shop = ShippingScenario {
         args,
         cluster: &cluster,
         screen,
@@ -85,7 +85,7 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
         shop.report(&mailer, &staff).await
     };
     let killed_at = if args.serve { [0, 0] } else { [2, 3] };
-    let packing = killed_at.map(|at| packers::employ(&addresses, day, at, screen));
+    let packing = killed_at.map(|at| packers::supervise_packer(&addresses, day, at, screen));
     let packing = async { try_join_all(packing).await.map(drop) };
     let receive = async |delivery: &Delivery| mailer.receive(delivery).await;
     let telling = async { anyhow::Ok(consumer.run([ORDERS, SHIPPED], receive).await?) };
@@ -94,18 +94,18 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
     let carrying = async { post.line().await.map(drop) };
     tokio::select! {
         report = story => report,
-        error = early("packing", packing) => Err(error),
-        error = early("notifying customers", telling) => Err(error),
-        error = early("serving the page", serving) => Err(error),
-        error = early("the carrier", carrying) => Err(error),
-        error = early("watching the orders", board.follow(&cluster)) => Err(error),
-        error = early("handling overdue orders", staff.work()) => Err(error),
+        error = unexpected_end("packing", packing) => Err(error),
+        error = unexpected_end("notifying customers", telling) => Err(error),
+        error = unexpected_end("serving the page", serving) => Err(error),
+        error = unexpected_end("the carrier", carrying) => Err(error),
+        error = unexpected_end("watching the orders", board.follow(&cluster)) => Err(error),
+        error = unexpected_end("handling overdue orders", staff.work()) => Err(error),
     }
 }
 
 /// Awaits a background task that is meant to run forever, and turns its ending into an error that names the task
 /// (`what`).
-async fn early(what: &'static str, rest: impl Future<Output = Result<()>>) -> Error {
+async fn unexpected_end(what: &'static str, rest: impl Future<Output = Result<()>>) -> Error {
     match rest.await {
         Ok(()) => anyhow!("{what} ended"),
         Err(error) => error.context(what),
@@ -116,7 +116,7 @@ fn admin(cluster: &Cluster) -> Admin {
     cluster.admin().timeout(CALL_MAX)
 }
 
-impl Story<'_> {
+impl ShippingScenario<'_> {
     /// Places the orders while injecting the leader kill and the carrier outage, and waits until every order is
     /// notified and delivered.
     async fn play(&self, nodes: &mut Nodes) -> Result<()> {
@@ -188,9 +188,12 @@ impl Story<'_> {
             let message = MessageSelector::Sequence(sequence);
             messages.push(admin.get_message(ORDERS, message).await?);
         }
-        let books = self.carrier.insist(Method::GET, "/books", None).await?;
+        let books = self
+            .carrier
+            .call_with_retries(Method::GET, "/books", None)
+            .await?;
         let orders = self.board.subscribe().borrow().clone();
-        Ok(Report::new(Findings {
+        Ok(Report::new(ShippingEvidence {
             orders,
             books,
             mails: mailer.sent().clone(),

@@ -29,7 +29,7 @@ pub const SHIPMENT: &str = "shipment";
 pub const CUSTOMER: &str = "customer";
 
 /// The handlers of the stages `schedule` and `track`.
-struct Clerk {
+struct ShipmentStages {
     carrier: JsonClient,
     producer: Producer,
     board: Arc<Board>,
@@ -70,7 +70,7 @@ pub fn start(
     board: Arc<Board>,
     day: Duration,
 ) -> Result<Worker> {
-    let clerk = Arc::new(Clerk {
+    let clerk = Arc::new(ShipmentStages {
         carrier,
         producer: cluster.producer().start()?,
         board,
@@ -90,7 +90,7 @@ pub fn start(
     Ok(worker.start()?)
 }
 
-impl Clerk {
+impl ShipmentStages {
     /// Books the shipment, and then defers until the label is printed. The defer state holds the shipment number, which
     /// tells later runs that the booking is done.
     async fn schedule(&self, assignment: &Assignment) -> Outcome {

@@ -43,7 +43,7 @@ struct Shop {
 }
 
 /// An error that is converted into the HTTP response of a failed request.
-struct Problem(anyhow::Error);
+struct ShopError(anyhow::Error);
 
 /// Builds the router for the web page and the API.
 pub fn router(orders: Orders, board: Arc<Board>) -> Router {
@@ -69,7 +69,7 @@ async fn begin(
     State(shop): State<Arc<Shop>>,
     Path(id): Path<Uuid>,
     Json(customer): Json<Customer>,
-) -> Result<Json<()>, Problem> {
+) -> Result<Json<()>, ShopError> {
     check(&customer).map_err(|error| UsageError(format!("{error:#}")))?;
     let request = BeginOrderRequest {
         interface: ORDERS.to_owned(),
@@ -89,7 +89,7 @@ async fn add(
     State(shop): State<Arc<Shop>>,
     Path((id, article)): Path<(Uuid, String)>,
     Json(count): Json<u64>,
-) -> Result<Json<()>, Problem> {
+) -> Result<Json<()>, ShopError> {
     if !(1..=99).contains(&count) {
         return Err(UsageError(format!("the quantity is {count}; allowed: 1 to 99")).into());
     }
@@ -100,7 +100,7 @@ async fn add(
 async fn show(
     State(shop): State<Arc<Shop>>,
     Path(id): Path<Uuid>,
-) -> Result<Json<Basket>, Problem> {
+) -> Result<Json<Basket>, ShopError> {
     let request = ListItemsRequest {
         interface: ORDERS.to_owned(),
         order_id: bytes_of(id),
@@ -133,7 +133,7 @@ async fn finish(
     State(shop): State<Arc<Shop>>,
     Path(id): Path<Uuid>,
     Json(articles): Json<u64>,
-) -> Result<Json<u64>, Problem> {
+) -> Result<Json<u64>, ShopError> {
     if articles == 0 {
         return Err(UsageError("an order needs at least one item".to_owned()).into());
     }
@@ -184,13 +184,13 @@ impl Shop {
     }
 }
 
-impl<E: Into<anyhow::Error>> From<E> for Problem {
+impl<E: Into<anyhow::Error>> From<E> for ShopError {
     fn from(error: E) -> Self {
         Self(error.into())
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ShopError {
     fn into_response(self) -> Response {
         let status = match Exit::of(&self.0) {
             Exit::Usage => StatusCode::BAD_REQUEST,

@@ -6,7 +6,9 @@ use std::time::Duration;
 use ordo_tls::{Mode, is_host};
 use ordo_wire::limits::STAGE_WAIT_MS_MAX;
 
-use super::{GatewayConfig, ListenConfig, Problem, SendConfig, Unknown, security};
+use super::{
+    GatewayConfig, InvalidSetting, ListenConfig, OnUnknownInterface, SendConfig, security,
+};
 use crate::template::{NAME_BYTES_MAX, Template, is_name_byte};
 
 /// Describes the cluster's rule for names, for error messages.
@@ -22,11 +24,11 @@ const CONNECTIONS: std::ops::RangeInclusive<usize> = 1..=10_000;
 
 impl GatewayConfig {
     /// Finds every invalid value. Errors that only a file can contain, such as a wrong type, are found while reading.
-    pub(super) fn problems(&self) -> Vec<Problem> {
+    pub(super) fn problems(&self) -> Vec<InvalidSetting> {
         let mut problems = Vec::new();
         for (i, address) in self.cluster.iter().enumerate() {
             if !is_address(address) {
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     format!("cluster[{i}]"),
                     format!("{address:?}"),
                     "host:port, such as \"127.0.0.1:7400\"",
@@ -34,7 +36,7 @@ impl GatewayConfig {
             }
         }
         if self.listen.is_empty() && self.send.is_empty() && self.stage.is_empty() {
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "the configuration",
                 "missing [[listen]], [[send]] and [[stage]]",
                 "at least one of them",
@@ -50,7 +52,7 @@ impl GatewayConfig {
     }
 
     /// Reports each `[[send]]` whose messages would loop back to it through this gateway's own listeners.
-    fn check_loops(&self, problems: &mut Vec<Problem>) {
+    fn check_loops(&self, problems: &mut Vec<InvalidSetting>) {
         // `next[i]` lists the sends that would deliver the messages of send `i` again, after a listener has received
         // them.
         let next: Vec<_> = self
@@ -58,10 +60,10 @@ impl GatewayConfig {
             .iter()
             .map(|send| {
                 let listen = self.listen.iter().find(|listen| {
-                    send.webhook.is_none() && reaches(&send.address, listen.address)
+                    send.webhook.is_none() && is_listener_address(&send.address, listen.address)
                 });
                 let all = (0..).zip(&self.send);
-                all.filter(|(_, to)| listen.is_some_and(|listener| takes_all_of(to, listener)))
+                all.filter(|(_, to)| listen.is_some_and(|listener| covers_listener(to, listener)))
                     .map(|(at, _)| at)
                     .collect::<Vec<_>>()
             })
@@ -79,7 +81,7 @@ impl GatewayConfig {
                     "{:?}, a [[listen]] of this gateway that leads back to this [[send]]",
                     send.address
                 );
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     format!("send[{i}].address"),
                     found,
                     "an address that makes no loop",
@@ -90,7 +92,7 @@ impl GatewayConfig {
 
     /// Checks that no `[[listen]]` or `[[send]]` uses `inbound.refused_interface`. Every message in that interface is
     /// filtered out, so a real message there would never be delivered.
-    fn check_refused_interface(&self, problems: &mut Vec<Problem>) {
+    fn check_refused_interface(&self, problems: &mut Vec<InvalidSetting>) {
         let (Some(name), key) = (&self.inbound.refused_interface, "inbound.refused_interface")
         else {
             return;
@@ -107,11 +109,11 @@ impl GatewayConfig {
             || self.send.iter().any(is_sent);
         if is_used {
             let allowed = "the name of an interface that no [[listen]] and no [[send]] uses";
-            problems.push(Problem::new(key, format!("{name:?}"), allowed));
+            problems.push(InvalidSetting::new(key, format!("{name:?}"), allowed));
         }
     }
 
-    fn check_listen(&self, problems: &mut Vec<Problem>) {
+    fn check_listen(&self, problems: &mut Vec<InvalidSetting>) {
         let mut taken: Vec<SocketAddr> = Vec::new();
         for (i, listen) in self.listen.iter().enumerate() {
             let key = |name: &str| format!("listen[{i}].{name}");
@@ -122,7 +124,7 @@ impl GatewayConfig {
             }
             let is_plaintext = listen.tls.mode != Mode::Required;
             if is_plaintext && !self.allow_plaintext && !address.ip().is_loopback() {
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     key("address"),
                     address.to_string(),
                     PLAINTEXT_ALLOWED,
@@ -131,19 +133,19 @@ impl GatewayConfig {
             if taken.iter().any(|other| collide(*other, address)) {
                 let found = format!("{address}, which another [[listen]] uses");
                 let allowed = "a different address for each [[listen]]";
-                problems.push(Problem::new(key("address"), found, allowed));
+                problems.push(InvalidSetting::new(key("address"), found, allowed));
             }
             taken.push(address);
         }
         if self.http.is_none() && self.http_tls.mode != Mode::Off {
             let allowed = "an IP address and port, because [http_tls] is set";
-            problems.push(Problem::new("http", "missing", allowed));
+            problems.push(InvalidSetting::new("http", "missing", allowed));
         }
         if let Some(http) = self.http
             && taken.iter().any(|other| collide(*other, http))
         {
             let found = format!("{http}, which a [[listen]] uses");
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "http",
                 found,
                 "an address that no other listener uses",
@@ -151,7 +153,7 @@ impl GatewayConfig {
         }
     }
 
-    fn check_send(&self, problems: &mut Vec<Problem>) {
+    fn check_send(&self, problems: &mut Vec<InvalidSetting>) {
         for (i, send) in self.send.iter().enumerate() {
             let key = |name: &str| format!("send[{i}].{name}");
             match send.prefix() {
@@ -166,11 +168,11 @@ impl GatewayConfig {
             } else if send.address.starts_with("http://") || send.address.starts_with("https://") {
                 // The error does not quote the URL, because its query may contain a secret.
                 let allowed = "host:port for MLLP; a webhook needs a [[send]] with url instead";
-                problems.push(Problem::new(key("address"), "a URL", allowed));
+                problems.push(InvalidSetting::new(key("address"), "a URL", allowed));
             } else if !is_address(&send.address) || send.address.contains(['/', ' ']) {
                 // A scheme, as in "mllp://lab:2576", would be looked up as a part of the host's name.
                 let found = format!("{:?}", send.address);
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     key("address"),
                     found,
                     "host:port, such as \"127.0.0.1:2576\"",
@@ -181,10 +183,14 @@ impl GatewayConfig {
                     "a host or a tls.server_name that is {}",
                     security::NAME_ALLOWED
                 );
-                problems.push(Problem::new(key("address"), found, allowed));
+                problems.push(InvalidSetting::new(key("address"), found, allowed));
             } else if send.tls.is_none() && !self.allow_plaintext && !is_loopback(&send.address) {
                 let found = format!("{:?}", send.address);
-                problems.push(Problem::new(key("address"), found, PLAINTEXT_ALLOWED));
+                problems.push(InvalidSetting::new(
+                    key("address"),
+                    found,
+                    PLAINTEXT_ALLOWED,
+                ));
             }
             let earlier = &self.send[..i];
             if earlier.iter().any(|other| overlap(other, send)) {
@@ -193,16 +199,16 @@ impl GatewayConfig {
                     send.destination
                 );
                 let allowed = "one address for each (interface, destination)";
-                problems.push(Problem::new(key("destination"), found, allowed));
+                problems.push(InvalidSetting::new(key("destination"), found, allowed));
             }
         }
     }
 
-    fn check_limits(&self, problems: &mut Vec<Problem>) {
+    fn check_limits(&self, problems: &mut Vec<InvalidSetting>) {
         let mut number = |key: &str, found: usize, allowed: &std::ops::RangeInclusive<usize>| {
             if !allowed.contains(&found) {
                 let range = format!("a number from {} to {}", allowed.start(), allowed.end());
-                problems.push(Problem::new(key, found.to_string(), range));
+                problems.push(InvalidSetting::new(key, found.to_string(), range));
             }
         };
         let inbound = &self.inbound;
@@ -228,13 +234,17 @@ impl GatewayConfig {
         let mut time = |key: &str, found: Duration, min_ms: u64, max_ms: u64| {
             if !(Duration::from_millis(min_ms)..=Duration::from_millis(max_ms)).contains(&found) {
                 let range = format!("a number of milliseconds from {min_ms} to {max_ms}");
-                problems.push(Problem::new(key, found.as_millis().to_string(), range));
+                problems.push(InvalidSetting::new(
+                    key,
+                    found.as_millis().to_string(),
+                    range,
+                ));
             }
         };
         for (i, listen) in self.listen.iter().enumerate() {
             if let Some(reply_after) = &listen.reply_after {
                 let key = format!("listen[{i}].reply_within_ms");
-                time(&key, reply_after.limit, 10, STAGE_WAIT_MS_MAX);
+                time(&key, reply_after.timeout, 10, STAGE_WAIT_MS_MAX);
             }
         }
         time("inbound.idle_ms", inbound.idle, 100, 86_400_000);
@@ -252,7 +262,11 @@ impl GatewayConfig {
         let mut at_most = |key: &str, found: Duration, other: &str, most: Duration| {
             if found > most {
                 let allowed = format!("at most {other}, {}", most.as_millis());
-                problems.push(Problem::new(key, found.as_millis().to_string(), allowed));
+                problems.push(InvalidSetting::new(
+                    key,
+                    found.as_millis().to_string(),
+                    allowed,
+                ));
             }
         };
         at_most(
@@ -274,31 +288,35 @@ impl GatewayConfig {
 fn check_interfaces(
     key: &dyn Fn(&str) -> String,
     listen: &ListenConfig,
-    problems: &mut Vec<Problem>,
+    problems: &mut Vec<InvalidSetting>,
 ) {
-    if !Template::is_meant(&listen.interface) {
+    if !Template::is_template_syntax(&listen.interface) {
         check_name(key("interface"), &listen.interface, problems);
         let allowed = "only if interface is a template, such as \"{MSH-4}.{MSH-6}\"";
         if !listen.names.is_empty() {
-            problems.push(Problem::new(key("names"), "set", allowed));
+            problems.push(InvalidSetting::new(key("names"), "set", allowed));
         }
-        if listen.unknown != Unknown::Refuse {
-            problems.push(Problem::new(key("unknown"), "set", allowed));
+        if listen.unknown != OnUnknownInterface::Refuse {
+            problems.push(InvalidSetting::new(key("unknown"), "set", allowed));
         }
         return;
     }
     if let Err(allowed) = Template::parse(&listen.interface) {
         let found = format!("{:?}", listen.interface);
-        problems.push(Problem::new(key("interface"), found, allowed));
+        problems.push(InvalidSetting::new(key("interface"), found, allowed));
     }
     for (made, name) in &listen.names {
         check_name(key(&format!("names.{made:?}")), name, problems);
     }
-    if let Unknown::Create { template, cap } = &listen.unknown {
+    if let OnUnknownInterface::Create { template, cap } = &listen.unknown {
         check_name(key("unknown.template"), template, problems);
         if !CAP.contains(cap) {
             let allowed = format!("a number from {} to {}", CAP.start(), CAP.end());
-            problems.push(Problem::new(key("unknown.cap"), cap.to_string(), allowed));
+            problems.push(InvalidSetting::new(
+                key("unknown.cap"),
+                cap.to_string(),
+                allowed,
+            ));
         }
     }
 }
@@ -312,7 +330,7 @@ fn collide(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Returns true if connecting to `address` certainly reaches the local `listener`.
-fn reaches(address: &str, listener: SocketAddr) -> bool {
+fn is_listener_address(address: &str, listener: SocketAddr) -> bool {
     let ip = listener.ip();
     host_and_port(address).is_some_and(|(host, port)| {
         let is_local =
@@ -322,7 +340,7 @@ fn reaches(address: &str, listener: SocketAddr) -> bool {
 }
 
 /// Returns true if a `[[send]]` delivers every message that a listener accepts.
-fn takes_all_of(send: &SendConfig, listen: &ListenConfig) -> bool {
+fn covers_listener(send: &SendConfig, listen: &ListenConfig) -> bool {
     match (send.prefix(), Template::parse(&listen.interface)) {
         (Some(prefix), Ok(template)) => template.prefix().starts_with(prefix),
         (Some(prefix), Err(_)) => listen.interface.starts_with(prefix),
@@ -341,9 +359,9 @@ fn overlap(one: &SendConfig, other: &SendConfig) -> bool {
     interfaces && one.destination == other.destination
 }
 
-pub(super) fn check_name(key: String, name: &str, problems: &mut Vec<Problem>) {
+pub(super) fn check_name(key: String, name: &str, problems: &mut Vec<InvalidSetting>) {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_name_byte) {
-        problems.push(Problem::new(key, format!("{name:?}"), NAME_ALLOWED));
+        problems.push(InvalidSetting::new(key, format!("{name:?}"), NAME_ALLOWED));
     }
 }
 

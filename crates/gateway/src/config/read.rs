@@ -8,8 +8,9 @@ use ordo_server::config::{Layer, Reader, Table, TlsKey};
 use serde::Deserialize;
 
 use super::{
-    FieldName, GatewayConfig, InboundConfig, KeyField, ListenConfig, MessageConfig, OnReply,
-    OutboundConfig, Problem, Replies, ReplyAfter, SendConfig, Unknown, security, webhook,
+    FieldName, GatewayConfig, InboundConfig, InvalidSetting, KeyField, ListenConfig, MessageConfig,
+    OnReply, OnUnknownInterface, OutboundConfig, ReplyAfter, ReplyPolicy, SendConfig, security,
+    webhook,
 };
 
 /// A range that allows any number. Ranges are enforced in `check`, which also validates configurations built in code.
@@ -34,7 +35,7 @@ const KEY_ALLOWED: &str =
     "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
 
 /// Reads the configuration. Each unusable value is replaced by its default, and returned as a problem.
-pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
+pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<InvalidSetting>) {
     let reader = Reader::new([layer]);
     let mut config = GatewayConfig::default();
     let mut root = reader.root();
@@ -86,8 +87,10 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
     let names_allowed = "a table that maps expanded templates to interface names";
     table.set("names", &mut listen.names, names_allowed);
     listen.unknown = match table.get("unknown", UNKNOWN_ALLOWED) {
-        None | Some(UnknownValue::Word(Word::Refuse)) => Unknown::Refuse,
-        Some(UnknownValue::Create { template, cap }) => Unknown::Create { template, cap },
+        None | Some(UnknownValue::Word(UnknownKeyword::Refuse)) => OnUnknownInterface::Refuse,
+        Some(UnknownValue::Create { template, cap }) => {
+            OnUnknownInterface::Create { template, cap }
+        }
     };
     listen.messages = read_messages(&mut table);
     listen.reply_after = read_reply_after(&mut table);
@@ -107,7 +110,7 @@ fn read_reply_after(table: &mut Table<'_>) -> Option<ReplyAfter> {
     let mut reply_after = stage.map(ReplyAfter::new);
     if let Some(ms) = table.duration("reply_within_ms", ANY) {
         match &mut reply_after {
-            Some(reply_after) => reply_after.limit = Duration::from_millis(ms),
+            Some(reply_after) => reply_after.timeout = Duration::from_millis(ms),
             None => table.invalid("reply_within_ms", ms.to_string(), "only with reply_after"),
         }
     }
@@ -150,7 +153,7 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     if send.on_ar == Some(OnReply::AcceptWarnings) {
         table.invalid("on_ar", "\"accept_warnings\"", ON_REPLY_ALLOWED);
     }
-    if send.replies == Some(Replies::Never) && send.awaits.is_some() {
+    if send.replies == Some(ReplyPolicy::Never) && send.awaits.is_some() {
         table.invalid("await", "set", "only without replies = \"never\"");
     }
     table.set("connection", &mut send.connection, CONNECTION_ALLOWED);
@@ -276,12 +279,12 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum UnknownValue {
-    Word(Word),
+    Word(UnknownKeyword),
     Create { template: String, cap: usize },
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Word {
+enum UnknownKeyword {
     Refuse,
 }

@@ -11,7 +11,7 @@ use ordo_tls::{Connector, Mode, Settings, is_host};
 use super::check::is_loopback;
 use super::{GatewayConfig, SendConfig, WebhookUrl};
 use crate::metrics::Metrics;
-use crate::tls::Tls;
+use crate::tls::GatewayTls;
 
 pub(super) const NAME_ALLOWED: &str = "a DNS name or an IP address, without a port";
 
@@ -42,7 +42,7 @@ pub struct CredentialsConfig {
 
 /// How the connections of one address are protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct EndpointSecurity {
     /// The address's key in the configuration: `cluster[0]`, `listen[0]`, `send[0]`, `stage[0]` or `http`.
     pub key: String,
     /// The address, as `host:port`.
@@ -87,23 +87,23 @@ impl SendConfig {
 impl GatewayConfig {
     /// Lists all addresses with their protection.
     #[must_use]
-    pub fn endpoints(&self) -> Vec<Endpoint> {
+    pub fn endpoints(&self) -> Vec<EndpointSecurity> {
         let nodes = self.cluster.iter().enumerate().map(|(i, address)| {
             let tls = self.cluster_tls();
-            Endpoint::outgoing(format!("cluster[{i}]"), address, tls.as_ref())
+            EndpointSecurity::outgoing(format!("cluster[{i}]"), address, tls.as_ref())
         });
         let listen = self.listen.iter().enumerate().map(|(i, listen)| {
-            Endpoint::incoming(format!("listen[{i}]"), listen.address, &listen.tls)
+            EndpointSecurity::incoming(format!("listen[{i}]"), listen.address, &listen.tls)
         });
         let send = self.send.iter().enumerate().map(|(i, send)| {
             let tls = send.tls.as_ref().map(|tls| &tls.settings);
-            Endpoint::outgoing(format!("send[{i}]"), &send.address, tls)
+            EndpointSecurity::outgoing(format!("send[{i}]"), &send.address, tls)
         });
         let stage = self.stage.iter().enumerate().map(|(i, stage)| {
             let tls = stage.tls.as_ref().map(|tls| &tls.settings);
-            Endpoint::outgoing(format!("stage[{i}]"), &stage.webhook.url.address(), tls)
+            EndpointSecurity::outgoing(format!("stage[{i}]"), &stage.webhook.url.address(), tls)
         });
-        let http = |address| Endpoint::incoming("http".to_owned(), address, &self.http_tls);
+        let http = |address| EndpointSecurity::incoming("http".to_owned(), address, &self.http_tls);
         let all = nodes.chain(listen).chain(send).chain(stage);
         all.chain(self.http.map(http)).collect()
     }
@@ -113,18 +113,18 @@ impl GatewayConfig {
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         // The `http` address serves only health checks and metrics, and no messages.
-        let is_exposed = |endpoint: &Endpoint| {
+        let is_exposed = |endpoint: &EndpointSecurity| {
             endpoint.key != "http"
                 && endpoint.tls != Mode::Required
                 && !is_loopback(&endpoint.address)
         };
-        let warning = |Endpoint { key, address, .. }| {
+        let warning = |EndpointSecurity { key, address, .. }| {
             format!(
                 "{key}: messages may cross the network in plaintext at {address:?}; configure and require TLS"
             )
         };
         let exposed = self.endpoints().into_iter().filter(is_exposed);
-        let tls = Tls::load(self, &Metrics::new());
+        let tls = GatewayTls::load(self, &Metrics::new());
         let of_files = tls.map(|tls| tls.files.warnings()).unwrap_or_default();
         let of_tls = exposed.map(warning).chain(of_files);
         of_tls
@@ -148,7 +148,7 @@ impl GatewayConfig {
     }
 }
 
-impl Endpoint {
+impl EndpointSecurity {
     fn incoming(key: String, address: SocketAddr, tls: &Settings) -> Self {
         let is_on = tls.mode != Mode::Off;
         Self {
@@ -176,7 +176,7 @@ impl Endpoint {
     }
 }
 
-impl fmt::Display for Endpoint {
+impl fmt::Display for EndpointSecurity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}: ", self.key, self.address.escape_debug())?;
         match self.tls {
@@ -293,7 +293,11 @@ mod tests {
              {LISTEN}[listen.tls]\n{FILES}ca = 'ca.crt'\n{SEND}[send.tls]\nfingerprints = ['{pin}']"
         );
         let config = GatewayConfig::parse(&text).unwrap();
-        let shown: Vec<_> = config.endpoints().iter().map(Endpoint::to_string).collect();
+        let shown: Vec<_> = config
+            .endpoints()
+            .iter()
+            .map(EndpointSecurity::to_string)
+            .collect();
         let expected = [
             "cluster[0] 127.0.0.1:7400: TLS, peer verified by CA",
             "listen[0] 0.0.0.0:2575: TLS, peer verified by CA",

@@ -97,8 +97,8 @@ fn every_key_is_read() {
         reply_codes: ReplyCodes::Standard,
         replies: ListenerReplies::Always,
         charset: Charset::named(b"ISO IR87"),
-        batch: Batch::Split,
-        identity: Identity::ControlIdAndTime,
+        batch: BatchPolicy::Split,
+        identity: MessageIdentity::ControlIdAndTime,
         ignored: names.into(),
         sequence_numbers: true,
         key: KeyField::parse("PID-3.1"),
@@ -106,7 +106,7 @@ fn every_key_is_read() {
     };
     assert_eq!(config.listen[0].messages, messages);
     let reply_after = ReplyAfter {
-        limit: Duration::from_secs(5),
+        timeout: Duration::from_secs(5),
         ..ReplyAfter::new("validate")
     };
     assert_eq!(config.listen[0].reply_after, Some(reply_after));
@@ -116,7 +116,7 @@ fn every_key_is_read() {
     assert_eq!(config.send[0].destination, "default");
     let archive = SendConfig {
         on_ae: Some(OnReply::Reject),
-        replies: Some(Replies::Always),
+        replies: Some(ReplyPolicy::Always),
         application_replies: Some(false),
         files_in_commit_order: Some(true),
         answers: Some(vec!["ORL".to_owned()]),
@@ -125,8 +125,8 @@ fn every_key_is_read() {
         destination: "archive".to_owned(),
         address: "[::1]:2578".to_owned(),
         charset: Charset::named(b"Shift_JIS"),
-        matching: Match::Lenient,
-        awaits: Some(Await::Application),
+        matching: ReplyMatching::Lenient,
+        awaits: Some(SettlingReply::Application),
         connection: ConnectionUse::PerMessage,
         connections: Connections::Each,
         tls: None,
@@ -139,12 +139,12 @@ fn every_key_is_read() {
     assert_eq!(many.interface, "in/{MSH-4.1}.{MSH-6}");
     let name = ("in/WARD 3.LAB".to_owned(), "in/ward-3".to_owned());
     assert_eq!(many.names, BTreeMap::from([name]));
-    let unknown = Unknown::Create {
+    let unknown = OnUnknownInterface::Create {
         template: "in/like".to_owned(),
         cap: 500,
     };
     assert_eq!(many.unknown, unknown);
-    assert_eq!(config.listen[1].unknown, Unknown::Refuse);
+    assert_eq!(config.listen[1].unknown, OnUnknownInterface::Refuse);
     assert_eq!(config.send[2].prefix(), Some("in/"));
     assert_eq!(config.send[2].connections, Connections::Shared);
     assert_eq!(config.send[1].connections, Connections::Each);

@@ -13,7 +13,7 @@ use url::{Position, Url};
 
 use super::check::{check_name, is_loopback};
 use super::read::{optional_table, set_time};
-use super::{GatewayConfig, Problem, SendTls, security};
+use super::{GatewayConfig, InvalidSetting, SendTls, security};
 
 const URL_ALLOWED: &str = "an http or https URL without a user, a password or a fragment";
 const PLAINTEXT_ALLOWED: &str =
@@ -191,7 +191,7 @@ impl WebhookUrl {
 
     /// Returns the name under which the cluster knows this receiver: `host:port#` and a hash of the URL. The URL is
     /// hashed because the path and the query may hold a secret.
-    pub(crate) fn receiver(&self) -> String {
+    pub(crate) fn receiver_name(&self) -> String {
         let hash = digest(&SHA256, self.url.as_str().as_bytes());
         let start = hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
         // A receiver's name has at most 255 bytes: 238 for the address, and 17 for `#` and the hash.
@@ -219,7 +219,7 @@ impl StatusRules {
     /// Returns how a status is treated: by the rule for that status, else by the rule for its class, else by the
     /// default.
     #[must_use]
-    pub fn of(&self, status: u16) -> OnStatus {
+    pub fn meaning_of(&self, status: u16) -> OnStatus {
         let own = self.0.get(&status.to_string());
         let rule = own.or_else(|| self.0.get(&format!("{}xx", status / 100)));
         rule.copied().unwrap_or(match status {
@@ -385,7 +385,7 @@ impl GatewayConfig {
             })
     }
 
-    pub(super) fn check_stages(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check_stages(&self, problems: &mut Vec<InvalidSetting>) {
         for (i, stage) in self.stage.iter().enumerate() {
             let key = |name: &str| format!("stage[{i}].{name}");
             let prefix = &stage.interface_prefix;
@@ -403,7 +403,7 @@ impl GatewayConfig {
                 let name = &stage.name;
                 let found = format!("{name:?}, which another [[stage]] serves on these interfaces");
                 let allowed = "one URL for each (interface, stage)";
-                problems.push(Problem::new(key("name"), found, allowed));
+                problems.push(InvalidSetting::new(key("name"), found, allowed));
             }
         }
     }
@@ -413,14 +413,18 @@ impl GatewayConfig {
         key: &dyn Fn(&str) -> String,
         webhook: &WebhookConfig,
         tls: Option<&SendTls>,
-        problems: &mut Vec<Problem>,
+        problems: &mut Vec<InvalidSetting>,
     ) {
         let url = &webhook.url;
         if url.is_https() != tls.is_some() {
             let found = if tls.is_some() { "set" } else { "missing" };
-            problems.push(Problem::new(key("tls"), found, "only with an https URL"));
+            problems.push(InvalidSetting::new(
+                key("tls"),
+                found,
+                "only with an https URL",
+            ));
         } else if !url.is_https() && !self.allow_plaintext && !is_loopback(&url.address()) {
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 key("url"),
                 format!("{url:?}"),
                 PLAINTEXT_ALLOWED,
@@ -432,7 +436,7 @@ impl GatewayConfig {
         {
             let found = format!("{content_type:?}");
             let allowed = "a media type, such as \"application/json\", or \"hl7\"";
-            problems.push(Problem::new(key("content_type"), found, allowed));
+            problems.push(InvalidSetting::new(key("content_type"), found, allowed));
         }
         const MS: &str = "a number of milliseconds";
         for (name, found, what, min, max) in [
@@ -461,7 +465,7 @@ impl GatewayConfig {
         ] {
             if !(min..=max).contains(&found) {
                 let allowed = format!("{what} from {min} to {max}");
-                problems.push(Problem::new(key(name), found.to_string(), allowed));
+                problems.push(InvalidSetting::new(key(name), found.to_string(), allowed));
             }
         }
     }

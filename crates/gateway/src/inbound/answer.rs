@@ -7,92 +7,93 @@ use std::time::Duration;
 use bytes::Bytes;
 use ordo_client::{Reason, SendError};
 use ordo_hl7::ack::{
-    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_unasked, acknowledge_with, asks_commit,
-    is_final, reject_unreadable_with, reply_code,
+    AckOutcome, AckRefusal, AckVerdict, ErrorCondition, acknowledge_unasked, acknowledge_with,
+    asks_commit, is_final, reject_unreadable_with, reply_code,
 };
-use ordo_hl7::batch::{Frame, MESSAGES_MAX};
-use ordo_hl7::charset::Reading;
-use ordo_hl7::message::Message;
+use ordo_hl7::batch::{BatchFrame, MESSAGES_MAX};
+use ordo_hl7::charset::ReadingMode;
+use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::{Msh, MshError, from_header, is_segment_end};
 use ordo_hl7::time::Hl7Time;
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use super::arrival::Arrival;
+use super::arrival::FrameArrival;
 use super::identity::{canonical, message_id};
-use super::intake::Answer;
+use super::intake::IngestResult;
 use super::key::{headers_of, key_of};
-use super::verdicts::HandedOver;
-use super::{Inbound, Sink, Target, replies};
-use crate::config::{Batch, ListenerReplies};
+use super::verdicts::InboundMessageResult;
+use super::{InboundListener, IngestSink, IngestTarget, replies};
+use crate::config::{BatchPolicy, ListenerReplies};
 use crate::connection::ReadError;
 use crate::metrics::{Direction, reason};
 use crate::mllp::FrameError;
 use crate::refusals::Refused;
 
 /// Timeout for reporting an oversized message to the cluster. The reply to the sender waits for that report.
-const NOTED_WITHIN: Duration = Duration::from_secs(5);
+const OVERSIZE_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl<K: Sink> Inbound<K> {
+impl<K: IngestSink> InboundListener<K> {
     /// Submits the messages of a frame to the cluster, and returns the replies in order. If the future is dropped, no
     /// further message is submitted.
-    pub(super) async fn answer(&self, payload: &Bytes, arrival: &Arrival) -> Vec<Bytes> {
+    pub(super) async fn answer(&self, payload: &Bytes, arrival: &FrameArrival) -> Vec<Bytes> {
         let peer = arrival.peer;
-        let Some(frame) = Frame::open(payload) else {
+        let Some(frame) = BatchFrame::open(payload) else {
             return self
                 .answer_messages(std::slice::from_ref(payload), arrival)
                 .await;
         };
         let Some(text) = frame.refusal(self.messages.batch) else {
             let replies = self.answer_messages(&frame.messages, arrival).await;
-            return self.enveloped(&frame, replies);
+            return self.wrap_replies(&frame, replies);
         };
         self.metrics.frame(&self.interface);
         self.metrics.refused(&self.interface, "BATCH");
-        let outcome = Outcome::Rejected(Refusal::new(ErrorCondition::SegmentSequence, text));
-        let is_identified = |message: &&Bytes| self.identified(message).is_some();
+        let outcome = AckOutcome::Rejected(AckRefusal::new(ErrorCondition::SegmentSequence, text));
+        let is_identified = |message: &&Bytes| self.identifying_header(message).is_some();
         let mut identified = frame.messages.iter().filter(is_identified).peekable();
         let first = identified.peek().copied();
         // The refusal is addressed to the first identifiable message, or to no message if there is none, as when the
         // header is truncated.
         let addressed = first.map_or(&[][..], |first| first);
-        let refused = self.note(&self.interface, addressed, &outcome, peer);
+        let refused = self.record_refusal(&self.interface, addressed, &outcome, peer);
         // The replies carry no MSA-4, and the messages' sequence numbers (MSH-13) are not consumed, because the sender
         // may resend the messages, together or one by one.
         let reply = |message: &[u8]| self.reply(message, &outcome, None);
-        let splits = self.messages.batch == Batch::Split && frame.messages.len() <= MESSAGES_MAX;
+        let splits =
+            self.messages.batch == BatchPolicy::Split && frame.messages.len() <= MESSAGES_MAX;
         let replies = if splits && first.is_some() {
             // The listener splits batches, so the sender expects a separate reply to each message.
-            self.enveloped(
+            self.wrap_replies(
                 &frame,
                 identified.filter_map(|message| reply(message)).collect(),
             )
         } else {
             reply(addressed).into_iter().collect()
         };
-        self.keep(payload, refused, replies.first());
+        self.store_refused_frame(payload, refused, replies.first());
         replies
     }
 
     /// Returns the interface of a frame whose sender expects no reply on success. Returns `None` if the sender expects
     /// a reply or the frame is unreadable. In a batch, the first message decides.
-    pub(super) fn unanswered_interface(&self, payload: &Bytes) -> Option<String> {
-        let message = match Message::read_in(payload, self.messages.charset) {
+    pub(super) fn no_reply_interface(&self, payload: &Bytes) -> Option<String> {
+        let message = match Hl7Message::read_in(payload, self.messages.charset) {
             Err(MshError::Batch) => {
-                return self.unanswered_interface(Frame::open(payload)?.messages.first()?);
+                return self.no_reply_interface(BatchFrame::open(payload)?.messages.first()?);
             }
             read => read.ok()?,
         };
-        (!asks_reply(&message, Verdict::Accept)).then(|| self.router.name_of(&message.msh()))
+        (!asks_reply(&message, AckVerdict::Accept)).then(|| self.router.name_of(&message.msh()))
     }
 
     /// Wraps the replies to a frame's messages in an HL7 batch envelope, if the frame had one.
-    fn enveloped(&self, frame: &Frame, replies: Vec<Bytes>) -> Vec<Bytes> {
+    fn wrap_replies(&self, frame: &BatchFrame, replies: Vec<Bytes>) -> Vec<Bytes> {
         let first = frame
             .messages
             .first()
-            .and_then(|first| self.addressed(first).ok());
-        let reading = first.map_or(Reading::Bytes, |first| first.msh().reading());
+            .and_then(|first| self.parse_for_reply(first).ok());
+        let reading = first.map_or(ReadingMode::Bytes, |first| first.msh().reading());
         let time = Hl7Time::now().to_string();
         match frame.reply(&replies, reading, &time, &self.reply_ids.next()) {
             // No message asked for a reply, so do not send an empty envelope.
@@ -104,27 +105,27 @@ impl<K: Sink> Inbound<K> {
 
     /// Submits the messages of one frame and returns their replies. All messages are submitted before the wait for a
     /// stage begins, so that the stage can process them in parallel.
-    async fn answer_messages(&self, payloads: &[Bytes], arrival: &Arrival) -> Vec<Bytes> {
+    async fn answer_messages(&self, payloads: &[Bytes], arrival: &FrameArrival) -> Vec<Bytes> {
         let peer = arrival.peer;
         let mut messages = Vec::with_capacity(payloads.len());
         let mut replies = Vec::with_capacity(payloads.len());
         for payload in payloads {
-            let mut message = self.hand_over(payload, arrival).await;
+            let mut message = self.ingest_message(payload, arrival).await;
             let outcome = &message.outcome;
             let interface = message.interface.as_deref().unwrap_or(&self.interface);
-            let refused = self.note(interface, payload, outcome, peer);
+            let refused = self.record_refusal(interface, payload, outcome, peer);
             // A stored message consumes its sequence number (MSH-13) even if a stage rejects it later, so MSA-4 is
             // fixed before the wait.
-            message.expected = self.expected(payload, outcome.verdict()).await;
+            message.expected = self.expected_number(payload, outcome.verdict()).await;
             let reply = self.reply(payload, outcome, message.expected);
-            self.keep(payload, refused, reply.as_ref());
+            self.store_refused_frame(payload, refused, reply.as_ref());
             messages.push(message);
             replies.push(reply);
         }
         // Report the stored messages after the refusals, so that a partly accepted batch clears the sender's warning
         // wherever the refused messages are in the batch.
         for (at, message) in messages.iter().enumerate() {
-            if message.outcome == Outcome::Accepted {
+            if message.outcome == AckOutcome::Accepted {
                 self.report_stored(&payloads[at], peer, message, replies[at].is_some());
             }
         }
@@ -139,25 +140,29 @@ impl<K: Sink> Inbound<K> {
 
     /// Parses one message, finds its interface and submits it to the cluster. If a routed interface turns out to have
     /// been deleted, the lookup and the submission are repeated once.
-    pub(super) async fn hand_over(&self, payload: &Bytes, arrival: &Arrival) -> HandedOver {
+    pub(super) async fn ingest_message(
+        &self,
+        payload: &Bytes,
+        arrival: &FrameArrival,
+    ) -> InboundMessageResult {
         let peer = arrival.peer;
         let begin = Instant::now();
-        let read = match self.read(payload) {
+        let read = match self.parse_message(payload) {
             Ok(read) => read,
             Err(refusal) => {
                 self.metrics.frame(&self.interface);
                 self.metrics.refused(&self.interface, "UNREADABLE");
-                return HandedOver::new(Outcome::Rejected(refusal), None);
+                return InboundMessageResult::new(AckOutcome::Rejected(refusal), None);
             }
         };
         let mut again = true;
         loop {
-            let target = match self.router.of(&read.msh, &self.denials).await {
+            let target = match self.router.resolve(&read.msh, &self.denials).await {
                 Ok(target) => target,
                 Err(refused) => {
                     self.metrics.frame(&self.interface);
                     self.metrics.refused(&self.interface, "NO_INTERFACE");
-                    return HandedOver::new(refused, None);
+                    return InboundMessageResult::new(refused, None);
                 }
             };
             let interface = target.interface.as_str();
@@ -166,9 +171,12 @@ impl<K: Sink> Inbound<K> {
             }
             let _waiting = self.metrics.waiting(Direction::In, interface);
             let Some(answer) = self.submit(payload, &read, &target, arrival).await else {
-                return HandedOver::new(Outcome::Accepted, Some(interface));
+                return InboundMessageResult::new(AckOutcome::Accepted, Some(interface));
             };
-            if is_gone(&answer) && std::mem::take(&mut again) && self.router.forget(interface) {
+            if is_unknown_interface(&answer)
+                && std::mem::take(&mut again)
+                && self.router.forget(interface)
+            {
                 continue;
             }
             return match answer {
@@ -177,27 +185,28 @@ impl<K: Sink> Inbound<K> {
                     self.metrics.accepted(interface, took, accepted.duplicate);
                     let sequence = accepted.sequence;
                     tracing::debug!(interface, %peer, sequence, "accepted");
-                    if let Some(late) = &self.late
+                    if let Some(late) = &self.late_replies
                         && read.is_reply
                     {
                         late.offer(payload, self.messages.charset, accepted.duplicate)
                             .await;
                     }
-                    HandedOver {
+                    InboundMessageResult {
                         stored_as: Some((read.id, sequence)),
                         is_duplicate: accepted.duplicate,
                         verdict: accepted.verdict,
-                        ..HandedOver::new(Outcome::Accepted, Some(interface))
+                        ..InboundMessageResult::new(AckOutcome::Accepted, Some(interface))
                     }
                 }
                 Err(error) => {
                     self.metrics.refused(interface, reason(&error));
                     if matches!(&error, SendError::Refused(refusal) if refusal.reason == Reason::TooLarge)
                     {
-                        self.note_oversized(interface).await;
+                        self.report_oversized(interface).await;
                     }
-                    let outcome = replies::outcome(interface, self.messages.identity, &error);
-                    HandedOver::new(outcome, Some(interface))
+                    let outcome =
+                        replies::outcome_of_send_error(interface, self.messages.identity, &error);
+                    InboundMessageResult::new(outcome, Some(interface))
                 }
             };
         }
@@ -208,19 +217,19 @@ impl<K: Sink> Inbound<K> {
     async fn submit(
         &self,
         payload: &[u8],
-        read: &Read<'_>,
-        target: &Arc<Target<K>>,
-        arrival: &Arrival,
-    ) -> Option<Answer> {
+        read: &ParsedInboundMessage<'_>,
+        target: &Arc<IngestTarget<K>>,
+        arrival: &FrameArrival,
+    ) -> Option<IngestResult> {
         loop {
-            let answer = match self.link(&read.msh, target) {
+            let answer = match self.numbered_submission(&read.msh, target) {
                 None => {
                     target
                         .intake
-                        .take(read.id, read.message.clone(), arrival)
+                        .submit(read.id, read.message.clone(), arrival)
                         .await
                 }
-                Some(link) => link.take(read.id, &read.message, arrival).await?,
+                Some(link) => link.submit(read.id, &read.message, arrival).await?,
             };
             if let Err(
                 SendError::Refused(refusal)
@@ -237,8 +246,11 @@ impl<K: Sink> Inbound<K> {
     }
 
     /// Parses and validates an HL7 message, and builds the Ordo message for it, with id, key and headers.
-    fn read<'a>(&self, payload: &'a Bytes) -> Result<Read<'a>, Refusal> {
-        let read = Message::read_in(payload, self.messages.charset)?;
+    fn parse_message<'a>(
+        &self,
+        payload: &'a Bytes,
+    ) -> Result<ParsedInboundMessage<'a>, AckRefusal> {
+        let read = Hl7Message::read_in(payload, self.messages.charset)?;
         read.msh().check_alignment()?;
         check_controls(payload)?;
         let known_by = canonical(payload, &read, &self.messages.ignored);
@@ -255,7 +267,7 @@ impl<K: Sink> Inbound<K> {
             .skip(1)
             .find(|segment| !matches!(segment.name(), b"SFT" | b"UAC" | b"ARV"))
             .is_some_and(|segment| segment.name() == b"MSA");
-        Ok(Read {
+        Ok(ParsedInboundMessage {
             msh,
             id,
             message,
@@ -266,12 +278,15 @@ impl<K: Sink> Inbound<K> {
     /// Parses a message only in order to reply to it or to identify it. If a character set mismatch has shifted the
     /// header's fields, tries a character set that realigns them. Fails if none does, because a reply must never name a
     /// wrong control id.
-    pub(super) fn addressed<'a>(&self, payload: &'a [u8]) -> Result<Message<'a>, MshError> {
-        let message = Message::read_in(payload, self.messages.charset)?;
+    pub(super) fn parse_for_reply<'a>(
+        &self,
+        payload: &'a [u8],
+    ) -> Result<Hl7Message<'a>, MshError> {
+        let message = Hl7Message::read_in(payload, self.messages.charset)?;
         if message.msh().check_alignment().is_ok() {
             return Ok(message);
         }
-        let message = Message::read_in(payload, message.msh().aligning_charset())?;
+        let message = Hl7Message::read_in(payload, message.msh().aligning_charset())?;
         message.msh().check_alignment().map(|()| message)
     }
 
@@ -281,13 +296,13 @@ impl<K: Sink> Inbound<K> {
     pub(super) fn reply(
         &self,
         payload: &[u8],
-        outcome: &Outcome,
+        outcome: &AckOutcome,
         expected: Option<i64>,
     ) -> Option<Bytes> {
         let time = Hl7Time::now();
         let id = self.reply_ids.next();
         let codes = self.messages.reply_codes;
-        match self.addressed(payload) {
+        match self.parse_for_reply(payload) {
             Ok(message) if asks_reply(&message, outcome.verdict()) => {
                 acknowledge_with(codes, &message.msh(), outcome, expected, time, &id)
             }
@@ -297,7 +312,7 @@ impl<K: Sink> Inbound<K> {
             Ok(_) => None,
             Err(error) => {
                 let refusal = outcome.refusal().cloned();
-                let refusal = refusal.unwrap_or_else(|| Refusal::from(error));
+                let refusal = refusal.unwrap_or_else(|| AckRefusal::from(error));
                 Some(reject_unreadable_with(codes, &refusal, time, &id))
             }
         }
@@ -305,7 +320,7 @@ impl<K: Sink> Inbound<K> {
 
     /// Builds the reply to a malformed frame after which the connection stays usable. If the frame's message cannot be
     /// identified, the reply names no message, so that every frame still gets one reply.
-    pub(super) async fn answer_broken(
+    pub(super) async fn answer_malformed_frame(
         &self,
         broken: Option<Bytes>,
         peer: SocketAddr,
@@ -314,66 +329,76 @@ impl<K: Sink> Inbound<K> {
         self.metrics.refused(&self.interface, "FRAMING");
         let outcome = replies::of_broken_frame(error);
         let broken = broken.unwrap_or_default();
-        let known = self.identified(&broken).is_some();
+        let known = self.identifying_header(&broken).is_some();
         let header = if known { &broken[..] } else { &[] };
-        let refused = self.note(&self.interface, header, &outcome, peer);
+        let refused = self.record_refusal(&self.interface, header, &outcome, peer);
         // If a new frame interrupted this one, the sender is resending the message, so do not consume its sequence
         // number (MSH-13).
         let verdict = match error {
-            ReadError::Frame(FrameError::StartInsideFrame { .. }) => Verdict::Error,
+            ReadError::Frame(FrameError::StartInsideFrame { .. }) => AckVerdict::Error,
             _ => outcome.verdict(),
         };
         let expected = if known {
-            self.expected(header, verdict).await
+            self.expected_number(header, verdict).await
         } else {
             None
         };
         let reply = self.reply(header, &outcome, expected);
-        self.keep(&broken, refused, reply.as_ref());
+        self.store_refused_frame(&broken, refused, reply.as_ref());
         reply.into_iter().collect()
     }
 
     /// Builds the reply to a frame whose error forces the connection to close. Returns `None` if the frame's header
     /// does not identify the message.
-    pub(super) async fn answer_lost(
+    pub(super) async fn answer_fatal_frame(
         &self,
         broken: &[u8],
         peer: SocketAddr,
         error: &ReadError,
     ) -> Option<Bytes> {
         let outcome = replies::of_broken_frame(error);
-        let known = self.identified(broken).is_some();
+        let known = self.identifying_header(broken).is_some();
         let header = if known { broken } else { &[] };
         if matches!(error, ReadError::Frame(FrameError::Oversized { .. })) {
-            if let Some(msh) = self.identified(broken) {
+            if let Some(msh) = self.identifying_header(broken) {
                 // Look the interface up, which may create it: the status can show a new sender's problem only on an
                 // existing interface. If this fails, `report_oversized` logs a warning.
-                let _ = timeout(NOTED_WITHIN, self.router.of(&msh, &self.denials)).await;
+                let _ = timeout(
+                    OVERSIZE_REPORT_TIMEOUT,
+                    self.router.resolve(&msh, &self.denials),
+                )
+                .await;
             }
-            let routed = self.identified(broken).map(|msh| self.router.name_of(&msh));
-            self.note_oversized(routed.as_ref().unwrap_or(&self.interface))
+            let routed = self
+                .identifying_header(broken)
+                .map(|msh| self.router.name_of(&msh));
+            self.report_oversized(routed.as_ref().unwrap_or(&self.interface))
                 .await;
         }
-        let refused = self.note(&self.interface, header, &outcome, peer);
+        let refused = self.record_refusal(&self.interface, header, &outcome, peer);
         let reply = if known {
             self.reply(
                 broken,
                 &outcome,
-                self.expected(broken, outcome.verdict()).await,
+                self.expected_number(broken, outcome.verdict()).await,
             )
         } else {
             None
         };
-        self.keep(broken, refused, reply.as_ref());
+        self.store_refused_frame(broken, refused, reply.as_ref());
         reply
     }
 
     /// Reports an oversized message to the cluster, so that `ordo status` shows the refusal even if the sender ignores
     /// the reply.
-    async fn note_oversized(&self, interface: &str) {
+    async fn report_oversized(&self, interface: &str) {
         let Some(admin) = &self.admin else { return };
         let limit = u32::try_from(self.limits.payload_bytes).unwrap_or(u32::MAX);
-        let noted = timeout(NOTED_WITHIN, admin.note_oversized(interface, limit)).await;
+        let noted = timeout(
+            OVERSIZE_REPORT_TIMEOUT,
+            admin.note_oversized(interface, limit),
+        )
+        .await;
         if !matches!(noted, Ok(Ok(()))) && self.warnings.may_warn(&self.interface) {
             tracing::warn!(
                 interface = self.interface,
@@ -384,8 +409,8 @@ impl<K: Sink> Inbound<K> {
 
     /// Returns the header of a malformed frame, if the header segment is complete and has a control id. A header that
     /// is truncated within MSH-10 could identify the wrong message.
-    fn identified<'a>(&self, broken: &'a [u8]) -> Option<Msh<'a>> {
-        let msh = self.addressed(broken).ok()?.msh();
+    fn identifying_header<'a>(&self, broken: &'a [u8]) -> Option<Msh<'a>> {
+        let msh = self.parse_for_reply(broken).ok()?.msh();
         let header = from_header(broken);
         let is_whole = header.iter().any(|byte| is_segment_end(*byte));
         (is_whole && msh.control_id().is_ok()).then_some(msh)
@@ -393,17 +418,17 @@ impl<K: Sink> Inbound<K> {
 
     /// If `outcome` is a refusal, logs it, reports it to the cluster and adds it to the list of refusals. Returns the
     /// new row. The control id counts as message content, so it goes only into the list.
-    fn note(
+    fn record_refusal(
         &self,
         interface: &str,
         payload: &[u8],
-        outcome: &Outcome,
+        outcome: &AckOutcome,
         peer: SocketAddr,
     ) -> Option<Refused> {
         let refusal = outcome.refusal()?;
         let reason = refusal.text.as_str();
         let control_id = self
-            .addressed(payload)
+            .parse_for_reply(payload)
             .map(|message| message.msh().field(10).to_vec())
             .unwrap_or_default();
         if self.warnings.may_warn(interface) {
@@ -419,7 +444,7 @@ impl<K: Sink> Inbound<K> {
 
     /// Queues a refused frame and its reply for storage in `inbound.refused_interface`. Does nothing if that is not
     /// configured, or if `refused` is `None`.
-    fn keep(&self, frame: &[u8], refused: Option<Refused>, reply: Option<&Bytes>) {
+    fn store_refused_frame(&self, frame: &[u8], refused: Option<Refused>, reply: Option<&Bytes>) {
         if let Some((frames, refused)) = self.refused_frames.as_ref().zip(refused) {
             frames.add(frame, &refused, reply.map_or(&[], |reply| reply));
         }
@@ -427,7 +452,7 @@ impl<K: Sink> Inbound<K> {
 }
 
 /// A parsed and validated inbound message, ready to be submitted to the cluster.
-struct Read<'a> {
+struct ParsedInboundMessage<'a> {
     msh: Msh<'a>,
     id: Uuid,
     message: ordo_client::Message,
@@ -435,7 +460,7 @@ struct Read<'a> {
 }
 
 /// Returns true if a message asks for a reply with this verdict.
-pub(super) fn asks_reply(message: &Message<'_>, verdict: Verdict) -> bool {
+pub(super) fn asks_reply(message: &Hl7Message<'_>, verdict: AckVerdict) -> bool {
     if is_final(message) {
         asks_commit(message, verdict)
     } else {
@@ -444,18 +469,18 @@ pub(super) fn asks_reply(message: &Message<'_>, verdict: Verdict) -> bool {
 }
 
 /// Returns true if the cluster refused the message because the interface does not exist.
-fn is_gone(answer: &Answer) -> bool {
+fn is_unknown_interface(answer: &IngestResult) -> bool {
     matches!(answer, Err(SendError::Refused(refusal)) if refusal.reason == Reason::UnknownInterface)
 }
 
 /// Refuses a payload that contains control bytes. Allowed are segment terminators, the ISO 2022 escape and shift bytes
 /// that HL7 uses, and tabs, which are common in notes.
-fn check_controls(payload: &[u8]) -> Result<(), Refusal> {
+fn check_controls(payload: &[u8]) -> Result<(), AckRefusal> {
     let allowed = |byte: u8| matches!(byte, 0x20..|b'\t'| b'\n' | b'\r' | 0x0e | 0x0f | 0x1b);
     let Some(at) = payload.iter().position(|byte| !allowed(*byte)) else {
         return Ok(());
     };
-    Err(Refusal::new(
+    Err(AckRefusal::new(
         ErrorCondition::DataType,
         format!(
             "a control byte inside the text of the message: 0x{:02x} at byte {at}; allowed: line ends, ESC, SO, SI and tabs",

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::time::Instant;
 
-pub(crate) struct Arrival {
+pub(crate) struct FrameArrival {
     /// The sender's address.
     pub(super) peer: SocketAddr,
     pub(super) at: Instant,
@@ -13,7 +13,7 @@ pub(crate) struct Arrival {
     has_left: AtomicBool,
 }
 
-impl Arrival {
+impl FrameArrival {
     pub(super) fn now(peer: SocketAddr) -> Self {
         Self {
             peer,
@@ -22,7 +22,7 @@ impl Arrival {
         }
     }
 
-    pub(super) fn leave(&self) {
+    pub(super) fn mark_sender_left(&self) {
         self.has_left.store(true, Ordering::Relaxed);
     }
 

@@ -34,16 +34,16 @@ pub(crate) struct ConnectionLimiter {
 #[derive(Default)]
 struct LimiterState {
     next: u64,
-    members: BTreeMap<u64, Member>,
+    members: BTreeMap<u64, TrackedConnection>,
 }
 
-struct Member {
+struct TrackedConnection {
     /// When the connection became idle. `None` while a frame is being read or answered.
     idle_since: Option<Instant>,
     /// Cancelled to evict the connection. It is also cancelled when the connection ends, which wakes the connections
     /// that are waiting for this one.
-    leave: CancellationToken,
-    sender: succession::Sender,
+    closed: CancellationToken,
+    sender: succession::SenderObservations,
 }
 
 impl ConnectionLimiter {
@@ -57,18 +57,18 @@ impl ConnectionLimiter {
     pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let mut state = self.state();
         if state.members.len() >= self.max {
-            let idlest = state.idlest()?;
+            let idlest = state.eviction_candidate()?;
             if let Some(member) = state.members.remove(&idlest) {
-                member.leave.cancel();
+                member.closed.cancel();
             }
         }
         let number = state.next;
         state.next += 1;
         let leave = CancellationToken::new();
-        let member = Member {
+        let member = TrackedConnection {
             idle_since: None,
-            leave: leave.clone(),
-            sender: succession::Sender::default(),
+            closed: leave.clone(),
+            sender: succession::SenderObservations::default(),
         };
         state.members.insert(number, member);
         drop(state);
@@ -76,7 +76,7 @@ impl ConnectionLimiter {
         let guard = SlotGuard {
             limiter,
             number,
-            leave,
+            closed: leave,
         };
         Some(ConnectionSlot(Arc::new(guard)))
     }
@@ -91,12 +91,12 @@ impl LimiterState {
     /// Returns the number of the connection to evict: the one that has been idle longest, and at least for `IDLE_MIN`.
     /// Senders that ask for replies are evicted first, because they notice the close. A linear scan is enough for a few
     /// thousand connections.
-    fn idlest(&self) -> Option<u64> {
-        let idle = |(number, member): (&u64, &Member)| {
+    fn eviction_candidate(&self) -> Option<u64> {
+        let idle = |(number, member): (&u64, &TrackedConnection)| {
             let since = member
                 .idle_since
                 .filter(|since| since.elapsed() >= IDLE_MIN)?;
-            Some((member.sender.is_unanswered(), since, *number))
+            Some((member.sender.asks_for_no_reply(), since, *number))
         };
         Some(self.members.iter().filter_map(idle).min()?.2)
     }
@@ -109,7 +109,7 @@ pub(crate) struct ConnectionSlot(Arc<SlotGuard>);
 struct SlotGuard {
     limiter: Arc<ConnectionLimiter>,
     number: u64,
-    leave: CancellationToken,
+    closed: CancellationToken,
 }
 
 impl ConnectionSlot {
@@ -122,7 +122,7 @@ impl ConnectionSlot {
         let over = async {
             tokio::select! {
                 () = sleep(max) => {}
-                () = self.0.leave.cancelled() => {}
+                () = self.0.closed.cancelled() => {}
             }
         };
         let mut over = pin!(over);
@@ -136,16 +136,16 @@ impl ConnectionSlot {
     }
 
     /// Returns true if the connection was evicted to make room for another.
-    pub(super) fn is_given_away(&self) -> bool {
-        self.0.leave.is_cancelled()
+    pub(super) fn is_evicted(&self) -> bool {
+        self.0.closed.is_cancelled()
     }
 
     /// Marks the connection as busy, which protects it from eviction and resets its idle time.
-    pub(super) fn busy(&self) {
+    pub(super) fn mark_busy(&self) {
         self.change(|member| member.idle_since = None);
     }
 
-    fn change(&self, change: impl FnOnce(&mut Member)) {
+    fn change(&self, change: impl FnOnce(&mut TrackedConnection)) {
         // An evicted connection no longer has an entry.
         if let Some(member) = self.0.limiter.state().members.get_mut(&self.0.number) {
             change(member);
@@ -153,26 +153,26 @@ impl ConnectionSlot {
     }
 
     /// Wraps the connection's stream so that every received byte marks the connection as busy.
-    pub(super) fn watch<S>(&self, stream: S) -> Watched<S> {
+    pub(super) fn watch<S>(&self, stream: S) -> ActivityStream<S> {
         let slot = self.clone();
-        Watched { stream, slot }
+        ActivityStream { stream, slot }
     }
 }
 
 impl Drop for SlotGuard {
     fn drop(&mut self) {
         self.limiter.state().members.remove(&self.number);
-        self.leave.cancel();
+        self.closed.cancel();
     }
 }
 
 /// A stream wrapper that marks the connection's slot as busy whenever bytes are read.
-pub(super) struct Watched<S> {
+pub(super) struct ActivityStream<S> {
     stream: S,
     slot: ConnectionSlot,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ActivityStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -181,13 +181,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
         if buffer.filled().len() > before {
-            self.slot.busy();
+            self.slot.mark_busy();
         }
         Poll::Ready(read)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ActivityStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -2,24 +2,24 @@
 
 use std::borrow::Cow;
 
-use ordo_hl7::message::Message;
+use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::{MESSAGE_ID_NAMESPACE, Msh, MshError, is_segment_end};
 use uuid::Uuid;
 
-use crate::config::{FieldName, Identity};
+use crate::config::{FieldName, MessageIdentity};
 
 /// Derives a message's id according to the listener's `identity` setting. `canonical` is the result of [`canonical`].
 pub(super) fn message_id(
-    identity: Identity,
+    identity: MessageIdentity,
     msh: &Msh<'_>,
     canonical: &[u8],
 ) -> Result<Uuid, MshError> {
     let id = msh.message_id()?;
     Ok(match identity {
-        Identity::ControlId => id,
-        Identity::ControlIdAndTime => Uuid::new_v5(&id, msh.date_time()),
-        Identity::Content => Uuid::new_v5(&MESSAGE_ID_NAMESPACE, canonical),
-        Identity::None => Uuid::new_v4(),
+        MessageIdentity::ControlId => id,
+        MessageIdentity::ControlIdAndTime => Uuid::new_v5(&id, msh.date_time()),
+        MessageIdentity::Content => Uuid::new_v5(&MESSAGE_ID_NAMESPACE, canonical),
+        MessageIdentity::None => Uuid::new_v4(),
     })
 }
 
@@ -27,7 +27,7 @@ pub(super) fn message_id(
 /// fields, and with a terminator after the last segment.
 pub(super) fn canonical<'a>(
     payload: &'a [u8],
-    message: &Message<'a>,
+    message: &Hl7Message<'a>,
     ignored: &[FieldName],
 ) -> Cow<'a, [u8]> {
     let is_ended = payload.last().is_some_and(|byte| is_segment_end(*byte));
@@ -84,7 +84,7 @@ mod tests {
             .iter()
             .map(|name| FieldName::parse(name).unwrap())
             .collect();
-        let message = Message::read(text.as_bytes()).unwrap();
+        let message = Hl7Message::read(text.as_bytes()).unwrap();
         canonical(text.as_bytes(), &message, &ignored).into_owned()
     }
 
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn an_identity_is_what_the_listener_says() {
         let id = |identity, text: &str| {
-            let message = Message::read(text.as_bytes()).unwrap();
+            let message = Hl7Message::read(text.as_bytes()).unwrap();
             let known_by = canonical(text.as_bytes(), &message, &[]);
             message_id(identity, &message.msh(), &known_by).unwrap()
         };
@@ -130,18 +130,21 @@ mod tests {
         let later = order("2", "x");
         let other = order("1", "y");
         let of = Msh::scan(one.as_bytes()).unwrap().message_id().unwrap();
-        assert_eq!(id(Identity::ControlId, &one), of);
-        assert_eq!(id(Identity::ControlId, &later), of);
-        let timed = id(Identity::ControlIdAndTime, &one);
-        assert_eq!(timed, id(Identity::ControlIdAndTime, &other));
-        assert_ne!(timed, id(Identity::ControlIdAndTime, &later));
-        let content = id(Identity::Content, &one);
+        assert_eq!(id(MessageIdentity::ControlId, &one), of);
+        assert_eq!(id(MessageIdentity::ControlId, &later), of);
+        let timed = id(MessageIdentity::ControlIdAndTime, &one);
+        assert_eq!(timed, id(MessageIdentity::ControlIdAndTime, &other));
+        assert_ne!(timed, id(MessageIdentity::ControlIdAndTime, &later));
+        let content = id(MessageIdentity::Content, &one);
         assert_eq!(
             content,
-            id(Identity::Content, one.trim_end_matches('\r')),
+            id(MessageIdentity::Content, one.trim_end_matches('\r')),
             "a missing last CR is no difference"
         );
-        assert_ne!(content, id(Identity::Content, &other));
-        assert_ne!(id(Identity::None, &one), id(Identity::None, &one));
+        assert_ne!(content, id(MessageIdentity::Content, &other));
+        assert_ne!(
+            id(MessageIdentity::None, &one),
+            id(MessageIdentity::None, &one)
+        );
     }
 }

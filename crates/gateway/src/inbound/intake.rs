@@ -24,14 +24,14 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use super::arrival::Arrival;
+use super::arrival::FrameArrival;
 use super::verdicts::StageVerdict;
 
-pub(super) type Answer = Result<Stored, SendError>;
+pub(super) type IngestResult = Result<IngestConfirmation, SendError>;
 
 /// The cluster's confirmation that a quorum has a message on disk.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct IngestConfirmation {
     pub(super) sequence: u64,
     pub(super) duplicate: bool,
     /// For a duplicate, whether a stage has finally rejected the first copy of the message.
@@ -39,9 +39,9 @@ pub(crate) struct Stored {
 }
 
 /// The queue for the messages of one interface. This is a producer, except in tests.
-pub(crate) trait Sink: Send + Sync + 'static {
+pub(crate) trait IngestSink: Send + Sync + 'static {
     /// A future that resolves to the cluster's result for a queued message.
-    type Receipt: Future<Output = Answer> + Send + 'static;
+    type Receipt: Future<Output = IngestResult> + Send + 'static;
 
     /// Waits for capacity and queues a message, which must have an id. If the future is dropped while waiting, nothing
     /// is queued. A queued message cannot be withdrawn.
@@ -59,7 +59,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// Age from which a message counts as delayed. If the sender half-closes the connection, a delayed message may have
 /// been abandoned. For a younger message, the half-close only means that the sender has nothing more to write.
-const WAITED_FROM: Duration = Duration::from_secs(1);
+const DELAYED_AFTER: Duration = Duration::from_secs(1);
 
 /// A producer, bound to the interface to which it sends.
 pub(crate) struct InterfaceProducer {
@@ -88,7 +88,7 @@ impl InterfaceProducer {
     }
 }
 
-impl Sink for InterfaceProducer {
+impl IngestSink for InterfaceProducer {
     type Receipt = InterfaceReceipt;
 
     async fn enqueue(&self, message: Message) -> Result<InterfaceReceipt, SendError> {
@@ -109,9 +109,9 @@ pub(crate) struct InterfaceReceipt {
 }
 
 impl Future for InterfaceReceipt {
-    type Output = Answer;
+    type Output = IngestResult;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<IngestResult> {
         // The future from `with_original` keeps its state in the receipt, so each poll can create a new one.
         let (accepted, original) = ready!(pin!(self.receipt.with_original()).poll(context))?;
         let verdict = match self.receipt.rejection_reason() {
@@ -119,7 +119,7 @@ impl Future for InterfaceReceipt {
             None if original.is_unreadable => StageVerdict::Unreadable,
             None => StageVerdict::NotRejected,
         };
-        Poll::Ready(Ok(Stored {
+        Poll::Ready(Ok(IngestConfirmation {
             sequence: accepted.sequence,
             duplicate: accepted.duplicate,
             verdict,
@@ -134,7 +134,7 @@ pub(crate) struct Intake<K> {
     in_flight: Arc<Mutex<InFlightMessages>>,
     /// A lock that makes two steps atomic for a delayed message: checking that no later arrival has overtaken it, and
     /// queueing it.
-    late_turn: tokio::sync::Mutex<()>,
+    delayed_message_lock: tokio::sync::Mutex<()>,
     tasks: TaskTracker,
     abort: CancellationToken,
 }
@@ -148,16 +148,16 @@ struct InFlightMessages {
 
 struct InFlightMessage {
     payload: Bytes,
-    answer: watch::Receiver<Option<Answer>>,
+    answer: watch::Receiver<Option<IngestResult>>,
 }
 
-impl<K: Sink> Intake<K> {
+impl<K: IngestSink> Intake<K> {
     /// Creates an intake. Cancelling `abort` stops the tasks that wait for the results of queued messages.
     pub(crate) fn new(sink: K, tasks: TaskTracker, abort: CancellationToken) -> Self {
         Self {
             sink,
             in_flight: Arc::default(),
-            late_turn: Default::default(),
+            delayed_message_lock: Default::default(),
             tasks,
             abort,
         }
@@ -169,7 +169,7 @@ impl<K: Sink> Intake<K> {
     }
 
     /// Waits until every message that is currently in flight has its result.
-    pub(super) async fn settled(&self) {
+    pub(super) async fn wait_for_in_flight(&self) {
         let answers: Vec<_> = lock(&self.in_flight)
             .by_id
             .values()
@@ -186,9 +186,14 @@ impl<K: Sink> Intake<K> {
     ///
     /// If the sender has left and a later message has overtaken this one, the message is dropped. The future then never
     /// completes, and the connection is closed without a reply.
-    pub(super) async fn take(&self, id: Uuid, message: Message, arrival: &Arrival) -> Answer {
+    pub(super) async fn submit(
+        &self,
+        id: Uuid,
+        message: Message,
+        arrival: &FrameArrival,
+    ) -> IngestResult {
         loop {
-            match self.take_once(id, message.clone(), arrival).await {
+            match self.submit_once(id, message.clone(), arrival).await {
                 Err(SendError::Unsent(last) | SendError::OutcomeUnknown(last))
                     if last.is_transient() => {}
                 answer => return answer,
@@ -196,10 +201,15 @@ impl<K: Sink> Intake<K> {
         }
     }
 
-    async fn take_once(&self, id: Uuid, message: Message, arrival: &Arrival) -> Answer {
+    async fn submit_once(
+        &self,
+        id: Uuid,
+        message: Message,
+        arrival: &FrameArrival,
+    ) -> IngestResult {
         let payload = &message.payload.clone();
-        let turn = if arrival.at.elapsed() >= WAITED_FROM {
-            Some(self.late_turn.lock().await)
+        let turn = if arrival.at.elapsed() >= DELAYED_AFTER {
+            Some(self.delayed_message_lock.lock().await)
         } else {
             None
         };
@@ -224,7 +234,7 @@ impl<K: Sink> Intake<K> {
             }
             None => {
                 let receipt = self.sink.enqueue(message.with_id(id)).await?;
-                self.follow(id, payload, receipt)
+                self.track_in_flight(id, payload, receipt)
             }
         };
         drop(turn);
@@ -237,12 +247,12 @@ impl<K: Sink> Intake<K> {
 
     /// Registers a queued message as in flight, and spawns a task that waits for its result even if the sender
     /// disconnects. Returns a channel for that result.
-    fn follow(
+    fn track_in_flight(
         &self,
         id: Uuid,
         payload: &Bytes,
         receipt: K::Receipt,
-    ) -> watch::Receiver<Option<Answer>> {
+    ) -> watch::Receiver<Option<IngestResult>> {
         let (sender, answer) = watch::channel(None);
         let registered = {
             let mut all = lock(&self.in_flight);

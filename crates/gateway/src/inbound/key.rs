@@ -2,8 +2,8 @@
 //! is shared by related messages, such as those of one patient or one lab order.
 
 use ordo_client::Header;
-use ordo_hl7::ack::{ErrorCondition, Refusal};
-use ordo_hl7::message::Message;
+use ordo_hl7::ack::{AckRefusal, ErrorCondition};
+use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::is_blank;
 use ordo_wire::limits::KEY_BYTES_MAX;
 
@@ -11,7 +11,7 @@ use crate::config::KeyField;
 
 /// Returns the raw bytes of a field's first repetition, or of the named component in that repetition. Returns an empty
 /// slice if the value is missing or blank.
-fn value_of<'a>(name: &KeyField, message: &Message<'a>) -> &'a [u8] {
+fn value_of<'a>(name: &KeyField, message: &Hl7Message<'a>) -> &'a [u8] {
     let field = message.field(&name.field.segment, usize::from(name.field.number));
     let first = field.and_then(|field| field.repetitions().next());
     let Some(value) = first.filter(|value| !value.is_blank()) else {
@@ -27,7 +27,7 @@ fn value_of<'a>(name: &KeyField, message: &Message<'a>) -> &'a [u8] {
 
 /// Builds one header for each of the fields in `names`, named after the field. A value that is missing, or longer than
 /// the limit for keys, is left out.
-pub(super) fn headers_of(names: &[KeyField], message: &Message<'_>) -> Vec<Header> {
+pub(super) fn headers_of(names: &[KeyField], message: &Hl7Message<'_>) -> Vec<Header> {
     let values = names.iter().map(|name| (name, value_of(name, message)));
     let values = values.filter(|(_, value)| (1..=KEY_BYTES_MAX).contains(&value.len()));
     let headers = values.map(|(name, value)| Header {
@@ -43,7 +43,10 @@ pub(super) fn headers_of(names: &[KeyField], message: &Message<'_>) -> Vec<Heade
 ///
 /// A key that is too long causes a refusal, like any other invalid field. The key cannot simply be dropped, because the
 /// message could then overtake an earlier message of the same patient.
-pub(super) fn key_of<'a>(name: &KeyField, message: &Message<'a>) -> Result<&'a [u8], Refusal> {
+pub(super) fn key_of<'a>(
+    name: &KeyField,
+    message: &Hl7Message<'a>,
+) -> Result<&'a [u8], AckRefusal> {
     let key = value_of(name, message);
     if key.len() <= KEY_BYTES_MAX {
         return Ok(key);
@@ -52,9 +55,9 @@ pub(super) fn key_of<'a>(name: &KeyField, message: &Message<'a>) -> Result<&'a [
     let text = format!(
         "{name} has {bytes} bytes; at most {KEY_BYTES_MAX} are allowed in the field that is the message's key"
     );
-    Err(Refusal {
+    Err(AckRefusal {
         msh_field: (name.field.segment == "MSH").then(|| usize::from(name.field.number)),
-        ..Refusal::new(ErrorCondition::DataType, text)
+        ..AckRefusal::new(ErrorCondition::DataType, text)
     })
 }
 
@@ -63,8 +66,8 @@ mod tests {
 
     use super::*;
 
-    fn key(name: &str, text: &str) -> Result<Vec<u8>, Refusal> {
-        let message = Message::read(text.as_bytes()).unwrap();
+    fn key(name: &str, text: &str) -> Result<Vec<u8>, AckRefusal> {
+        let message = Hl7Message::read(text.as_bytes()).unwrap();
         key_of(&KeyField::parse(name).unwrap(), &message).map(<[u8]>::to_vec)
     }
 
@@ -98,7 +101,7 @@ mod tests {
             "MSH|^~\\&|HIS||||||ORM|7\rPID|1||{}\rORC|NW|A^1\r",
             "9".repeat(256)
         );
-        let headers = headers_of(&names, &Message::read(order.as_bytes()).unwrap());
+        let headers = headers_of(&names, &Hl7Message::read(order.as_bytes()).unwrap());
         let headers = headers
             .iter()
             .map(|there| (there.name.as_str(), there.value.as_str()));
@@ -120,7 +123,7 @@ mod tests {
         ] {
             let head = format!("MSH|^~\\&|HIS||||||ORM|7|P|2.5||||||{charset}\rPID|1||||");
             let order = [head.as_bytes(), bytes].concat();
-            let message = Message::read(&order).unwrap();
+            let message = Hl7Message::read(&order).unwrap();
             assert_eq!(
                 headers_of(std::slice::from_ref(&name), &message)[0].value,
                 text

@@ -4,45 +4,45 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::intake::Sink;
-use super::route::{OpenIntake, Target};
+use super::intake::IngestSink;
+use super::route::{IngestTarget, OpenIntake};
 
 /// Maximum number of cached names. At this limit the names are cleared, and are looked up again when needed.
 const NAMES_MAX: usize = 50_000;
 /// Minimum number of intakes that triggers a sweep, which drops the idle ones.
-const SWEPT_FROM: usize = 256;
+const SWEEP_INTAKES_MIN: usize = 256;
 
 pub(super) struct KnownInterfaces<K> {
     names: HashSet<Box<str>>,
-    targets: HashMap<String, Arc<Target<K>>>,
+    targets: HashMap<String, Arc<IngestTarget<K>>>,
     /// The number of intakes that were still in use at the last sweep. The next sweep waits until there are more than
     /// twice as many.
-    kept: usize,
+    kept_by_last_sweep: usize,
 }
 
-impl<K: Sink> KnownInterfaces<K> {
+impl<K: IngestSink> KnownInterfaces<K> {
     pub(super) fn new() -> Self {
         Self {
             names: HashSet::new(),
             targets: HashMap::new(),
-            kept: 0,
+            kept_by_last_sweep: 0,
         }
     }
 
     /// Returns an interface's intake, creating the intake with `open` if necessary. Returns `None` if the interface is
     /// not known to exist.
-    pub(super) fn get(&mut self, name: &str, open: &OpenIntake<K>) -> Option<Arc<Target<K>>> {
+    pub(super) fn get(&mut self, name: &str, open: &OpenIntake<K>) -> Option<Arc<IngestTarget<K>>> {
         self.names.contains(name).then(|| self.target(name, open))
     }
 
     /// Records that an interface exists, and returns its intake.
-    pub(super) fn add(&mut self, name: &str, open: &OpenIntake<K>) -> Arc<Target<K>> {
-        self.note(name);
+    pub(super) fn add(&mut self, name: &str, open: &OpenIntake<K>) -> Arc<IngestTarget<K>> {
+        self.add_name(name);
         self.target(name, open)
     }
 
     /// Records that an interface exists, without creating an intake.
-    pub(super) fn note(&mut self, name: &str) {
+    pub(super) fn add_name(&mut self, name: &str) {
         if self.names.len() >= NAMES_MAX {
             self.names.clear();
         }
@@ -55,16 +55,16 @@ impl<K: Sink> KnownInterfaces<K> {
         self.targets.remove(name).is_some()
     }
 
-    fn target(&mut self, name: &str, open: &OpenIntake<K>) -> Arc<Target<K>> {
+    fn target(&mut self, name: &str, open: &OpenIntake<K>) -> Arc<IngestTarget<K>> {
         if let Some(target) = self.targets.get(name) {
             return Arc::clone(target);
         }
-        if self.targets.len() >= 2 * self.kept + SWEPT_FROM {
+        if self.targets.len() >= 2 * self.kept_by_last_sweep + SWEEP_INTAKES_MIN {
             self.targets
                 .retain(|_, target| Arc::strong_count(target) > 1 || !target.intake.is_idle());
-            self.kept = self.targets.len();
+            self.kept_by_last_sweep = self.targets.len();
         }
-        let target = Arc::new(Target {
+        let target = Arc::new(IngestTarget {
             interface: name.to_owned(),
             intake: open(name),
         });

@@ -17,16 +17,16 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use ordo_client::{Admin, CallError, Message, Reason, SendError};
-use ordo_hl7::ack::{ErrorCondition, Refusal, Verdict};
+use ordo_hl7::ack::{AckRefusal, AckVerdict, ErrorCondition};
 use ordo_hl7::msh::{Msh, is_blank, printable};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::arrival::Arrival;
-use super::intake::Answer;
-use super::route::{ASKED_EVERY, Target};
-use super::{Inbound, Sink};
-use crate::denials::Denials;
+use super::arrival::FrameArrival;
+use super::intake::IngestResult;
+use super::route::{IngestTarget, RETRY_PAUSE};
+use super::{InboundListener, IngestSink};
+use crate::denials::DenialTracker;
 
 /// The value of MSA-4 that tells the sender that any sequence number may come next.
 const ANY: i64 = -1;
@@ -34,7 +34,7 @@ const ANY: i64 = -1;
 const NUMBER_MAX: i64 = 999_999_999_999_999;
 
 /// The store of each sender's last HL7 sequence number (MSH-13). This is the cluster, except in tests.
-pub(crate) trait Numbers: Send + Sync + 'static {
+pub(crate) trait SequenceNumberStore: Send + Sync + 'static {
     /// Returns a sender's last sequence number on an interface, or 0 if there is none.
     fn last<'a>(
         &'a self,
@@ -44,7 +44,7 @@ pub(crate) trait Numbers: Send + Sync + 'static {
 
     /// Changes a sender's last sequence number from `from` to `to`. Fails as stale if the stored number is no longer
     /// `from`.
-    fn change<'a>(
+    fn compare_and_set<'a>(
         &'a self,
         interface: &'a str,
         sender: &'a str,
@@ -53,7 +53,7 @@ pub(crate) trait Numbers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<(), CallError>>;
 }
 
-impl Numbers for Admin {
+impl SequenceNumberStore for Admin {
     fn last<'a>(
         &'a self,
         interface: &'a str,
@@ -62,7 +62,7 @@ impl Numbers for Admin {
         Box::pin(self.producer_sequence(interface, sender))
     }
 
-    fn change<'a>(
+    fn compare_and_set<'a>(
         &'a self,
         interface: &'a str,
         sender: &'a str,
@@ -75,17 +75,17 @@ impl Numbers for Admin {
 
 /// The value of MSH-13: a message's sequence number, or one of the two control values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Number {
+enum Hl7SequenceNumber {
     /// The value 0, with which the sender restarts the link and asks which number is expected next.
     Restart,
     /// The value -1, with which the sender resets the numbering, so that any number may come next.
     Reset,
-    Of(u64),
+    Value(u64),
 }
 
-impl Number {
+impl Hl7SequenceNumber {
     /// Parses MSH-13. Returns `None` if the field is blank.
-    fn read(msh: &Msh<'_>) -> Result<Option<Self>, Refusal> {
+    fn read(msh: &Msh<'_>) -> Result<Option<Self>, AckRefusal> {
         let field = msh.sequence_number();
         if is_blank(field) {
             return Ok(None);
@@ -94,14 +94,14 @@ impl Number {
         match number.and_then(|number| number.parse::<i64>().ok()) {
             Some(-1) => Ok(Some(Self::Reset)),
             Some(0) => Ok(Some(Self::Restart)),
-            Some(number @ 1..=NUMBER_MAX) => Ok(Some(Self::Of(number.unsigned_abs()))),
-            _ => Err(Refusal {
+            Some(number @ 1..=NUMBER_MAX) => Ok(Some(Self::Value(number.unsigned_abs()))),
+            _ => Err(AckRefusal {
                 msh_field: Some(13),
-                ..Refusal::new(
+                ..AckRefusal::new(
                     ErrorCondition::DataType,
                     format!(
                         "MSH-13 sequence number is {}; allowed: -1, 0 and numbers up to {NUMBER_MAX}",
-                        shown(field)
+                        describe_invalid_number(field)
                     ),
                 )
             }),
@@ -111,31 +111,35 @@ impl Number {
 
 /// The sequence number protocol for one message: the message's MSH-13, and the sender and interface whose last number
 /// it must follow.
-pub(super) struct Link<'a, K> {
-    numbers: &'a dyn Numbers,
-    denials: &'a Denials,
-    target: Arc<Target<K>>,
+pub(super) struct NumberedSubmission<'a, K> {
+    numbers: &'a dyn SequenceNumberStore,
+    denials: &'a DenialTracker,
+    target: Arc<IngestTarget<K>>,
     sender: String,
-    number: Number,
+    number: Hl7SequenceNumber,
 }
 
-impl<K: Sink> Inbound<K> {
+impl<K: IngestSink> InboundListener<K> {
     /// Refuses a message whose MSH-13 is invalid, if the listener uses sequence numbers.
-    pub(super) fn check_number(&self, msh: &Msh<'_>) -> Result<(), Refusal> {
+    pub(super) fn check_number(&self, msh: &Msh<'_>) -> Result<(), AckRefusal> {
         match self.numbers {
-            Some(_) => Number::read(msh).map(drop),
+            Some(_) => Hl7SequenceNumber::read(msh).map(drop),
             None => Ok(()),
         }
     }
 
     /// Prepares the sequence number protocol for a message. Returns `None` if the listener does not use sequence
     /// numbers, or the message has none.
-    pub(super) fn link(&self, msh: &Msh<'_>, target: &Arc<Target<K>>) -> Option<Link<'_, K>> {
+    pub(super) fn numbered_submission(
+        &self,
+        msh: &Msh<'_>,
+        target: &Arc<IngestTarget<K>>,
+    ) -> Option<NumberedSubmission<'_, K>> {
         let numbers = self.numbers.as_deref()?;
-        Some(Link {
+        Some(NumberedSubmission {
             numbers,
             denials: &self.denials,
-            number: Number::read(msh).ok()??,
+            number: Hl7SequenceNumber::read(msh).ok()??,
             target: Arc::clone(target),
             sender: msh.sender_id().to_string(),
         })
@@ -144,66 +148,68 @@ impl<K: Sink> Inbound<K> {
     /// Returns the expected sequence number (MSA-4) for a reply with this verdict. A rejection also consumes the
     /// message's number. Returns `None` if the protocol does not apply to the message, or the number cannot be
     /// determined.
-    pub(super) async fn expected(&self, payload: &[u8], verdict: Verdict) -> Option<i64> {
+    pub(super) async fn expected_number(&self, payload: &[u8], verdict: AckVerdict) -> Option<i64> {
         self.numbers.as_ref()?;
-        let msh = self.addressed(payload).ok()?.msh();
-        let target = self.router.of(&msh, &self.denials).await.ok()?;
-        let link = self.link(&msh, &target)?;
+        let msh = self.parse_for_reply(payload).ok()?.msh();
+        let target = self.router.resolve(&msh, &self.denials).await.ok()?;
+        let link = self.numbered_submission(&msh, &target)?;
         link.expected(verdict).await.ok()
     }
 }
 
-impl<K: Sink> Link<'_, K> {
+impl<K: IngestSink> NumberedSubmission<'_, K> {
     /// Submits the message under its sequence number. Returns `None` after a successful control message (MSH-13 is 0 or
     /// -1), which is not stored.
-    pub(super) async fn take(
+    pub(super) async fn submit(
         &self,
         id: Uuid,
         message: &Message,
-        arrival: &Arrival,
-    ) -> Option<Answer> {
+        arrival: &FrameArrival,
+    ) -> Option<IngestResult> {
         let intake = &self.target.intake;
-        let Number::Of(number) = self.number else {
+        let Hl7SequenceNumber::Value(number) = self.number else {
             // Let the messages in flight finish first, because they may still advance the last number.
-            intake.settled().await;
+            intake.wait_for_in_flight().await;
             let forgotten = match self.number {
-                Number::Reset => self.forget().await,
+                Hl7SequenceNumber::Reset => self.forget().await,
                 _ => Ok(()),
             };
             return forgotten.err().map(Err);
         };
         let message = message.clone().numbered_by(self.sender.as_str(), number);
-        let answer = intake.take(id, message.clone(), arrival).await;
-        if !is_first(&answer) {
+        let answer = intake.submit(id, message.clone(), arrival).await;
+        if !is_refused_first_number(&answer) {
             return Some(answer);
         }
         // The sender has no last number yet, so any number is allowed: store the preceding number and resubmit. If
         // another message came first meanwhile, the cluster refuses this one, and the reply names the expected number.
         Some(match self.change(0, number - 1).await {
-            Ok(()) => intake.take(id, message, arrival).await,
+            Ok(()) => intake.submit(id, message, arrival).await,
             Err(error) => Err(error),
         })
     }
 
-    async fn expected(&self, verdict: Verdict) -> Result<i64, SendError> {
+    async fn expected(&self, verdict: AckVerdict) -> Result<i64, SendError> {
         match (self.number, verdict) {
-            (Number::Of(number), Verdict::Accept) => Ok(number.cast_signed()),
-            (Number::Of(number), Verdict::Reject) => self.use_up(number).await,
-            (Number::Reset, Verdict::Accept) => Ok(ANY),
-            _ => Ok(after(self.last().await?)),
+            (Hl7SequenceNumber::Value(number), AckVerdict::Accept) => Ok(number.cast_signed()),
+            (Hl7SequenceNumber::Value(number), AckVerdict::Reject) => {
+                self.consume_number(number).await
+            }
+            (Hl7SequenceNumber::Reset, AckVerdict::Accept) => Ok(ANY),
+            _ => Ok(expected_after(self.last().await?)),
         }
     }
 
     /// Consumes the sequence number of a permanently refused message, if that number was the expected one, and returns
     /// MSA-4. If the refusal came from the cluster, the cluster has already consumed the number.
-    async fn use_up(&self, number: u64) -> Result<i64, SendError> {
+    async fn consume_number(&self, number: u64) -> Result<i64, SendError> {
         loop {
             let last = self.last().await?;
             if last == number {
                 return Ok(number.cast_signed());
             }
             if last != 0 && last + 1 != number {
-                return Ok(after(last));
+                return Ok(expected_after(last));
             }
             self.change(last, number).await?;
         }
@@ -220,15 +226,16 @@ impl<K: Sink> Link<'_, K> {
 
     async fn last(&self) -> Result<u64, SendError> {
         let interface = self.target.interface.as_str();
-        answered(self.denials, || self.numbers.last(interface, &self.sender)).await
+        call_until_answered(self.denials, || self.numbers.last(interface, &self.sender)).await
     }
 
     /// Changes the sender's last number from `from` to `to`. Does nothing, and succeeds, if the number is no longer
     /// `from`.
     async fn change(&self, from: u64, to: u64) -> Result<(), SendError> {
         let interface = self.target.interface.as_str();
-        match answered(self.denials, || {
-            self.numbers.change(interface, &self.sender, from, to)
+        match call_until_answered(self.denials, || {
+            self.numbers
+                .compare_and_set(interface, &self.sender, from, to)
         })
         .await
         {
@@ -240,25 +247,25 @@ impl<K: Sink> Link<'_, K> {
 
 /// Retries a call until it succeeds or is permanently refused. The reply to the sender is delayed meanwhile, like every
 /// reply while there is no leader.
-async fn answered<'a, T>(
-    denials: &Denials,
+async fn call_until_answered<'a, T>(
+    denials: &DenialTracker,
     ask: impl Fn() -> BoxFuture<'a, Result<T, CallError>>,
 ) -> Result<T, SendError> {
     loop {
         match ask().await {
             Ok(answer) => return Ok(answer),
-            Err(error) if denials.record(error.refusal(), ASKED_EVERY) => sleep(ASKED_EVERY).await,
+            Err(error) if denials.record(error.refusal(), RETRY_PAUSE) => sleep(RETRY_PAUSE).await,
             Err(CallError::Refused(refusal)) if !refusal.is_transient() => {
                 return Err(SendError::Refused(refusal));
             }
-            Err(_) => sleep(ASKED_EVERY).await,
+            Err(_) => sleep(RETRY_PAUSE).await,
         }
     }
 }
 
 /// Formats an invalid MSH-13 for the text of a refusal. Only numeric-looking values are quoted, because an extra
 /// separator may have shifted patient data, such as a name, into the field.
-fn shown(field: &[u8]) -> String {
+fn describe_invalid_number(field: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_digit() || b"+-.".contains(byte);
     if field.iter().all(is_plain) {
         printable(field, 20)
@@ -269,12 +276,12 @@ fn shown(field: &[u8]) -> String {
 
 /// Returns true if the cluster refused a message because the sender has no last number yet and the message's number is
 /// not 1.
-fn is_first(answer: &Answer) -> bool {
+fn is_refused_first_number(answer: &IngestResult) -> bool {
     matches!(answer, Err(SendError::Refused(refusal)) if refusal.expected_producer_sequence == Some(1))
 }
 
 /// Returns the value of MSA-4 that follows the last sequence number. `last` is 0 if there is none.
-fn after(last: u64) -> i64 {
+fn expected_after(last: u64) -> i64 {
     match last {
         0 => ANY,
         last => last.cast_signed() + 1,

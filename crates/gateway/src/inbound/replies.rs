@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ordo_client::{Reason, SendError};
-use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal};
+use ordo_hl7::ack::{AckOutcome, AckRefusal, ErrorCondition};
 
-use crate::config::Identity;
+use crate::config::MessageIdentity;
 use crate::connection::ReadError;
 use crate::mllp::FrameError;
 
@@ -37,20 +37,24 @@ impl ReplyIds {
 
 /// Converts an ingest error into the outcome for the HL7 reply: `Rejected` if the same bytes will never be accepted,
 /// and `Failed` if a retry may succeed.
-pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) -> Outcome {
+pub(super) fn outcome_of_send_error(
+    interface: &str,
+    identity: MessageIdentity,
+    error: &SendError,
+) -> AckOutcome {
     let text = match error {
         SendError::Refused(refusal) => match refusal.reason {
             Reason::ConflictingPayload => {
-                return Outcome::Rejected(Refusal {
+                return AckOutcome::Rejected(AckRefusal {
                     condition: ErrorCondition::DuplicateKey,
                     msh_field: Some(10),
-                    text: conflict(interface, identity, refusal.sequence),
+                    text: describe_conflict(interface, identity, refusal.sequence),
                 });
             }
             Reason::ProducerGap | Reason::ProducerSequenceUsed => {
-                return Outcome::Failed(Refusal {
+                return AckOutcome::Failed(AckRefusal {
                     msh_field: Some(13),
-                    ..Refusal::new(ErrorCondition::Internal, number(refusal))
+                    ..AckRefusal::new(ErrorCondition::Internal, describe_wrong_number(refusal))
                 });
             }
             Reason::TooLarge => return rejected(ErrorCondition::TooLong, &refusal.text),
@@ -65,7 +69,7 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
         SendError::Invalid { .. } => {
             return rejected(ErrorCondition::DataType, &error.to_string());
         }
-        SendError::OutcomeUnknown(_) if identity == Identity::None => {
+        SendError::OutcomeUnknown(_) if identity == MessageIdentity::None => {
             "it is not known whether the message was accepted; if it is sent again, it is stored as a new message"
                 .to_owned()
         }
@@ -76,23 +80,23 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
         SendError::Closed => "the gateway is stopping; send the message again".to_owned(),
         _ => error.to_string(),
     };
-    Outcome::Failed(Refusal::new(ErrorCondition::Internal, text))
+    AckOutcome::Failed(AckRefusal::new(ErrorCondition::Internal, text))
 }
 
-fn rejected(condition: ErrorCondition, text: &str) -> Outcome {
-    Outcome::Rejected(Refusal::new(condition, text))
+fn rejected(condition: ErrorCondition, text: &str) -> AckOutcome {
+    AckOutcome::Rejected(AckRefusal::new(condition, text))
 }
 
-fn number(refusal: &ordo_client::Refusal) -> String {
+fn describe_wrong_number(refusal: &ordo_client::Refusal) -> String {
     let expected = refusal.expected_producer_sequence.unwrap_or_default();
     format!(
         "MSH-13 sequence number is not the expected one, which is {expected}; send 0 to query it, or -1 to reset it"
     )
 }
 
-fn conflict(interface: &str, identity: Identity, sequence: Option<u64>) -> String {
+fn describe_conflict(interface: &str, identity: MessageIdentity, sequence: Option<u64>) -> String {
     let same = match identity {
-        Identity::ControlIdAndTime => "MSH-3, MSH-4, MSH-7 and MSH-10",
+        MessageIdentity::ControlIdAndTime => "MSH-3, MSH-4, MSH-7 and MSH-10",
         _ => "MSH-3, MSH-4 and MSH-10",
     };
     let accepted = match sequence {
@@ -109,22 +113,22 @@ fn conflict(interface: &str, identity: Identity, sequence: Option<u64>) -> Strin
 
 /// Converts a read error into the outcome for the HL7 reply. Only a frame that was cut short counts as `Failed`,
 /// because only then can resending the same bytes help.
-pub(super) fn of_broken_frame(error: &ReadError) -> Outcome {
-    let refusal = Refusal::new(ErrorCondition::SegmentSequence, error.to_string());
+pub(super) fn of_broken_frame(error: &ReadError) -> AckOutcome {
+    let refusal = AckRefusal::new(ErrorCondition::SegmentSequence, error.to_string());
     match error {
-        ReadError::Frame(FrameError::Oversized { .. }) => Outcome::Rejected(Refusal {
+        ReadError::Frame(FrameError::Oversized { .. }) => AckOutcome::Rejected(AckRefusal {
             condition: ErrorCondition::TooLong,
             ..refusal
         }),
-        ReadError::Frame(FrameError::Truncated { .. }) => Outcome::Failed(refusal),
+        ReadError::Frame(FrameError::Truncated { .. }) => AckOutcome::Failed(refusal),
         ReadError::Frame(
             FrameError::StartInsideText { .. } | FrameError::EndWithoutCarriageReturn { .. },
-        ) => Outcome::Rejected(Refusal {
+        ) => AckOutcome::Rejected(AckRefusal {
             condition: ErrorCondition::DataType,
             ..refusal
         }),
-        ReadError::Frame(_) => Outcome::Rejected(refusal),
-        ReadError::Idle | ReadError::Slow(_) | ReadError::Io(_) => Outcome::Failed(refusal),
+        ReadError::Frame(_) => AckOutcome::Rejected(refusal),
+        ReadError::Idle | ReadError::Slow(_) | ReadError::Io(_) => AckOutcome::Failed(refusal),
     }
 }
 
@@ -134,12 +138,12 @@ mod tests {
 
     #[test]
     fn a_conflict_names_what_is_the_same_and_the_sequence_where_it_is_known() {
-        let named = conflict("RAD", Identity::ControlIdAndTime, Some(7));
+        let named = describe_conflict("RAD", MessageIdentity::ControlIdAndTime, Some(7));
         assert!(
             named.starts_with("conflict: another message with the same MSH-3, MSH-4, MSH-7 and MSH-10 but different content was accepted before as sequence 7 of interface RAD;"),
             "{named}"
         );
-        let unnamed = conflict("RAD", Identity::ControlId, None);
+        let unnamed = describe_conflict("RAD", MessageIdentity::ControlId, None);
         assert!(
             unnamed.contains("MSH-3, MSH-4 and MSH-10") && !unnamed.contains("sequence"),
             "{unnamed}"

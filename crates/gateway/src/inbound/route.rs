@@ -19,30 +19,30 @@ use ordo_client::proto::{
     UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason};
-use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal};
+use ordo_hl7::ack::{AckOutcome, AckRefusal, ErrorCondition};
 use ordo_hl7::msh::Msh;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::intake::{Intake, Sink};
+use super::intake::{IngestSink, Intake};
 use super::known::KnownInterfaces;
-use crate::config::Unknown;
-use crate::denials::Denials;
+use crate::config::OnUnknownInterface;
+use crate::denials::DenialTracker;
 use crate::template::Template;
 
 /// Maximum number of concurrent interface lookups in the cluster, for each listener.
-const ASKED_AT_ONCE: usize = 16;
+const LOOKUPS_MAX: usize = 16;
 /// Number of concurrent lookups at which listing the interfaces becomes cheaper than looking each one up.
-const LISTED_FROM: usize = 4;
+const LISTING_THRESHOLD: usize = 4;
 /// Pause before retrying a call to the cluster that failed transiently, for example for lack of a leader.
-pub(super) const ASKED_EVERY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long a cached count of the cluster's interfaces stays valid. The count goes stale because other gateways create
 /// interfaces too.
-const COUNTED_FOR: Duration = Duration::from_secs(5);
+const COUNT_TTL: Duration = Duration::from_secs(5);
 
 /// An interface's name, and the intake that submits messages to that interface.
-pub(crate) struct Target<K> {
+pub(crate) struct IngestTarget<K> {
     pub(crate) interface: String,
     pub(crate) intake: Intake<K>,
 }
@@ -50,7 +50,7 @@ pub(crate) struct Target<K> {
 /// Maps each message that a listener receives to its interface.
 pub(crate) enum InterfaceRouter<K> {
     /// All of the listener's messages belong to one fixed interface.
-    One(Arc<Target<K>>),
+    One(Arc<IngestTarget<K>>),
     /// The interface is derived from each message's MSH header.
     ByHeader(Box<RoutedInterfaces<K>>),
 }
@@ -60,37 +60,37 @@ pub(super) type OpenIntake<K> = dyn Fn(&str) -> Intake<K> + Send + Sync;
 
 /// The routing state of a listener that derives each message's interface from the MSH header.
 pub(crate) struct RoutedInterfaces<K> {
-    route: Route,
-    directory: Box<dyn Directory>,
+    route: InterfaceNamingRules,
+    directory: Box<dyn InterfaceDirectory>,
     open: Box<OpenIntake<K>>,
     known: Mutex<KnownInterfaces<K>>,
-    asked: Semaphore,
+    lookup_permits: Semaphore,
     /// The pagination cursor for listing the cluster's interfaces: the last name received. `None` once the listing has
     /// finished or failed.
-    listed: tokio::sync::Mutex<Option<String>>,
+    listing_cursor: tokio::sync::Mutex<Option<String>>,
 }
 
 /// The rules that turn an MSH header into an interface name: a template, and a table that maps some of the template's
 /// results to other names.
-pub(crate) struct Route {
+pub(crate) struct InterfaceNamingRules {
     template: Template,
     names: BTreeMap<String, String>,
     /// The interface names to which `names` maps. A message may reach these interfaces only through the table, not by
     /// spelling out the name.
-    taken: BTreeSet<String>,
+    mapped_names: BTreeSet<String>,
 }
 
-impl Route {
+impl InterfaceNamingRules {
     pub(crate) fn new(template: Template, names: BTreeMap<String, String>) -> Self {
         let taken = names.values().cloned().collect();
         Self {
             template,
             names,
-            taken,
+            mapped_names: taken,
         }
     }
 
-    fn interface_of(&self, msh: &Msh<'_>) -> Result<String, Refusal> {
+    fn interface_of(&self, msh: &Msh<'_>) -> Result<String, AckRefusal> {
         let made = self.template.fill(msh)?;
         let named = std::str::from_utf8(&made).ok();
         if let Some(name) = named.and_then(|made| self.names.get(made)) {
@@ -98,16 +98,16 @@ impl Route {
         }
         self.template.check(msh, &made)?;
         match String::from_utf8(made) {
-            Ok(name) if !self.taken.contains(&name) => Ok(name),
+            Ok(name) if !self.mapped_names.contains(&name) => Ok(name),
             // The `names` table reserves this interface for other field values. The UTF-8 error cannot occur, because
             // `check` allows only ASCII.
-            _ => Err(self.unknown()),
+            _ => Err(self.unknown_interface_refusal()),
         }
     }
 
     /// Builds the refusal for a message whose interface does not exist. The text names the header fields from which the
     /// name was derived.
-    fn unknown(&self) -> Refusal {
+    fn unknown_interface_refusal(&self) -> AckRefusal {
         let fields = self.template.fields();
         self.refusal(
             ErrorCondition::UnknownKey,
@@ -115,18 +115,18 @@ impl Route {
         )
     }
 
-    fn refusal(&self, condition: ErrorCondition, text: String) -> Refusal {
-        Refusal {
+    fn refusal(&self, condition: ErrorCondition, text: String) -> AckRefusal {
+        AckRefusal {
             msh_field: self.template.first_field(),
-            ..Refusal::new(condition, text)
+            ..AckRefusal::new(condition, text)
         }
     }
 }
 
 /// Looks up, lists and creates interfaces. This is the cluster, except in tests.
-pub(crate) trait Directory: Send + Sync + 'static {
+pub(crate) trait InterfaceDirectory: Send + Sync + 'static {
     /// Looks up an interface. A missing interface is created if the listener's configuration allows that.
-    fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>>;
+    fn find(&self, name: String) -> BoxFuture<'_, Result<InterfaceLookup, CallError>>;
 
     /// Returns one page of the interface names that sort after `after`, in order.
     fn list(&self, after: String) -> BoxFuture<'_, Result<Vec<String>, CallError>>;
@@ -134,9 +134,9 @@ pub(crate) trait Directory: Send + Sync + 'static {
 
 /// Result of looking up an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum InterfaceLookup {
     /// The interface exists, or has just been created.
-    There,
+    Exists,
     /// The interface does not exist, and the listener does not create interfaces.
     Missing,
     /// The interface does not exist, and the listener has reached its limit for creating interfaces.
@@ -148,10 +148,10 @@ pub(crate) enum Found {
     NoTemplate,
 }
 
-impl<K: Sink> InterfaceRouter<K> {
+impl<K: IngestSink> InterfaceRouter<K> {
     pub(crate) fn many(
-        route: Route,
-        directory: impl Directory,
+        route: InterfaceNamingRules,
+        directory: impl InterfaceDirectory,
         open: impl Fn(&str) -> Intake<K> + Send + Sync + 'static,
     ) -> Self {
         Self::ByHeader(Box::new(RoutedInterfaces {
@@ -159,22 +159,22 @@ impl<K: Sink> InterfaceRouter<K> {
             directory: Box::new(directory),
             open: Box::new(open),
             known: Mutex::new(KnownInterfaces::new()),
-            asked: Semaphore::new(ASKED_AT_ONCE),
-            listed: tokio::sync::Mutex::new(Some(String::new())),
+            lookup_permits: Semaphore::new(LOOKUPS_MAX),
+            listing_cursor: tokio::sync::Mutex::new(Some(String::new())),
         }))
     }
 
     /// Finds a message's interface from the header. An interface that is not cached is looked up in the cluster, which
     /// waits for a leader without a timeout.
-    pub(super) async fn of(
+    pub(super) async fn resolve(
         &self,
         msh: &Msh<'_>,
-        denials: &Denials,
-    ) -> Result<Arc<Target<K>>, Outcome> {
+        denials: &DenialTracker,
+    ) -> Result<Arc<IngestTarget<K>>, AckOutcome> {
         match self {
             Self::One(target) => Ok(Arc::clone(target)),
             Self::ByHeader(many) => {
-                let name = many.route.interface_of(msh).map_err(Outcome::Rejected)?;
+                let name = many.route.interface_of(msh).map_err(AckOutcome::Rejected)?;
                 if let Some(target) = many.known().get(&name, &many.open) {
                     return Ok(target);
                 }
@@ -202,44 +202,50 @@ impl<K: Sink> InterfaceRouter<K> {
     }
 }
 
-impl<K: Sink> RoutedInterfaces<K> {
-    async fn find(&self, name: String, denials: &Denials) -> Result<Arc<Target<K>>, Outcome> {
+impl<K: IngestSink> RoutedInterfaces<K> {
+    async fn find(
+        &self,
+        name: String,
+        denials: &DenialTracker,
+    ) -> Result<Arc<IngestTarget<K>>, AckOutcome> {
         self.list_if_busy().await;
         let found = loop {
             let asked = {
-                let _turn = self.asked.acquire().await;
+                let _turn = self.lookup_permits.acquire().await;
                 self.directory.find(name.clone()).await
             };
             match asked {
                 Ok(found) => break found,
-                Err(error) if denials.record(error.refusal(), ASKED_EVERY) => {
-                    sleep(ASKED_EVERY).await
+                Err(error) if denials.record(error.refusal(), RETRY_PAUSE) => {
+                    sleep(RETRY_PAUSE).await
                 }
                 Err(CallError::Refused(refusal)) if !refusal.is_transient() => {
                     let text = refusal.text.clone();
-                    return Err(Outcome::Failed(
+                    return Err(AckOutcome::Failed(
                         self.route.refusal(ErrorCondition::Internal, text),
                     ));
                 }
                 // Retry without a limit. The reply is delayed meanwhile, like every reply while there is no leader.
-                Err(_) => sleep(ASKED_EVERY).await,
+                Err(_) => sleep(RETRY_PAUSE).await,
             }
         };
         match found {
-            Found::There => Ok(self.known().add(&name, &self.open)),
-            Found::Missing => Err(Outcome::Rejected(self.route.unknown())),
-            Found::Full { cap } => {
+            InterfaceLookup::Exists => Ok(self.known().add(&name, &self.open)),
+            InterfaceLookup::Missing => {
+                Err(AckOutcome::Rejected(self.route.unknown_interface_refusal()))
+            }
+            InterfaceLookup::Full { cap } => {
                 let fields = self.route.template.fields();
                 let text = format!(
                     "{fields} name an interface that does not exist, and this listener has reached its limit of {cap} interfaces (unknown.cap)"
                 );
-                Err(Outcome::Rejected(
+                Err(AckOutcome::Rejected(
                     self.route.refusal(ErrorCondition::UnknownKey, text),
                 ))
             }
-            Found::NoTemplate => {
+            InterfaceLookup::NoTemplate => {
                 let text = "the template interface (unknown.template) does not exist; create it";
-                Err(Outcome::Failed(
+                Err(AckOutcome::Failed(
                     self.route
                         .refusal(ErrorCondition::Internal, text.to_owned()),
                 ))
@@ -250,13 +256,13 @@ impl<K: Sink> RoutedInterfaces<K> {
     /// Prefetches the next page of interface names into the cache, if many lookups are in flight. An error ends the
     /// prefetching permanently, and single lookups continue.
     async fn list_if_busy(&self) {
-        if ASKED_AT_ONCE - self.asked.available_permits() >= LISTED_FROM
-            && let Ok(mut listed) = self.listed.try_lock()
+        if LOOKUPS_MAX - self.lookup_permits.available_permits() >= LISTING_THRESHOLD
+            && let Ok(mut listed) = self.listing_cursor.try_lock()
             && let Some(after) = listed.clone()
         {
             let mut names = self.directory.list(after).await.unwrap_or_default();
             let mut known = self.known();
-            names.iter().for_each(|name| known.note(name));
+            names.iter().for_each(|name| known.add_name(name));
             *listed = names.pop();
         }
     }
@@ -270,25 +276,25 @@ impl<K: Sink> RoutedInterfaces<K> {
 /// Looks up and creates interfaces through the cluster's admin API.
 pub(crate) struct ClusterDirectory {
     admin: Admin,
-    unknown: Unknown,
+    unknown: OnUnknownInterface,
     /// The name prefix of all interfaces that this listener creates. Every interface with this prefix counts toward
     /// `unknown.cap`.
     prefix: String,
-    counted: tokio::sync::Mutex<Option<Counted>>,
+    cached_count: tokio::sync::Mutex<Option<CachedInterfaceCount>>,
 }
 
-struct Counted {
+struct CachedInterfaceCount {
     at: Instant,
     count: usize,
 }
 
 impl ClusterDirectory {
-    pub(crate) fn new(admin: Admin, unknown: Unknown, prefix: String) -> Self {
+    pub(crate) fn new(admin: Admin, unknown: OnUnknownInterface, prefix: String) -> Self {
         Self {
             admin,
             unknown,
             prefix,
-            counted: tokio::sync::Mutex::default(),
+            cached_count: tokio::sync::Mutex::default(),
         }
     }
 
@@ -304,7 +310,11 @@ impl ClusterDirectory {
 
     /// Updates a newly `created` interface if its `template` has changed since the template was read. A concurrent
     /// update of all interfaces under the prefix may have missed the new interface.
-    async fn catch_up(&self, created: Interface, template: &Interface) -> Result<(), CallError> {
+    async fn apply_template_change(
+        &self,
+        created: Interface,
+        template: &Interface,
+    ) -> Result<(), CallError> {
         if let Some(latest) = self.exists(&template.name).await?
             && latest.config_version != template.config_version
         {
@@ -321,32 +331,37 @@ impl ClusterDirectory {
         Ok(())
     }
 
-    async fn create(&self, name: &str, template: &str, cap: usize) -> Result<Found, CallError> {
+    async fn create(
+        &self,
+        name: &str,
+        template: &str,
+        cap: usize,
+    ) -> Result<InterfaceLookup, CallError> {
         // Hold the lock for the whole creation, so that concurrent creations cannot exceed the cap.
-        let mut counted = self.counted.lock().await;
+        let mut counted = self.cached_count.lock().await;
         if self.exists(name).await?.is_some() {
-            return Ok(Found::There);
+            return Ok(InterfaceLookup::Exists);
         }
         let fresh = counted
             .take()
-            .filter(|counted| counted.at.elapsed() < COUNTED_FOR);
+            .filter(|counted| counted.at.elapsed() < COUNT_TTL);
         let mut now = match fresh {
             Some(counted) => counted,
-            None => Counted {
+            None => CachedInterfaceCount {
                 at: Instant::now(),
                 count: self.admin.all_interfaces(&self.prefix).await?.len(),
             },
         };
         if now.count >= cap {
             *counted = Some(now);
-            return Ok(Found::Full { cap });
+            return Ok(InterfaceLookup::Full { cap });
         }
         let Some(found) = self.exists(template).await? else {
             tracing::warn!(
                 template,
                 "the template interface (unknown.template) does not exist; create it"
             );
-            return Ok(Found::NoTemplate);
+            return Ok(InterfaceLookup::NoTemplate);
         };
         let request = CreateInterfaceRequest {
             name: name.to_owned(),
@@ -362,7 +377,7 @@ impl ClusterDirectory {
                     "created an interface for a new sender"
                 );
                 now.count += 1;
-                if let Err(error) = self.catch_up(created, &found).await {
+                if let Err(error) = self.apply_template_change(created, &found).await {
                     tracing::warn!(interface = name, template, %error, "the new interface may lack its template's latest change");
                 }
             }
@@ -371,7 +386,7 @@ impl ClusterDirectory {
             Err(error) => return Err(error),
         }
         *counted = Some(now);
-        Ok(Found::There)
+        Ok(InterfaceLookup::Exists)
     }
 }
 
@@ -384,7 +399,7 @@ fn copy_of(template: &Interface) -> InterfaceConfig {
     }
 }
 
-impl Directory for ClusterDirectory {
+impl InterfaceDirectory for ClusterDirectory {
     fn list(&self, after: String) -> BoxFuture<'_, Result<Vec<String>, CallError>> {
         let request = ListInterfacesRequest {
             prefix: self.prefix.clone(),
@@ -397,14 +412,16 @@ impl Directory for ClusterDirectory {
         })
     }
 
-    fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>> {
+    fn find(&self, name: String) -> BoxFuture<'_, Result<InterfaceLookup, CallError>> {
         Box::pin(async move {
             if self.exists(&name).await?.is_some() {
-                return Ok(Found::There);
+                return Ok(InterfaceLookup::Exists);
             }
             match &self.unknown {
-                Unknown::Refuse => Ok(Found::Missing),
-                Unknown::Create { template, cap } => self.create(&name, template, *cap).await,
+                OnUnknownInterface::Refuse => Ok(InterfaceLookup::Missing),
+                OnUnknownInterface::Create { template, cap } => {
+                    self.create(&name, template, *cap).await
+                }
             }
         })
     }

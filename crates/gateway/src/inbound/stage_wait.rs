@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::LogThrottle;
-use super::stall::{Admission, Stall};
+use super::stall::{StageWaitDecision, StallBreaker};
 use crate::config::ReplyAfter;
 use crate::metrics::Metrics;
 
@@ -32,7 +32,7 @@ pub(crate) const WAITING_CALLS_MAX: usize = 512;
 const FRAME_CALLS_MAX: usize = 32;
 
 /// Waits for the outcomes of messages at a stage. This is the cluster, except in tests.
-pub(crate) trait Outcomes: Send + Sync + 'static {
+pub(crate) trait StageOutcomeSource: Send + Sync + 'static {
     /// Waits up to `limit` for `messages`, given as (id, sequence), to leave `stage`. See [`Cluster::await_stage`].
     fn wait<'a>(
         &'a self,
@@ -43,7 +43,7 @@ pub(crate) trait Outcomes: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<StageOutcome>, CallError>>;
 }
 
-impl Outcomes for Cluster {
+impl StageOutcomeSource for Cluster {
     fn wait<'a>(
         &'a self,
         interface: &'a str,
@@ -56,9 +56,9 @@ impl Outcomes for Cluster {
 }
 
 /// A stored message whose HL7 reply is delayed until a stage has processed it.
-pub(super) struct Awaited<'a> {
+pub(super) struct AwaitedInboundMessage<'a> {
     /// The message's index in its frame.
-    pub(super) at: usize,
+    pub(super) index: usize,
     pub(super) interface: &'a str,
     pub(super) id: Uuid,
     pub(super) sequence: u64,
@@ -67,11 +67,11 @@ pub(super) struct Awaited<'a> {
 /// Delays one listener's replies until the stage named in `reply_after` has processed the messages.
 pub(crate) struct StageWait {
     config: ReplyAfter,
-    outcomes: Box<dyn Outcomes>,
+    outcomes: Box<dyn StageOutcomeSource>,
     /// Limits the concurrent calls of all listeners together to [`WAITING_CALLS_MAX`].
     calls: Arc<Semaphore>,
     metrics: Metrics,
-    stall: Mutex<Stall>,
+    stall: Mutex<StallBreaker>,
     warnings: LogThrottle,
     stop: CancellationToken,
     /// How long waits continue after `stop` is cancelled. This is at most half of the shutdown timeout, to leave time
@@ -85,13 +85,13 @@ impl StageWait {
     /// `stop` is cancelled.
     pub(crate) fn new(
         config: ReplyAfter,
-        outcomes: Box<dyn Outcomes>,
+        outcomes: Box<dyn StageOutcomeSource>,
         calls: Arc<Semaphore>,
         metrics: Metrics,
         (stop, shutdown): (CancellationToken, Duration),
     ) -> Arc<Self> {
         Arc::new(Self {
-            grace: config.limit.min(shutdown / 2),
+            grace: config.timeout.min(shutdown / 2),
             config,
             outcomes,
             calls,
@@ -107,21 +107,21 @@ impl StageWait {
     /// that was finally rejected. Does not wait if the stage has recently timed out.
     pub(super) async fn rejections(
         self: &Arc<Self>,
-        messages: &[Awaited<'_>],
+        messages: &[AwaitedInboundMessage<'_>],
     ) -> Vec<(usize, String)> {
         let Some(last) = messages.last() else {
             return Vec::new();
         };
         let now = Instant::now();
         let admission = self.stall().admit(now);
-        if admission != Admission::Wait {
-            if admission == Admission::Probe {
+        if admission != StageWaitDecision::Wait {
+            if admission == StageWaitDecision::Probe {
                 self.probe(last);
             }
             self.metrics.stage_waits("skipped", messages.len());
             return Vec::new();
         }
-        let mut by_interface: BTreeMap<&str, Vec<&Awaited<'_>>> = BTreeMap::new();
+        let mut by_interface: BTreeMap<&str, Vec<&AwaitedInboundMessage<'_>>> = BTreeMap::new();
         for message in messages {
             by_interface
                 .entry(message.interface)
@@ -131,7 +131,7 @@ impl StageWait {
         let mut calls = Vec::new();
         for of_interface in by_interface.values() {
             for part in of_interface.chunks(AWAITED_MESSAGES_MAX) {
-                calls.push(self.rejections_among(part, now + self.config.limit));
+                calls.push(self.rejections_among(part, now + self.config.timeout));
             }
         }
         stream::iter(calls)
@@ -144,7 +144,7 @@ impl StageWait {
     /// that was finally rejected.
     async fn rejections_among(
         &self,
-        messages: &[&Awaited<'_>],
+        messages: &[&AwaitedInboundMessage<'_>],
         deadline: Instant,
     ) -> Vec<(usize, String)> {
         let interface = messages[0].interface;
@@ -156,7 +156,7 @@ impl StageWait {
         if outcomes
             .iter()
             .any(|outcome| outcome.kind() == Kind::TimedOut)
-            && self.stall().timed_out(Instant::now())
+            && self.stall().record_timeout(Instant::now())
         {
             self.warn(
                 interface,
@@ -167,7 +167,7 @@ impl StageWait {
         for (message, outcome) in messages.iter().zip(outcomes) {
             self.metrics.stage_waits(label_of(outcome.kind()), 1);
             match outcome.kind() {
-                Kind::Rejected => rejections.push((message.at, outcome.reason)),
+                Kind::Rejected => rejections.push((message.index, outcome.reason)),
                 Kind::NotFinal => self.warn(
                     interface,
                     "the interface lacks the stage, or on_reject = \"final\" there",
@@ -219,16 +219,16 @@ impl StageWait {
 
     /// Waits for a message in the background, without delaying its reply, to learn whether the stage responds in time
     /// again.
-    fn probe(self: &Arc<Self>, message: &Awaited<'_>) {
+    fn probe(self: &Arc<Self>, message: &AwaitedInboundMessage<'_>) {
         let wait = Arc::clone(self);
         let interface = message.interface.to_owned();
         let named = [(message.id, message.sequence)];
         tokio::spawn(async move {
-            let call = wait.call(&interface, &named, Instant::now() + wait.config.limit);
+            let call = wait.call(&interface, &named, Instant::now() + wait.config.timeout);
             let outcomes = wait.stop.run_until_cancelled(call).await;
             let kind = outcomes.iter().flatten().next().map(StageOutcome::kind);
             wait.stall()
-                .probed(kind.unwrap_or_default(), Instant::now());
+                .record_probe(kind.unwrap_or_default(), Instant::now());
         });
     }
 
@@ -250,7 +250,7 @@ impl StageWait {
         }
     }
 
-    fn stall(&self) -> MutexGuard<'_, Stall> {
+    fn stall(&self) -> MutexGuard<'_, StallBreaker> {
         self.stall.lock()
     }
 }

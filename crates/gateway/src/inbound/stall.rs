@@ -19,7 +19,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(10);
 
 /// Whether the replies to a frame wait for the stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum StageWaitDecision {
     Wait,
     /// Reply immediately, but wait for one of the frame's messages in the background, and pass the outcome to
     /// [`StallBreaker::record_probe`].
@@ -30,7 +30,7 @@ pub(super) enum Admission {
 
 /// Pauses a listener's waits for a stage after a timeout, and ends the pause early if a probe succeeds.
 #[derive(Default)]
-pub(super) struct Stall {
+pub(super) struct StallBreaker {
     timed_out_at: Option<Instant>,
     /// True if the last timeout came within [`PAUSE`] of the previous timeout.
     is_repeated: bool,
@@ -39,19 +39,19 @@ pub(super) struct Stall {
     is_probing: bool,
 }
 
-impl Stall {
-    pub(super) fn admit(&mut self, now: Instant) -> Admission {
+impl StallBreaker {
+    pub(super) fn admit(&mut self, now: Instant) -> StageWaitDecision {
         if !self.is_paused(now) {
-            Admission::Wait
+            StageWaitDecision::Wait
         } else if std::mem::replace(&mut self.is_probing, true) {
-            Admission::Skip
+            StageWaitDecision::Skip
         } else {
-            Admission::Probe
+            StageWaitDecision::Probe
         }
     }
 
     /// Records a timeout. Returns true if the timeout begins a pause, and false if it extends one.
-    pub(super) fn timed_out(&mut self, now: Instant) -> bool {
+    pub(super) fn record_timeout(&mut self, now: Instant) -> bool {
         let begins_pause = !self.is_paused(now);
         self.is_repeated = self.is_recent(now);
         self.timed_out_at = Some(now);
@@ -59,11 +59,11 @@ impl Stall {
         begins_pause
     }
 
-    pub(super) fn probed(&mut self, outcome: Kind, now: Instant) {
+    pub(super) fn record_probe(&mut self, outcome: Kind, now: Instant) {
         self.is_probing = false;
         match outcome {
             Kind::TimedOut => {
-                self.timed_out(now);
+                self.record_timeout(now);
             }
             Kind::Done | Kind::Rejected => self.has_recovered = !self.is_repeated,
             _ => {}

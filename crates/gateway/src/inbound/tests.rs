@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use ordo_client::{Reason, SendError};
-use ordo_hl7::ack::{AckCode, ReceivedAck, Verdict};
+use ordo_hl7::ack::{AckCode, AckVerdict, ReceivedAck};
 use ordo_hl7::msh::Msh;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use tokio::net::TcpStream;
 
-use super::intake::{Answer, Stored};
+use super::intake::{IngestConfirmation, IngestResult};
 use super::*;
 use crate::mllp::MllpCodec;
 use crate::seams::{Sockets, SystemSockets};
@@ -46,19 +46,19 @@ struct Request {
     /// The digest that identifies it, if it is not the payload's own.
     digest: Option<[u8; 16]>,
     key: Bytes,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<IngestResult>,
 }
 
 impl Request {
     fn accept(self, sequence: u64) {
-        self.answer(Ok(Stored {
+        self.answer(Ok(IngestConfirmation {
             sequence,
             duplicate: false,
-            ..Stored::default()
+            ..IngestConfirmation::default()
         }));
     }
 
-    fn answer(self, answer: Answer) {
+    fn answer(self, answer: IngestResult) {
         self.answer
             .send(answer)
             .expect("the message is followed to its answer");
@@ -71,8 +71,8 @@ struct TestSink {
     capacity: Arc<Semaphore>,
 }
 
-impl Sink for TestSink {
-    type Receipt = Pin<Box<dyn Future<Output = Answer> + Send>>;
+impl IngestSink for TestSink {
+    type Receipt = Pin<Box<dyn Future<Output = IngestResult> + Send>>;
 
     async fn enqueue(&self, message: ordo_client::Message) -> Result<Self::Receipt, SendError> {
         self.capacity
@@ -97,7 +97,7 @@ impl Sink for TestSink {
 
 /// A listening address and the cluster behind it.
 struct Bench {
-    inbound: Arc<Inbound<TestSink>>,
+    inbound: Arc<InboundListener<TestSink>>,
     requests: mpsc::UnboundedReceiver<Request>,
     capacity: Arc<Semaphore>,
 }
@@ -116,11 +116,11 @@ impl Bench {
         };
         let tasks = TaskTracker::new();
         let abort = CancellationToken::new();
-        let inbound = Inbound {
+        let inbound = InboundListener {
             tls: None,
-            denials: Denials::default(),
+            denials: DenialTracker::default(),
             interface: "RAD".to_owned(),
-            router: InterfaceRouter::One(Arc::new(Target {
+            router: InterfaceRouter::One(Arc::new(IngestTarget {
                 interface: "RAD".to_owned(),
                 intake: Intake::new(sink, tasks.clone(), abort.clone()),
             })),
@@ -130,16 +130,16 @@ impl Bench {
             messages,
             numbers: None,
             stage_wait: None,
-            refusals: Refusals::in_memory(),
+            refusals: RefusalList::in_memory(),
             reply_ids: Arc::new(ReplyIds::new()),
             warnings: LogThrottle::default(),
             stop: CancellationToken::new(),
             abort,
             tasks,
             refused_frames: Default::default(),
-            troubles: Arc::default(),
+            sender_problems: Arc::default(),
             partners: Arc::default(),
-            late: None,
+            late_replies: None,
             admin: None,
         };
         Self {
@@ -176,7 +176,7 @@ impl Bench {
         let inbound = Arc::clone(&self.inbound);
         let slot = inbound.limiter.acquire().expect("a place");
         self.inbound.tasks.spawn(async move {
-            let connection = Connection::new(slot.watch(theirs), inbound.limits.payload_bytes)
+            let connection = MllpConnection::new(slot.watch(theirs), inbound.limits.payload_bytes)
                 .with_frame_end(inbound.limits.frame_end);
             inbound.serve(connection, PEER, &slot).await;
         });
@@ -240,7 +240,7 @@ fn framed(payload: &[u8]) -> Vec<u8> {
 }
 
 /// A refusal as the client library gives it.
-fn refused(reason: Reason, text: &str) -> Answer {
+fn refused(reason: Reason, text: &str) -> IngestResult {
     let details = ErrorDetails::with_error_info(reason.as_str_name(), "ordo", []);
     let status = tonic::Status::with_error_details(Code::FailedPrecondition, text, details);
     let refusal = ordo_client::Refusal::from(status);

@@ -7,18 +7,20 @@
 use std::net::SocketAddr;
 
 use ordo_client::Refusal;
-use ordo_hl7::ack::Verdict;
+use ordo_hl7::ack::AckVerdict;
 use ordo_server::tls::TlsPort;
-use ordo_tls::{Cause, Certificate, Io, Session, with_presented_certificate};
+use ordo_tls::{
+    AcceptedSecurity, Certificate, HandshakeFailureCause, Io, with_presented_certificate,
+};
 use ordo_wire::request::quoted;
 
 use super::answer::asks_reply;
-use super::verdicts::{HandedOver, StageVerdict};
-use super::{Inbound, Sink};
+use super::verdicts::{InboundMessageResult, StageVerdict};
+use super::{InboundListener, IngestSink};
 use crate::config::ListenerReplies;
-use crate::report::{PartnerCertificates, Subject};
+use crate::report::{PartnerCertificates, WarningSubject};
 
-impl<K: Sink> Inbound<K> {
+impl<K: IngestSink> InboundListener<K> {
     /// Performs the TLS handshake. On failure, records the refused connection for the gateway's report and returns
     /// `None`.
     pub(super) async fn handshake(
@@ -26,12 +28,17 @@ impl<K: Sink> Inbound<K> {
         port: &TlsPort,
         stream: Box<dyn Io>,
         peer: SocketAddr,
-    ) -> Option<(Box<dyn Io>, Session)> {
+    ) -> Option<(Box<dyn Io>, AcceptedSecurity)> {
         let (accepted, presented) =
             with_presented_certificate(port.accept(stream, Some(peer))).await;
         // Do not report the failures that health checks cause.
         if let Err(error) = &accepted
-            && !matches!(error.cause, Cause::Probe | Cause::Closed | Cause::Timeout)
+            && !matches!(
+                error.cause,
+                HandshakeFailureCause::Probe
+                    | HandshakeFailureCause::Closed
+                    | HandshakeFailureCause::Timeout
+            )
         {
             self.report_refused_connection(peer, presented.as_ref(), &error.to_string());
         }
@@ -51,20 +58,20 @@ impl<K: Sink> Inbound<K> {
             peer.ip(),
             self.interface
         );
-        self.troubles
-            .refused(self.connecting(peer, certificate), text);
+        self.sender_problems
+            .refused(self.connection_subject(peer, certificate), text);
     }
 
-    pub(super) fn report_connection(&self, peer: SocketAddr, session: &Session) {
+    pub(super) fn report_connection(&self, peer: SocketAddr, session: &AcceptedSecurity) {
         let certificate = session.certificate.as_deref();
-        self.troubles.passed(|| {
+        self.sender_problems.passed(|| {
             [
-                self.connecting(peer, None),
-                self.connecting(peer, certificate),
+                self.connection_subject(peer, None),
+                self.connection_subject(peer, certificate),
             ]
         });
         if let Some(certificate) = &session.certificate {
-            self.partners.sender(&self.interface, certificate);
+            self.partners.record_sender(&self.interface, certificate);
         }
     }
 
@@ -74,29 +81,30 @@ impl<K: Sink> Inbound<K> {
         &self,
         payload: &[u8],
         peer: SocketAddr,
-        verdict: Verdict,
+        verdict: AckVerdict,
         reason: &str,
     ) {
-        let (sender, who) = self.sending(payload, peer);
+        let (sender, who) = self.identify_sender(payload, peer);
         let text = format!("the last refusal of {who}: {reason}");
         let is_told = self.messages.replies == ListenerReplies::Always
-            || (self.addressed(payload)).map_or(true, |message| asks_reply(&message, verdict));
+            || (self.parse_for_reply(payload))
+                .map_or(true, |message| asks_reply(&message, verdict));
         if is_told {
-            self.troubles.refused(sender, text);
+            self.sender_problems.refused(sender, text);
         } else {
-            self.troubles.refused_silently(sender, text);
+            self.sender_problems.refused_silently(sender, text);
         }
     }
 
     /// Records for the gateway's report that a sender's reply is delayed because the cluster refuses the gateway's
     /// credentials or role.
     pub(super) fn report_denial(&self, payload: &[u8], peer: SocketAddr, denial: &Refusal) {
-        let (sender, who) = self.sending(payload, peer);
+        let (sender, who) = self.identify_sender(payload, peer);
         let text = format!(
             "{who} waits, because the cluster denies the gateway: {}",
             denial.text
         );
-        self.troubles.refused(sender, text);
+        self.sender_problems.refused(sender, text);
     }
 
     /// Records a stored message for the gateway's report, before any wait for a stage. The message counts as getting
@@ -106,39 +114,46 @@ impl<K: Sink> Inbound<K> {
         &self,
         payload: &[u8],
         peer: SocketAddr,
-        message: &HandedOver,
+        message: &InboundMessageResult,
         is_answered: bool,
     ) {
         match message.stored_as {
             Some((id, sequence)) if message.is_duplicate && !is_answered => {
-                let (sender, who) = self.sending(payload, peer);
+                let (sender, who) = self.identify_sender(payload, peer);
                 let text = format!("{who} repeats sequence {sequence}, which requests no reply");
-                self.troubles
-                    .repeated(sender, Subject::of(&[id.as_bytes()]), text);
+                self.sender_problems
+                    .repeated(sender, WarningSubject::of(&[id.as_bytes()]), text);
             }
             Some((_, sequence)) if matches!(message.verdict, StageVerdict::Rejected(_)) => {
-                let (sender, who) = self.sending(payload, peer);
+                let (sender, who) = self.identify_sender(payload, peer);
                 let text = format!("{who} repeats sequence {sequence}, which a stage has rejected");
-                self.troubles.refused(sender, text);
+                self.sender_problems.refused(sender, text);
             }
-            _ => self
-                .troubles
-                .passed(|| [self.sending(payload, peer).0, self.sending(&[], peer).0]),
+            _ => self.sender_problems.passed(|| {
+                [
+                    self.identify_sender(payload, peer).0,
+                    self.identify_sender(&[], peer).0,
+                ]
+            }),
         }
     }
 
-    fn connecting(&self, peer: SocketAddr, certificate: Option<&Certificate>) -> Subject {
+    fn connection_subject(
+        &self,
+        peer: SocketAddr,
+        certificate: Option<&Certificate>,
+    ) -> WarningSubject {
         let address = peer.ip().to_canonical().to_string();
         let name = certificate.map_or(address.as_str(), PartnerCertificates::name_of);
-        Subject::of(&[b"connection", self.interface.as_bytes(), name.as_bytes()])
+        WarningSubject::of(&[b"connection", self.interface.as_bytes(), name.as_bytes()])
     }
 
     /// Identifies the sender of a message. Returns the sender's hash and a human-readable description that contains no
     /// message content.
-    fn sending(&self, payload: &[u8], peer: SocketAddr) -> (Subject, String) {
+    fn identify_sender(&self, payload: &[u8], peer: SocketAddr) -> (WarningSubject, String) {
         let address = peer.ip().to_canonical().to_string();
-        let Ok(message) = self.addressed(payload) else {
-            let subject = Subject::of(&[self.interface.as_bytes(), address.as_bytes()]);
+        let Ok(message) = self.parse_for_reply(payload) else {
+            let subject = WarningSubject::of(&[self.interface.as_bytes(), address.as_bytes()]);
             return (
                 subject,
                 format!("the sender at {address} on listener {}", self.interface),
@@ -146,7 +161,7 @@ impl<K: Sink> Inbound<K> {
         };
         let msh = message.msh();
         let interface = self.router.name_of(&msh);
-        let subject = Subject::of(&[interface.as_bytes(), msh.field(3), msh.field(4)]);
+        let subject = WarningSubject::of(&[interface.as_bytes(), msh.field(3), msh.field(4)]);
         let place = match interface.as_str() {
             "" => format!("listener {}", self.interface),
             name => format!("interface {name}"),

@@ -5,12 +5,12 @@
 //! message content.
 
 use bytes::Bytes;
-use ordo_hl7::ack::{ErrorCondition, Outcome, Refusal, Verdict};
+use ordo_hl7::ack::{AckOutcome, AckRefusal, AckVerdict, ErrorCondition};
 use uuid::Uuid;
 
 use super::answer::asks_reply;
-use super::stage_wait::Awaited;
-use super::{Inbound, Sink};
+use super::stage_wait::AwaitedInboundMessage;
+use super::{InboundListener, IngestSink};
 use crate::config::ListenerReplies;
 
 /// Whether a stage has finally rejected a stored message, as far as the gateway knows.
@@ -26,9 +26,9 @@ pub(super) enum StageVerdict {
 }
 
 /// The result of handling one inbound message, which was either stored or refused. The HL7 reply is built from this.
-pub(super) struct HandedOver {
+pub(super) struct InboundMessageResult {
     /// The outcome of ingest, before any rejection by a stage is applied.
-    pub(super) outcome: Outcome,
+    pub(super) outcome: AckOutcome,
     /// The message's interface. `None` if the message could not be parsed or routed.
     pub(super) interface: Option<String>,
     /// The message's id and sequence. `None` if the message was not stored.
@@ -39,8 +39,8 @@ pub(super) struct HandedOver {
     pub(super) expected: Option<i64>,
 }
 
-impl HandedOver {
-    pub(super) fn new(outcome: Outcome, interface: Option<&str>) -> Self {
+impl InboundMessageResult {
+    pub(super) fn new(outcome: AckOutcome, interface: Option<&str>) -> Self {
         Self {
             outcome,
             interface: interface.map(str::to_owned),
@@ -52,10 +52,14 @@ impl HandedOver {
     }
 }
 
-impl<K: Sink> Inbound<K> {
+impl<K: IngestSink> InboundListener<K> {
     /// If the listener has `reply_after`, waits until the frame's messages have left the stage, and sets the `verdict`
     /// of the rejected ones. Only stored messages that get a reply are waited for.
-    pub(super) async fn await_verdicts(&self, payloads: &[Bytes], messages: &mut [HandedOver]) {
+    pub(super) async fn await_verdicts(
+        &self,
+        payloads: &[Bytes],
+        messages: &mut [InboundMessageResult],
+    ) {
         let Some(stage_wait) = &self.stage_wait else {
             return;
         };
@@ -64,13 +68,13 @@ impl<K: Sink> Inbound<K> {
             if let Some((id, sequence)) = message.stored_as
                 && let Some(interface) = &message.interface
                 && message.verdict == StageVerdict::NotRejected
-                && let Ok(read) = self.addressed(&payloads[at])
+                && let Ok(read) = self.parse_for_reply(&payloads[at])
                 && (self.messages.replies == ListenerReplies::Always
-                    || asks_reply(&read, Verdict::Reject)
-                    || asks_reply(&read, Verdict::Accept))
+                    || asks_reply(&read, AckVerdict::Reject)
+                    || asks_reply(&read, AckVerdict::Accept))
             {
-                awaited.push(Awaited {
-                    at,
+                awaited.push(AwaitedInboundMessage {
+                    index: at,
                     interface,
                     id,
                     sequence,
@@ -84,7 +88,7 @@ impl<K: Sink> Inbound<K> {
 
     /// Returns the refusal that replaces a stored message's acceptance because of a stage's verdict, and counts the
     /// refusal in the metrics. Returns `None` if the acceptance stands.
-    pub(super) fn refusal_by_stage(&self, message: &HandedOver) -> Option<Outcome> {
+    pub(super) fn refusal_by_stage(&self, message: &InboundMessageResult) -> Option<AckOutcome> {
         let interface = message.interface.as_deref()?;
         match &message.verdict {
             StageVerdict::NotRejected => None,
@@ -94,12 +98,15 @@ impl<K: Sink> Inbound<K> {
                     "" => "rejected".to_owned(),
                     reason => format!("rejected: {reason}"),
                 };
-                Some(Outcome::Rejected(Refusal::new(ErrorCondition::Other, text)))
+                Some(AckOutcome::Rejected(AckRefusal::new(
+                    ErrorCondition::Other,
+                    text,
+                )))
             }
             StageVerdict::Unreadable => {
                 self.metrics.refused(interface, "ORIGINAL_UNREADABLE");
                 let text = "the message is a duplicate, and it is not known whether its original was rejected; send it again";
-                Some(Outcome::Failed(Refusal::new(
+                Some(AckOutcome::Failed(AckRefusal::new(
                     ErrorCondition::Internal,
                     text,
                 )))

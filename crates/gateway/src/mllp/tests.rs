@@ -27,7 +27,7 @@ fn decode_pieces<'a>(
         buffer.extend_from_slice(piece);
         while let Some(next) = codec.decode(&mut buffer).map_err(frame_error).transpose() {
             found.push(next);
-            if codec.is_lost() {
+            if codec.is_out_of_sync() {
                 return (found, buffered_max);
             }
         }
@@ -39,7 +39,7 @@ fn decode_pieces<'a>(
         .transpose()
     {
         found.push(next);
-        if codec.is_lost() {
+        if codec.is_out_of_sync() {
             break;
         }
     }
@@ -146,7 +146,7 @@ fn silence_ends_text_that_no_frame_follows() {
         error.to_string(),
         "expected the start of an MLLP frame (0x0b) but found 0x4d at byte 0: text before a frame"
     );
-    assert!(codec.is_lost() && buffer.is_empty());
+    assert!(codec.is_out_of_sync() && buffer.is_empty());
     assert_eq!(codec.take_rejected().unwrap(), "MSH|1\r");
 }
 
@@ -285,7 +285,7 @@ fn padding_is_bounded() {
     let mut codec = MllpCodec::new(LIMIT);
     let bytes = [b"\x0bone\x1c", &[b' '; PADDING_BYTES_MAX + 1][..], b"\r"].concat();
     decode_pieces(&mut codec, [&bytes[..]]);
-    assert!(codec.is_lost());
+    assert!(codec.is_out_of_sync());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 #[derive(Default)]
-pub(crate) struct Address {
+pub(crate) struct AddressState {
     pub(super) habits: watch::Sender<ReceiverHabits>,
     first_error_at: OnceLock<Instant>,
     /// When the gateway began to write the newest message that the receiver has accepted, in microseconds after
@@ -26,7 +26,7 @@ pub(crate) struct Address {
     pub(super) is_application_failing: AtomicBool,
 }
 
-impl Address {
+impl AddressState {
     fn micros(&self, time: Instant) -> u64 {
         let origin = self.first_error_at.get().unwrap_or(&time);
         (time - *origin).as_micros() as u64

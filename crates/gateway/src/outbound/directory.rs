@@ -11,7 +11,7 @@ use ordo_client::{Admin, CallError, PrefixEvent, PrefixSubscription, SubscribeTo
 use ordo_wire::awaited::{learned_habits, merged_habits, receiver_hash};
 use tokio::time::sleep;
 
-use super::Shared;
+use super::SendContext;
 use crate::config::{OutboundConfig, SendConfig};
 
 /// The first feature level that supports subscriptions to a prefix.
@@ -20,28 +20,35 @@ const PREFIX_LEVEL: u32 = FeatureLevel::PREFIX_SUBSCRIPTIONS.0;
 /// `affinity_ms` if that is longer: a minute by default.
 const IDLE_MIN: Duration = Duration::from_secs(15);
 /// Pause before subscribing to a prefix again after the cluster has refused the subscription.
-const ASKED_EVERY: Duration = Duration::from_secs(10);
+const PREFIX_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent calls that resume suspended interfaces when the receiver is available again.
-const RESUMED_AT_ONCE: usize = 16;
+const RESUME_CONCURRENCY: usize = 16;
 
 /// The interfaces that a `[[send]]` subscribes to by name.
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct InterfaceListing {
     pub(crate) names: BTreeSet<String>,
     /// The receiver's learned reply behavior, merged from the destinations of all listed interfaces.
     pub(super) habits: ReceiverHabits,
 }
 
 /// An event that tells a `[[send]]` which interfaces to deliver.
-pub(crate) enum Found {
+pub(crate) enum DiscoveryEvent {
     /// Interfaces to subscribe to by name.
-    Listed(Listing),
+    Listed(InterfaceListing),
     Prefix(PrefixEvent),
 }
 
 /// Builds the options for subscribing to `name`, which is one interface of a `[[send]]` or its prefix.
-pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> SubscribeTo {
-    let of_webhook = to.webhook.as_ref().map(|webhook| webhook.url.receiver());
+pub(crate) fn subscription_options(
+    to: &SendConfig,
+    limits: &OutboundConfig,
+    name: &str,
+) -> SubscribeTo {
+    let of_webhook = to
+        .webhook
+        .as_ref()
+        .map(|webhook| webhook.url.receiver_name());
     let options = SubscribeTo::interface(name)
         .destination(&to.destination)
         .receiver(of_webhook.unwrap_or_else(|| to.address.clone()))
@@ -56,14 +63,17 @@ pub(crate) fn options(to: &SendConfig, limits: &OutboundConfig, name: &str) -> S
 ///
 /// A single interface is yielded once. For a prefix, the stream yields the events of a prefix subscription. Whenever
 /// that subscription is refused, as below feature level 8, the stream yields a list of the matching interfaces instead.
-pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStream<'a, Found> {
+pub(crate) fn discover_interfaces<'a>(
+    to: &'a SendConfig,
+    shared: &'a SendContext,
+) -> BoxStream<'a, DiscoveryEvent> {
     let Some(prefix) = to.prefix() else {
-        let mut only = Listing::default();
+        let mut only = InterfaceListing::default();
         only.names.insert(to.interface.clone());
-        let found = stream::iter([Found::Listed(only)]);
+        let found = stream::iter([DiscoveryEvent::Listed(only)]);
         return found.chain(stream::pending()).boxed();
     };
-    let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(ASKED_EVERY));
+    let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(PREFIX_RETRY_PAUSE));
     let events = rounds.then(move |pause| async move {
         sleep(pause).await;
         // The level is checked first, because an older leader would count the subscription as a denied request.
@@ -75,7 +85,7 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
             let event = subscription.next().await?;
             Some((event.map_err(|error| error.to_string()), subscription))
         };
-        let options = options(to, &shared.limits, prefix);
+        let options = subscription_options(to, &shared.limits, prefix);
         stream::unfold(shared.consumer.subscribe_prefix(options), next).boxed()
     });
     let mut logged = String::new();
@@ -94,24 +104,24 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
     };
     let find = move |event| async move {
         if let Ok(event) = event {
-            return Found::Prefix(event);
+            return DiscoveryEvent::Prefix(event);
         }
-        match destinations(&shared.admin, prefix, to).await {
+        match list_destinations(&shared.admin, prefix, to).await {
             Ok(states) => {
-                let mut listing = Listing::default();
+                let mut listing = InterfaceListing::default();
                 for (name, state) in states {
                     let stored = state.habits.unwrap_or_default();
                     let habits = learned_habits(stored, receiver_hash(&to.address));
                     listing.habits = merged_habits(listing.habits, habits);
                     listing.names.insert(name);
                 }
-                Found::Listed(listing)
+                DiscoveryEvent::Listed(listing)
             }
             Err(error) => {
                 // Only a denial is recorded here. The gateway's health check reports a missing leader.
-                shared.denials.record(error.refusal(), ASKED_EVERY);
+                shared.denials.record(error.refusal(), PREFIX_RETRY_PAUSE);
                 tracing::debug!(interfaces = to.interface, %error, "could not list the interfaces");
-                Found::Prefix(PrefixEvent::StandingBy(String::new()))
+                DiscoveryEvent::Prefix(PrefixEvent::StandingBy(String::new()))
             }
         }
     };
@@ -120,7 +130,7 @@ pub(crate) fn interfaces<'a>(to: &'a SendConfig, shared: &'a Shared) -> BoxStrea
 
 /// Lists the interfaces under `prefix` that have the destination of `to`, as pairs of interface name and destination
 /// state.
-async fn destinations(
+async fn list_destinations(
     admin: &Admin,
     prefix: &str,
     to: &SendConfig,
@@ -156,8 +166,8 @@ pub(super) async fn resume_suspended(admin: &Admin, to: &SendConfig) -> Result<(
             Err(error) => Err(error),
         }
     };
-    let states = stream::iter(destinations(admin, prefix, to).await?).map(Ok);
+    let states = stream::iter(list_destinations(admin, prefix, to).await?).map(Ok);
     states
-        .try_for_each_concurrent(RESUMED_AT_ONCE, resume)
+        .try_for_each_concurrent(RESUME_CONCURRENCY, resume)
         .await
 }

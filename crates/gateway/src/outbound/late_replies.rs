@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot};
 use tokio::time::sleep;
 
 pub(crate) use self::reporter::Reporter;
-use super::reply::Reply;
+use super::reply::MllpReply;
 use crate::backoff::Backoff;
 use crate::config::SendConfig;
 use crate::metrics::Metrics;
@@ -32,54 +32,54 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The special `replier_hash` that marks a message which an operator skipped or canceled after it had been written.
-pub(super) const WITHDRAWN: u32 = u32::MAX;
+pub(super) const WITHDRAWN_REPLIER: u32 = u32::MAX;
 
 /// A reply that has to be matched to its message through the cluster, with the evidence for that match.
 #[derive(Debug)]
 pub(super) struct LateReply {
-    pub(super) reply: Reply,
+    pub(super) reply: MllpReply,
     /// The outbound connection on which the reply arrived; `None` if it arrived at a listener.
-    pub(super) origin: Option<Origin>,
-    pub(super) hint: Option<Hint>,
+    pub(super) source: Option<ReplySource>,
+    pub(super) hint: Option<MatchHint>,
     /// True if the listener received the reply as a duplicate, so that an earlier copy may have been matched already.
     pub(super) is_resent: bool,
     /// The sender hash of a message in flight to which the reply may also refer.
-    pub(super) rival: Option<u32>,
+    pub(super) rival_sender: Option<u32>,
     /// The first candidate messages found, if they appeared in the cluster only long after the reply arrived.
     /// Candidates that appear even later are ignored.
-    pub(super) latecomers: Option<Vec<AwaitingMessage>>,
+    pub(super) late_candidates: Option<Vec<AwaitingMessage>>,
 }
 
 impl LateReply {
-    pub(super) fn new(reply: Reply) -> Self {
+    pub(super) fn new(reply: MllpReply) -> Self {
         Self {
             reply,
-            origin: None,
+            source: None,
             hint: None,
             is_resent: false,
-            rival: None,
-            latecomers: None,
+            rival_sender: None,
+            late_candidates: None,
         }
     }
 }
 
 /// Where a late reply arrived: the `[[send]]` of the connection, and the interface that used the connection last.
 #[derive(Debug)]
-pub(super) struct Origin {
+pub(super) struct ReplySource {
     pub(super) to: Arc<SendConfig>,
     pub(super) interface: Arc<str>,
 }
 
 /// The message to which a late reply probably refers, judging by the recent messages on the reply's connection.
 #[derive(Debug)]
-pub(super) struct Hint {
+pub(super) struct MatchHint {
     /// The message in the form in which the cluster lists it, once the gateway's acknowledgment is committed.
     pub(super) message: AwaitingMessage,
     /// The hash of the message's sender, if the receiver's first reply to the message was addressed to that sender.
     pub(super) addressee: Option<u32>,
-    pub(super) evidence: Evidence,
+    pub(super) evidence: MatchEvidence,
     /// False if the reply would add nothing to the message's history, for example because it repeats an earlier reply.
-    pub(super) is_news: bool,
+    pub(super) adds_to_history: bool,
     pub(super) was_committed: bool,
     /// True if an operator skipped or canceled the message before its reply arrived.
     pub(super) is_withdrawn: bool,
@@ -87,7 +87,7 @@ pub(super) struct Hint {
 
 /// The strength of the evidence that a late reply refers to a particular recent message on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum MatchEvidence {
     /// The reply names no message, and the connection has carried only one.
     Certain,
     /// No other recent message on the connection has the same control id, and replies are not expected on the wrong
@@ -96,10 +96,10 @@ pub(super) enum Evidence {
     /// The reply may also refer to a message of another connection or sender.
     Likely,
     /// Another recent message on the connection has the same sender and control id.
-    Twinned,
+    Ambiguous,
 }
 
-struct Queued {
+struct QueuedReply {
     late: LateReply,
     lookups: u32,
     /// Set if a listener is waiting for this reply to be processed. Dropping the channel ends the wait.
@@ -110,21 +110,21 @@ struct Queued {
 /// The handle through which late replies are queued. The [`Reporter`] ends once all clones are dropped.
 #[derive(Clone)]
 pub(crate) struct LateReplies {
-    queue: mpsc::UnboundedSender<Queued>,
+    queue: mpsc::UnboundedSender<QueuedReply>,
     bytes: Arc<Semaphore>,
-    pub(super) at_listeners: broadcast::Sender<Reply>,
-    tables: Arc<[Arc<SendConfig>]>,
+    pub(super) at_listeners: broadcast::Sender<MllpReply>,
+    send_configs: Arc<[Arc<SendConfig>]>,
     metrics: Metrics,
 }
 
 impl LateReplies {
     pub(super) fn add(&self, late: LateReply, listener: Option<oneshot::Sender<()>>) {
-        let Reply { ack, body, .. } = &late.reply;
+        let MllpReply { ack, body, .. } = &late.reply;
         let is_rejection = ack.is_rejection();
-        let needed = size_of::<Queued>() + ack.text.len() + ack.control_id.len() + body.len();
+        let needed = size_of::<QueuedReply>() + ack.text.len() + ack.control_id.len() + body.len();
         if let Ok(bytes) = Arc::clone(&self.bytes).try_acquire_many_owned(needed as u32)
             && (is_rejection || self.bytes.available_permits() >= QUEUED_BYTES_MAX / 2)
-            && let Ok(()) = self.queue.send(Queued {
+            && let Ok(()) = self.queue.send(QueuedReply {
                 late,
                 lookups: 0,
                 listener,
@@ -147,7 +147,7 @@ impl LateReplies {
     /// Returns once the cluster has recorded the match, or the first lookups have found none. The listener acknowledges
     /// the reply only then, so the receiver sends it again if this gateway fails in between.
     pub(crate) async fn offer(&self, payload: &[u8], charset: Option<Charset>, is_resent: bool) {
-        let reply = match Reply::read(payload, charset) {
+        let reply = match MllpReply::read(payload, charset) {
             Ok(reply) if reply.is_of_application() => reply,
             _ => return,
         };
@@ -162,9 +162,18 @@ impl LateReplies {
     }
 
     /// Returns the sender hashes of the delivered messages that still await a reply from `address` and match `query`.
-    pub(super) async fn rivals(&self, admin: &Admin, address: &str, query: ReplyQuery) -> Vec<u32> {
-        let found = persistently(|| admin.find_awaited_replies(vec![query])).await;
-        let tables = || self.tables.iter().filter(|table| table.address == address);
+    pub(super) async fn find_rival_senders(
+        &self,
+        admin: &Admin,
+        address: &str,
+        query: ReplyQuery,
+    ) -> Vec<u32> {
+        let found = retry_transient(|| admin.find_awaited_replies(vec![query])).await;
+        let tables = || {
+            self.send_configs
+                .iter()
+                .filter(|table| table.address == address)
+        };
         let messages = found.iter().flatten().flat_map(|found| &found.messages);
         messages
             .filter(|message| tables().any(|table| matching::covers(table, message)))
@@ -175,7 +184,7 @@ impl LateReplies {
 
 /// Retries a call with backoff until it succeeds or is refused permanently. A quarantine counts as permanent, and a
 /// refusal of the credentials as transient.
-pub(super) async fn persistently<T, F: Future<Output = Result<T, CallError>>>(
+pub(super) async fn retry_transient<T, F: Future<Output = Result<T, CallError>>>(
     call: impl Fn() -> F,
 ) -> Result<T, CallError> {
     let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);

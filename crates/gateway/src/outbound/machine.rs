@@ -40,11 +40,11 @@ use slab::Slab;
 use tokio::time::Instant;
 
 use self::pool_limit::PoolLimit;
-use self::receiver::Receiver;
-use self::rows::Rows;
-use self::tables::{Connection, Interface, Rank};
-use super::Address;
-use super::header::Header;
+use self::receiver::ReceiverProfile;
+use self::rows::RowIndex;
+use self::tables::{ConnectionRank, ConnectionRow, InterfaceDelivery};
+use super::AddressState;
+use super::header::OutgoingHeader;
 use super::late_replies::LateReply;
 use crate::config::{ConnectionUse, Connections, OutboundConfig, SendConfig};
 use crate::metrics::Metrics;
@@ -59,17 +59,17 @@ pub(super) type ConnectionId = u64;
 
 /// A message to deliver, with the cluster's counters for the delivery. The driver keeps the payload.
 #[derive(Clone, Debug)]
-pub(super) struct Job {
+pub(super) struct DeliveryJob {
     pub(super) position: Position,
     pub(super) epoch: u64,
     pub(super) edits: u32,
     pub(super) attempts: u32,
     pub(super) repeats: u32,
     pub(super) has_breaker: bool,
-    pub(super) header: Header,
+    pub(super) header: OutgoingHeader,
 }
 
-impl Job {
+impl DeliveryJob {
     fn is_same(&self, other: &Self) -> bool {
         (self.position, self.edits) == (other.position, other.edits)
     }
@@ -77,7 +77,7 @@ impl Job {
 
 /// An action that the state machine asks its driver to carry out.
 #[derive(Debug)]
-pub(super) enum Output {
+pub(super) enum SendAction {
     Dial(ConnectionId, InterfaceId),
     /// Write the interface's current message to the connection, if the grant and any hold still allow that.
     Write(ConnectionId, InterfaceId),
@@ -106,13 +106,13 @@ pub(super) enum Output {
 
 /// Identifies a row in either of the machine's two tables.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Row {
+enum RowId {
     Interface(InterfaceId),
     Connection(ConnectionId),
 }
 
 /// The delivery state of one `[[send]]`: its interfaces, its connections, and what is known about the receiver.
-pub(super) struct Machine {
+pub(super) struct SendMachine {
     to: Arc<SendConfig>,
     limits: OutboundConfig,
     /// Maximum number of concurrent connections.
@@ -120,46 +120,46 @@ pub(super) struct Machine {
     metrics: Metrics,
     pub(super) now: Instant,
     /// The table of interfaces. Rows are boxed, so that a vacant slot takes only the size of a pointer.
-    interfaces: Slab<Box<Interface>>,
-    rows: Rows,
-    connections: BTreeMap<ConnectionId, Connection>,
-    receiver: Receiver,
-    address: Arc<Address>,
+    interfaces: Slab<Box<InterfaceDelivery>>,
+    rows: RowIndex,
+    connections: BTreeMap<ConnectionId, ConnectionRow>,
+    receiver: ReceiverProfile,
+    address: Arc<AddressState>,
     /// The interfaces that wait for any connection.
     queue: VecDeque<InterfaceId>,
     /// The connections that can take a message, ordered by rank and then by the time at which they became free.
-    free: BTreeSet<(Rank, Instant, ConnectionId)>,
+    free: BTreeSet<(ConnectionRank, Instant, ConnectionId)>,
     /// The open connections whose rank is `Working` or `Untried`, that is, on which no message has gone unanswered for
     /// too long.
     healthy: BTreeSet<ConnectionId>,
     dialing: BTreeSet<ConnectionId>,
     /// The half-closed connections that are kept only to read the reply to a skipped or canceled message. They do not
     /// count toward `capacity`.
-    parted: BTreeSet<ConnectionId>,
+    lingering: BTreeSet<ConnectionId>,
     /// A temporary limit below `capacity`, which is set when a new connection fails.
-    limit: Option<PoolLimit>,
+    pool_limit: Option<PoolLimit>,
     /// The start of the current period in which at least one interface has been waiting for a connection at all times.
     queued_since: Option<Instant>,
     /// The interfaces whose grants this gateway holds, or held before the current reconnect to the leader.
-    ours: BTreeSet<InterfaceId>,
+    owned_interfaces: BTreeSet<InterfaceId>,
     owns_prefix: bool,
     /// The last serial number that was given to a flight, a connection or a lookup. All three share this counter.
-    numbered: u64,
+    last_number: u64,
     is_stopping: bool,
-    marked: VecDeque<Row>,
+    marked: VecDeque<RowId>,
     /// The wake-up time of each row, ordered by time; `wake_at` is the same data keyed by row. A timer may outlive its
     /// row.
-    timers: BTreeSet<(Instant, Row)>,
-    wake_at: BTreeMap<Row, Instant>,
-    pub(super) outputs: VecDeque<Output>,
+    timers: BTreeSet<(Instant, RowId)>,
+    wake_at: BTreeMap<RowId, Instant>,
+    pub(super) outputs: VecDeque<SendAction>,
 }
 
-impl Machine {
+impl SendMachine {
     pub(super) fn new(
         to: Arc<SendConfig>,
         limits: OutboundConfig,
         capacity: usize,
-        address: Arc<Address>,
+        address: Arc<AddressState>,
         metrics: Metrics,
         now: Instant,
     ) -> Self {
@@ -170,20 +170,20 @@ impl Machine {
             metrics,
             now,
             address,
-            receiver: Receiver::default(),
+            receiver: ReceiverProfile::default(),
             interfaces: Slab::new(),
-            rows: Rows::default(),
+            rows: RowIndex::default(),
             owns_prefix: false,
             connections: BTreeMap::new(),
             queue: VecDeque::new(),
             free: BTreeSet::new(),
             healthy: BTreeSet::new(),
             dialing: BTreeSet::new(),
-            parted: BTreeSet::new(),
-            limit: None,
+            lingering: BTreeSet::new(),
+            pool_limit: None,
             queued_since: None,
-            ours: BTreeSet::new(),
-            numbered: 0,
+            owned_interfaces: BTreeSet::new(),
+            last_number: 0,
             is_stopping: false,
             marked: VecDeque::new(),
             timers: BTreeSet::new(),
@@ -204,9 +204,9 @@ impl Machine {
         }
         loop {
             match self.marked.pop_front() {
-                Some(Row::Interface(id)) if !self.interfaces.contains(id) => {}
-                Some(Row::Interface(id)) => self.examine_interface(id),
-                Some(Row::Connection(id)) => self.examine_connection(id),
+                Some(RowId::Interface(id)) if !self.interfaces.contains(id) => {}
+                Some(RowId::Interface(id)) => self.examine_interface(id),
+                Some(RowId::Connection(id)) => self.examine_connection(id),
                 None if self.dispatch() => {}
                 None if self.is_sweep_due() => self.sweep(),
                 None => break,
@@ -216,8 +216,8 @@ impl Machine {
             self.check_invariants();
         }
         let has_queue = |id| !self.connections[id].queue.is_empty();
-        let is_any_queued =
-            !self.queue.is_empty() || (self.limit.is_some() && self.healthy.iter().any(has_queue));
+        let is_any_queued = !self.queue.is_empty()
+            || (self.pool_limit.is_some() && self.healthy.iter().any(has_queue));
         self.queued_since = is_any_queued.then(|| self.queued_since.unwrap_or(self.now));
         let is_awaited = |at: &Instant| *at > self.now && !self.queue.is_empty();
         let dials = self.dial_times().filter(is_awaited);
@@ -228,8 +228,8 @@ impl Machine {
     /// on it.
     pub(super) fn stop(&mut self) {
         self.is_stopping = true;
-        let interfaces = self.interfaces.iter().map(|(id, _)| Row::Interface(id));
-        let connections = self.connections.keys().copied().map(Row::Connection);
+        let interfaces = self.interfaces.iter().map(|(id, _)| RowId::Interface(id));
+        let connections = self.connections.keys().copied().map(RowId::Connection);
         self.marked.extend(interfaces.chain(connections));
     }
 
@@ -239,28 +239,28 @@ impl Machine {
 
     /// Returns the number of connections that count toward `capacity`.
     fn pool_size(&self) -> usize {
-        self.connections.len() - self.parted.len()
+        self.connections.len() - self.lingering.len()
     }
 
     fn is_one_per_connection(&self) -> bool {
-        self.receiver.is_nameless || self.to.connection == ConnectionUse::PerMessage
+        self.receiver.omits_control_id || self.to.connection == ConnectionUse::PerMessage
     }
 
     fn is_pool(&self) -> bool {
         self.to.connections != Connections::Each
     }
 
-    fn emit(&mut self, output: Output) {
+    fn emit(&mut self, output: SendAction) {
         self.outputs.push_back(output);
     }
 
-    fn mark(&mut self, row: Row) {
+    fn mark(&mut self, row: RowId) {
         self.marked.push_back(row);
     }
 
     /// Returns true if the time `at` has been reached. Otherwise schedules `row` to be examined again no later than
     /// `at`.
-    fn reach_or_wake_at(&mut self, at: Instant, row: Row) -> bool {
+    fn is_due_or_wake_at(&mut self, at: Instant, row: RowId) -> bool {
         // An earlier timer is left in place, so that a steady flow of messages does not set a new timer for each
         // message.
         if at > self.now && self.wake_at.get(&row).is_none_or(|earlier| at < *earlier) {
@@ -273,7 +273,7 @@ impl Machine {
     }
 
     /// Returns the row of a connection, which exists until the socket task reports its end.
-    fn connection(&mut self, id: ConnectionId) -> &mut Connection {
+    fn connection(&mut self, id: ConnectionId) -> &mut ConnectionRow {
         self.connections.get_mut(&id).expect("its socket is open")
     }
 }

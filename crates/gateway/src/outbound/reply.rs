@@ -4,22 +4,22 @@
 use bytes::Bytes;
 use ordo_client::ReceiverReply;
 use ordo_client::proto::ReplyQuery;
-use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
+use ordo_hl7::ack::{AckCode, AckError, AckVerdict, ReceivedAck};
 use ordo_hl7::msh::{Msh, is_blank};
 use ordo_wire::phrases::gateway::RECEIVER_ANSWERED;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::header::Header;
-use crate::config::{Match, OnReply, SendConfig};
+use super::header::OutgoingHeader;
+use crate::config::{OnReply, ReplyMatching, SendConfig};
 
 /// The length of MSH-10 in HL7 versions before 2.7, to which some receivers truncate the control id.
-const CUT_CHARACTERS: usize = 20;
+const TRUNCATED_ID_CHARACTERS: usize = 20;
 /// Maximum number of bytes of a receiver's reply that the cluster stores.
 const REPLY_BYTES_MAX: usize = 16 << 10;
 pub(super) const LENIENT: &str = "match = \"lenient\" would accept it";
 
 #[derive(Clone, Debug)]
-pub(super) struct Reply {
+pub(super) struct MllpReply {
     /// The parsed acknowledgment. For an acceptance, the `remark` has been appended to the `text`.
     pub(super) ack: ReceivedAck,
     pub(super) is_lower_case: bool,
@@ -32,7 +32,7 @@ pub(super) struct Reply {
     body_bytes: u32,
 }
 
-impl Reply {
+impl MllpReply {
     pub(super) fn read(
         frame: &[u8],
         charset: Option<ordo_hl7::charset::Charset>,
@@ -41,7 +41,7 @@ impl Reply {
             Err(AckError::CodeInLowerCase) => (ReceivedAck::read_in_any_case(frame)?, true),
             read => (read?, false),
         };
-        if ack.code.verdict() == Verdict::Accept && !ack.remark.is_empty() {
+        if ack.code.verdict() == AckVerdict::Accept && !ack.remark.is_empty() {
             ack.text = if ack.text.is_empty() {
                 ack.remark.clone()
             } else {
@@ -85,11 +85,11 @@ impl Reply {
         !self.ack.is_rejection()
     }
 
-    pub(super) fn verdict(&self, to: &SendConfig) -> Verdict {
+    pub(super) fn verdict(&self, to: &SendConfig) -> AckVerdict {
         // `accept_warnings` applies only to AE, because after a CE the receiver has not stored the message.
         let is_warning = self.ack.code == AckCode::ApplicationError && self.ack.has_only_warnings;
         if is_warning && to.on_ae == Some(OnReply::AcceptWarnings) {
-            Verdict::Accept
+            AckVerdict::Accept
         } else {
             self.ack.code.verdict()
         }
@@ -98,7 +98,7 @@ impl Reply {
     /// Returns true if the reply refuses the message or an order in it, taking `on_ae = "accept_warnings"` into
     /// account.
     pub(super) fn is_rejection(&self, to: &SendConfig) -> bool {
-        self.ack.refuses_order || self.verdict(to) != Verdict::Accept
+        self.ack.refuses_order || self.verdict(to) != AckVerdict::Accept
     }
 
     /// Converts the reply to the form that the cluster stores. An accepted AE gets the code `AE (warnings)`, because
@@ -119,7 +119,7 @@ impl Reply {
 
     /// Describes the reply in a sentence. The sentence quotes the receiver's text, which may contain patient data, so
     /// it must not be logged.
-    pub(super) fn sentence(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let ReceivedAck { code, text, .. } = &self.ack;
         if text.is_empty() {
             format!("{RECEIVER_ANSWERED}{code} without a reason")
@@ -143,42 +143,46 @@ pub(super) fn id_hash(id: &[u8]) -> u64 {
 
 /// Returns the part of a control id that even a truncating receiver echoes: the whole id for strict matching, and
 /// otherwise the first 20 bytes without surrounding blanks.
-pub(super) fn significant(id: &[u8], matching: Match) -> &[u8] {
-    if matching == Match::Strict {
+pub(super) fn significant_part(id: &[u8], matching: ReplyMatching) -> &[u8] {
+    if matching == ReplyMatching::Strict {
         return id;
     }
     let id = id.trim_ascii();
-    id[..id.len().min(CUT_CHARACTERS)].trim_ascii()
+    id[..id.len().min(TRUNCATED_ID_CHARACTERS)].trim_ascii()
 }
 
 /// Returns true if a reply's MSA-2 equals the control id apart from surrounding blanks, or equals the id truncated to
 /// 20 characters or 20 bytes.
-pub(super) fn is_alike(msa_2: &[u8], id: &[u8]) -> bool {
+pub(super) fn matches_leniently(msa_2: &[u8], id: &[u8]) -> bool {
     let msa_2 = msa_2.trim_ascii();
     let id = id.trim_ascii();
     let is_cut_at = |bytes: usize| bytes < id.len() && msa_2 == id[..bytes].trim_ascii();
     let characters = str::from_utf8(id)
         .ok()
-        .and_then(|id| id.char_indices().nth(CUT_CHARACTERS));
+        .and_then(|id| id.char_indices().nth(TRUNCATED_ID_CHARACTERS));
     msa_2 == id
-        || is_cut_at(CUT_CHARACTERS)
+        || is_cut_at(TRUNCATED_ID_CHARACTERS)
         || characters.is_some_and(|(bytes, _)| is_cut_at(bytes))
 }
 
 /// Explains why a reply was not matched to the message with this header, and which `match` setting would accept it.
-pub(super) fn mismatch(reply: &Reply, header: &Header, matching: Match) -> String {
+pub(super) fn describe_mismatch(
+    reply: &MllpReply,
+    header: &OutgoingHeader,
+    matching: ReplyMatching,
+) -> String {
     let id = &header.id[..];
     let msa_2 = &reply.ack.control_id[..];
     let several = "it may refer to another message sent on this connection";
     match matching {
         _ if msa_2 == id => "the reply is addressed to another sender".to_owned(),
-        Match::Strict if is_blank(msa_2) => format!("MSA-2 of the reply is empty; {LENIENT}"),
-        Match::Lenient if is_blank(msa_2) => format!("MSA-2 of the reply is empty, and {several}"),
-        Match::Strict if msa_2.trim_ascii() == id.trim_ascii() => format!("MSA-2 of the reply is MSH-10 with different surrounding spaces; {LENIENT}"),
-        Match::Strict if is_alike(msa_2, id) => format!("MSA-2 of the reply is MSH-10 cut to {CUT_CHARACTERS} characters; {LENIENT}"),
-        Match::Strict if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10; {LENIENT}"),
-        Match::Lenient if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10, and {several}"),
-        Match::Strict | Match::Lenient => "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it".to_owned(),
-        Match::Any => format!("MSA-2 of the reply is not MSH-10, and {several}"),
+        ReplyMatching::Strict if is_blank(msa_2) => format!("MSA-2 of the reply is empty; {LENIENT}"),
+        ReplyMatching::Lenient if is_blank(msa_2) => format!("MSA-2 of the reply is empty, and {several}"),
+        ReplyMatching::Strict if msa_2.trim_ascii() == id.trim_ascii() => format!("MSA-2 of the reply is MSH-10 with different surrounding spaces; {LENIENT}"),
+        ReplyMatching::Strict if matches_leniently(msa_2, id) => format!("MSA-2 of the reply is MSH-10 cut to {TRUNCATED_ID_CHARACTERS} characters; {LENIENT}"),
+        ReplyMatching::Strict if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10; {LENIENT}"),
+        ReplyMatching::Lenient if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10, and {several}"),
+        ReplyMatching::Strict | ReplyMatching::Lenient => "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it".to_owned(),
+        ReplyMatching::Any => format!("MSA-2 of the reply is not MSH-10, and {several}"),
     }
 }

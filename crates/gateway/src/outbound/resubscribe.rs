@@ -5,7 +5,7 @@ use std::time::Duration;
 use ordo_client::ConsumeError;
 
 use crate::backoff::Backoff;
-use crate::denials::Denials;
+use crate::denials::DenialTracker;
 
 /// The first pause before subscribing again after the cluster has ended a subscription. The pause doubles up to
 /// `RESUBSCRIBE_MAX`.
@@ -15,15 +15,15 @@ const RESUBSCRIBE_MAX: Duration = Duration::from_secs(30);
 pub(crate) const RESUBSCRIBE_DENIED: Duration = Duration::from_secs(5);
 
 /// Computes the backoff, and limits the logging, for the failed subscriptions of one destination.
-pub(crate) struct Resubscribe {
-    denials: Denials,
+pub(crate) struct ResubscribeBackoff {
+    denials: DenialTracker,
     pauses: Backoff,
     /// The last error that was logged, so that the same error is not logged again on each retry.
     logged: Option<String>,
 }
 
-impl Resubscribe {
-    pub(crate) fn new(denials: Denials) -> Self {
+impl ResubscribeBackoff {
+    pub(crate) fn new(denials: DenialTracker) -> Self {
         Self {
             denials,
             pauses: Backoff::new(RESUBSCRIBE_MIN, RESUBSCRIBE_MAX),

@@ -17,17 +17,19 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::dial::Tcp;
-use super::directory::{Found, interfaces, options, resume_suspended};
-use super::header::Header;
-use super::late_replies::{LateReplies, persistently};
-use super::machine::{ConnectionId, InterfaceId, Job, Machine, Output};
-use super::resubscribe::Resubscribe;
-use super::socket::{Event, Socket};
-use super::{Address, comes_again_within};
-use crate::config::{Await, OutboundConfig, SendConfig};
-use crate::denials::Denials;
-use crate::metrics::{Direction, Metrics, Waiting};
+use super::dial::ReceiverDialer;
+use super::directory::{
+    DiscoveryEvent, discover_interfaces, resume_suspended, subscription_options,
+};
+use super::header::OutgoingHeader;
+use super::late_replies::{LateReplies, retry_transient};
+use super::machine::{ConnectionId, DeliveryJob, InterfaceId, SendAction, SendMachine};
+use super::resubscribe::ResubscribeBackoff;
+use super::socket::{Socket, SocketEvent};
+use super::{AddressState, redelivery_timeout};
+use crate::config::{OutboundConfig, SendConfig, SettlingReply};
+use crate::denials::DenialTracker;
+use crate::metrics::{Direction, Metrics, WaitGaugeGuard};
 
 /// Capacity of the channel from the socket tasks to the driver. The socket tasks wait while the channel is full.
 const EVENTS_MAX: usize = 256;
@@ -36,67 +38,67 @@ const CALLS_MAX: usize = 32;
 
 /// The handles and settings that all `[[send]]` tasks of a gateway share.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct SendContext {
     pub(crate) consumer: Arc<Consumer>,
     pub(crate) admin: Admin,
     pub(crate) limits: OutboundConfig,
     pub(crate) late: LateReplies,
-    pub(crate) denials: Denials,
+    pub(crate) denials: DenialTracker,
     pub(crate) metrics: Metrics,
     pub(crate) stop: CancellationToken,
     pub(crate) abort: CancellationToken,
 }
 
 /// Delivers messages to one receiver.
-pub(crate) struct Sender {
+pub(crate) struct MllpSender {
     pub(crate) to: Arc<SendConfig>,
-    pub(crate) tcp: Tcp,
+    pub(crate) tcp: ReceiverDialer,
     pub(crate) capacity: usize,
-    pub(crate) address: Arc<Address>,
-    pub(crate) shared: Shared,
+    pub(crate) address: Arc<AddressState>,
+    pub(crate) shared: SendContext,
 }
 
-struct Driver<'a> {
-    sender: &'a Arc<Sender>,
-    machine: Machine,
-    sources: BTreeMap<InterfaceId, Source>,
-    links: BTreeMap<ConnectionId, Link>,
-    events: mpsc::Sender<(ConnectionId, Event)>,
-    calls: FuturesUnordered<BoxFuture<'a, Option<Rivals>>>,
+struct SendDriver<'a> {
+    sender: &'a Arc<MllpSender>,
+    machine: SendMachine,
+    sources: BTreeMap<InterfaceId, InterfaceHandles>,
+    links: BTreeMap<ConnectionId, SocketHandles>,
+    events: mpsc::Sender<(ConnectionId, SocketEvent)>,
+    calls: FuturesUnordered<BoxFuture<'a, Option<RivalLookupResult>>>,
     call_permits: &'a Semaphore,
 }
 
 /// The driver's handles to a socket task. Dropping them closes the socket.
-struct Link {
+struct SocketHandles {
     /// The channel for messages to write. Setting this to `None` half-closes the socket.
     writes: Option<mpsc::UnboundedSender<Arc<Delivery>>>,
     _close: DropGuard,
 }
 
 /// The driver's I/O state for one of the state machine's interfaces, such as the delivery that is being worked on.
-struct Source {
+struct InterfaceHandles {
     name: Arc<str>,
-    resubscribe: Resubscribe,
+    resubscribe: ResubscribeBackoff,
     has_delivered: bool,
     delivery: Option<Arc<Delivery>>,
     held: Option<Held>,
-    waiting: Option<Waiting>,
+    waiting: Option<WaitGaugeGuard>,
 }
 
 /// The result of a [`SendAction::FindRivals`]: the interface, the number of the lookup, and the sender hashes of the
 /// other candidate messages.
-type Rivals = (InterfaceId, u64, Vec<u32>);
-type Called = Result<(), ordo_client::CallError>;
-type Subscribed = (InterfaceId, Option<Result<RelayEvent, ConsumeError>>);
+type RivalLookupResult = (InterfaceId, u64, Vec<u32>);
+type ClusterCallResult = Result<(), ordo_client::CallError>;
+type SubscriptionItem = (InterfaceId, Option<Result<RelayEvent, ConsumeError>>);
 
-impl Sender {
+impl MllpSender {
     /// Delivers messages until the gateway stops. The grants are held until all connections are closed, so that another
     /// gateway's messages cannot overtake.
     pub(crate) async fn run(self: Arc<Self>) {
         let shared = &self.shared;
         let (events, mut socket_events) = mpsc::channel(EVENTS_MAX);
         let call_permits = Semaphore::new(CALLS_MAX);
-        let machine = Machine::new(
+        let machine = SendMachine::new(
             Arc::clone(&self.to),
             self.shared.limits.clone(),
             self.capacity,
@@ -104,7 +106,7 @@ impl Sender {
             self.shared.metrics.clone(),
             Instant::now(),
         );
-        let mut driver = Driver {
+        let mut driver = SendDriver {
             sender: &self,
             machine,
             sources: BTreeMap::new(),
@@ -114,7 +116,7 @@ impl Sender {
             call_permits: &call_permits,
         };
         let mut subscriptions = SelectAll::new();
-        let mut interfaces = interfaces(&self.to, shared);
+        let mut interfaces = discover_interfaces(&self.to, shared);
         let mut elsewhere = shared.late.at_listeners.subscribe();
         let mut habits = self.address.habits.subscribe();
         let mut stopped = pin!(shared.stop.cancelled().fuse());
@@ -138,12 +140,12 @@ impl Sender {
                         subscriptions.push(self.subscribe(id, &driver.source(id).name, pause));
                     }
                 }
-                Some(found) = interfaces.next() => subscriptions.extend(driver.on_found(found)),
-                reply = elsewhere.recv(), if self.to.awaits == Some(Await::Application) => if let Ok(reply) = reply {
-                    driver.machine().received_elsewhere(reply);
+                Some(found) = interfaces.next() => subscriptions.extend(driver.on_discovery(found)),
+                reply = elsewhere.recv(), if self.to.awaits == Some(SettlingReply::Application) => if let Ok(reply) = reply {
+                    driver.machine().on_listener_reply(reply);
                 },
                 Some(found) = driver.calls.next() => if let Some((id, question, senders)) = found {
-                    driver.machine().found_rivals(id, question, &senders);
+                    driver.machine().on_rivals_found(id, question, &senders);
                 },
                 () = &mut timer => {
                     timer_at = None;
@@ -173,8 +175,13 @@ impl Sender {
     }
 
     /// Subscribes to the interface `name` after `pause`, and returns the subscription's events.
-    fn subscribe(&self, id: InterfaceId, name: &str, pause: Duration) -> BoxStream<'_, Subscribed> {
-        let to = options(&self.to, &self.shared.limits, name);
+    fn subscribe(
+        &self,
+        id: InterfaceId,
+        name: &str,
+        pause: Duration,
+    ) -> BoxStream<'_, SubscriptionItem> {
+        let to = subscription_options(&self.to, &self.shared.limits, name);
         let subscribed = async move {
             if !pause.is_zero() {
                 sleep(pause).await;
@@ -186,7 +193,7 @@ impl Sender {
 }
 
 /// Turns a subscription into a stream of events tagged with `id`. The last item carries an error or `None`.
-fn events_of(id: InterfaceId, subscription: Subscription) -> BoxStream<'static, Subscribed> {
+fn events_of(id: InterfaceId, subscription: Subscription) -> BoxStream<'static, SubscriptionItem> {
     let next = move |subscription: Option<Subscription>| async move {
         let mut subscription = subscription?;
         let event = subscription.next_event().await;
@@ -196,38 +203,38 @@ fn events_of(id: InterfaceId, subscription: Subscription) -> BoxStream<'static, 
     unfold(Some(subscription), next).boxed()
 }
 
-impl<'a> Driver<'a> {
-    fn machine(&mut self) -> &mut Machine {
+impl<'a> SendDriver<'a> {
+    fn machine(&mut self) -> &mut SendMachine {
         self.machine.now = Instant::now();
         &mut self.machine
     }
 
-    fn source(&mut self, id: InterfaceId) -> &mut Source {
+    fn source(&mut self, id: InterfaceId) -> &mut InterfaceHandles {
         self.sources.get_mut(&id).expect("each row has its source")
     }
 
     /// Handles newly discovered interfaces or a change in the ownership of the prefix, and returns any new
     /// subscriptions.
-    fn on_found(&mut self, found: Found) -> Vec<BoxStream<'a, Subscribed>> {
+    fn on_discovery(&mut self, found: DiscoveryEvent) -> Vec<BoxStream<'a, SubscriptionItem>> {
         match found {
-            Found::Listed(listing) => {
-                self.machine().own_prefix(false);
+            DiscoveryEvent::Listed(listing) => {
+                self.machine().set_prefix_owned(false);
                 self.machine().learn(listing.habits);
                 let sender = self.sender;
                 let subscribe =
                     |name: &String| Some(sender.subscribe(self.add(name)?, name, Duration::ZERO));
                 return listing.names.iter().filter_map(subscribe).collect();
             }
-            Found::Prefix(PrefixEvent::Offer(offer)) => {
+            DiscoveryEvent::Prefix(PrefixEvent::Offer(offer)) => {
                 if let Some(id) = self.add(offer.interface()) {
                     return vec![events_of(id, offer.accept(None))];
                 }
             }
-            Found::Prefix(PrefixEvent::Owned(habits)) => {
-                self.machine().own_prefix(true);
+            DiscoveryEvent::Prefix(PrefixEvent::Owned(habits)) => {
+                self.machine().set_prefix_owned(true);
                 self.machine().learn(habits);
             }
-            Found::Prefix(_) => self.machine().own_prefix(false),
+            DiscoveryEvent::Prefix(_) => self.machine().set_prefix_owned(false),
         }
         Vec::new()
     }
@@ -236,9 +243,9 @@ impl<'a> Driver<'a> {
     fn add(&mut self, name: &str) -> Option<InterfaceId> {
         let name = name.into();
         let id = self.machine().add(&name)?;
-        let source = || Source {
+        let source = || InterfaceHandles {
             name,
-            resubscribe: Resubscribe::new(self.sender.shared.denials.clone()),
+            resubscribe: ResubscribeBackoff::new(self.sender.shared.denials.clone()),
             has_delivered: false,
             delivery: None,
             held: None,
@@ -257,7 +264,9 @@ impl<'a> Driver<'a> {
     ) -> Option<Duration> {
         match event {
             Some(Ok(RelayEvent::Delivery(delivery))) => self.on_delivery(id, delivery.into()),
-            Some(Ok(RelayEvent::Changed(standing))) => self.machine().review(id, &standing),
+            Some(Ok(RelayEvent::Changed(standing))) => {
+                self.machine().on_subscription_changed(id, &standing)
+            }
             Some(Err(error)) => {
                 self.machine().remove(id);
                 let to = &self.sender.to;
@@ -271,7 +280,7 @@ impl<'a> Driver<'a> {
             }
             // At shutdown the consumer ends all subscriptions, but their messages in flight must be allowed to finish.
             None if self.sender.shared.stop.is_cancelled() => {}
-            None => self.machine().rest(id),
+            None => self.machine().on_subscription_idle(id),
         }
         None
     }
@@ -287,7 +296,7 @@ impl<'a> Driver<'a> {
             self.source(id).waiting = None;
             return answer(&delivery, Answer::Ack, reply);
         };
-        let header = match Header::read(&message.payload, &self.sender.to) {
+        let header = match OutgoingHeader::read(&message.payload, &self.sender.to) {
             Ok(header) => header,
             Err(reason) => {
                 tracing::warn!(interface, destination, sequence, %reason, "a message can't be sent over MLLP");
@@ -299,7 +308,7 @@ impl<'a> Driver<'a> {
                 return answer(&delivery, Answer::reject(reason), Some(absent));
             }
         };
-        let job = Job {
+        let job = DeliveryJob {
             position: delivery.position(),
             epoch: delivery.epoch(),
             edits: message.edits,
@@ -312,31 +321,32 @@ impl<'a> Driver<'a> {
         let metrics = &self.sender.shared.metrics;
         let source = self.source(id);
         let wait = || metrics.waiting(Direction::Out, interface);
-        source.waiting.get_or_insert_with(wait).goes_on();
+        source.waiting.get_or_insert_with(wait).keep_counting();
         source.delivery = Some(delivery);
     }
 
-    fn on_socket(&mut self, id: ConnectionId, event: Event) {
+    fn on_socket(&mut self, id: ConnectionId, event: SocketEvent) {
         match event {
-            Event::Connected => self.machine().connected(id),
-            Event::Wrote(is_written) => self.machine().wrote(id, is_written),
-            Event::Transmitted => self.machine().transmitted(id),
-            Event::Received(frame) => self.machine().received(id, &frame),
-            Event::Unframed(why) => self.machine().ignore(id, why),
-            Event::Ended(end, interrupted) => {
+            SocketEvent::Connected => self.machine().on_connected(id),
+            SocketEvent::Wrote(is_written) => self.machine().on_written(id, is_written),
+            SocketEvent::Transmitted => self.machine().on_transmitted(id),
+            SocketEvent::Received(frame) => self.machine().on_frame(id, &frame),
+            SocketEvent::Unframed(why) => self.machine().ignore_frame(id, why),
+            SocketEvent::Ended(end, interrupted) => {
                 self.links.remove(&id);
-                self.machine().ended(id, end, interrupted.as_deref());
+                self.machine()
+                    .on_connection_ended(id, end, interrupted.as_deref());
             }
         }
     }
 
     fn carry_out(&mut self) {
-        let Sender { to, shared, .. } = &**self.sender;
+        let MllpSender { to, shared, .. } = &**self.sender;
         while let Some(output) = self.machine.outputs.pop_front() {
             match output {
-                Output::Dial(id, interface) => self.dial(id, interface),
-                Output::Write(id, interface) => {
-                    if let Some(Link {
+                SendAction::Dial(id, interface) => self.dial(id, interface),
+                SendAction::Write(id, interface) => {
+                    if let Some(SocketHandles {
                         writes: Some(writes),
                         ..
                     }) = self.links.get(&id)
@@ -346,15 +356,15 @@ impl<'a> Driver<'a> {
                         let _ = writes.send(delivery);
                     }
                 }
-                Output::Forget(id) => drop(self.sources.remove(&id)),
-                Output::Close(id) => drop(self.links.remove(&id)),
-                Output::HalfClose(id) => {
+                SendAction::Forget(id) => drop(self.sources.remove(&id)),
+                SendAction::Close(id) => drop(self.links.remove(&id)),
+                SendAction::HalfClose(id) => {
                     if let Some(link) = self.links.get_mut(&id) {
                         link.writes = None;
                     }
                 }
-                Output::Drop(id) => drop(self.source(id).finish()),
-                Output::Accept(id, (code, text), reply) => match self.source(id).finish() {
+                SendAction::Drop(id) => drop(self.source(id).finish()),
+                SendAction::Accept(id, (code, text), reply) => match self.source(id).finish() {
                     Some(done) if !reply.code.is_empty() => done.ack_with_reply(text, reply),
                     // The code goes only into the note. A reply without a code does not replace the stored reply of an
                     // earlier attempt.
@@ -364,41 +374,47 @@ impl<'a> Driver<'a> {
                     Some(done) => answer(&done, Answer::Ack, None),
                     None => {}
                 },
-                Output::Answer(id, given, reply) => self.source(id).interrupt(given, reply),
-                Output::Delay(id, why) => {
+                SendAction::Answer(id, given, reply) => self.source(id).interrupt(given, reply),
+                SendAction::Delay(id, why) => {
                     if let Some(delivery) = &self.source(id).delivery {
                         delivery.report_delay(why);
                     }
                 }
-                Output::EndHold(id) => {
+                SendAction::EndHold(id) => {
                     if let Some(held) = self.source(id).held.take() {
                         self.call("resume a held message", async move {
-                            persistently(|| shared.consumer.resume(&held)).await
+                            retry_transient(|| shared.consumer.resume(&held)).await
                         });
                     }
                 }
-                Output::Resume => {
+                SendAction::Resume => {
                     let resuming = resume_suspended(&shared.admin, to);
                     self.call("resume suspended interfaces", resuming);
                 }
-                Output::Track(request) => {
+                SendAction::Track(request) => {
                     let track = move || shared.admin.track_replies(request.clone());
-                    self.call("record what a receiver owes", persistently(track));
+                    self.call("record what a receiver owes", retry_transient(track));
                 }
-                Output::FindRivals(id, question, query) => {
+                SendAction::FindRivals(id, question, query) => {
                     let permit = self.call_permits.acquire();
-                    let senders = shared.late.rivals(&shared.admin, &to.address, query);
+                    let senders = shared
+                        .late
+                        .find_rival_senders(&shared.admin, &to.address, query);
                     self.calls.push(Box::pin(async move {
                         let _permit = permit.await;
                         Some((id, question, senders.await))
                     }));
                 }
-                Output::Late(reply) => shared.late.add(*reply, None),
+                SendAction::Late(reply) => shared.late.add(*reply, None),
             }
         }
     }
 
-    fn call(&mut self, purpose: &'static str, call: impl Future<Output = Called> + Send + 'a) {
+    fn call(
+        &mut self,
+        purpose: &'static str,
+        call: impl Future<Output = ClusterCallResult> + Send + 'a,
+    ) {
         let permit = self.call_permits.acquire();
         let to = &self.sender.to;
         self.calls.push(Box::pin(async move {
@@ -419,7 +435,7 @@ impl<'a> Driver<'a> {
             Some(_) => to.interface.as_str().into(),
             None => Arc::clone(&self.sources[&interface].name),
         };
-        let link = Link {
+        let link = SocketHandles {
             writes: Some(writes),
             _close: close.clone().drop_guard(),
         };
@@ -434,7 +450,7 @@ impl<'a> Driver<'a> {
     }
 }
 
-impl Source {
+impl InterfaceHandles {
     fn finish(&mut self) -> Option<Arc<Delivery>> {
         self.waiting = None;
         self.delivery.take()
@@ -449,7 +465,7 @@ impl Source {
             // The metrics stop counting the message as waiting unless the redelivery comes in time. Otherwise another
             // gateway has probably taken over.
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(waiting)) => {
-                waiting.ends_after(comes_again_within(&delivery, *after))
+                waiting.ends_after(redelivery_timeout(&delivery, *after))
             }
             _ => self.waiting = None,
         }

@@ -17,12 +17,12 @@ use crate::seams::{TcpControl, Transmission};
 const CHECK_AFTER_MIN: Duration = Duration::from_millis(5);
 const CHECK_AFTER_MAX: Duration = Duration::from_millis(250);
 
-pub(super) struct Transit {
+pub(super) struct TransitTracker {
     control: Box<dyn TcpControl>,
-    unacknowledged: Option<Unacknowledged>,
+    unacknowledged: Option<UnacknowledgedWrite>,
 }
 
-struct Unacknowledged {
+struct UnacknowledgedWrite {
     written_at: Instant,
     check_at: Instant,
     /// The time of the first of the consecutive checks that found the last TCP segment unanswered.
@@ -38,7 +38,7 @@ pub(super) enum TransitState {
     Dead,
 }
 
-impl Transit {
+impl TransitTracker {
     pub(super) fn new(control: Box<dyn TcpControl>) -> Self {
         Self {
             control,
@@ -52,7 +52,7 @@ impl Transit {
         self.control.discard_on_close(true);
         let now = Instant::now();
         let earlier = self.unacknowledged.take();
-        self.unacknowledged = Some(Unacknowledged {
+        self.unacknowledged = Some(UnacknowledgedWrite {
             written_at: now,
             check_at: now,
             unanswered_since: earlier.and_then(|earlier| earlier.unanswered_since),

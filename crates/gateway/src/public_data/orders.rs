@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use ordo_demo::stages::{StageResult, enrich, route, validate};
-use ordo_hl7::ack::{AckMode, Outcome, ReceivedAck, acknowledge};
+use ordo_hl7::ack::{AckMode, AckOutcome, ReceivedAck, acknowledge};
 use ordo_hl7::msh::{Msh, MshError};
 use ordo_hl7::time::Hl7Time;
 use tokio_util::codec::{Decoder, Encoder};
@@ -90,7 +90,7 @@ fn every_message_can_be_answered_in_the_mode_it_asks_for() {
         if AckMode::of(&msh) == AckMode::Always {
             enhanced += 1;
         }
-        let ack = acknowledge(&msh, &Outcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
+        let ack = acknowledge(&msh, &AckOutcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
         let read = ReceivedAck::read(&ack).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(read.answers(&msh), "{name}");
         let header = Msh::scan(&ack).unwrap();

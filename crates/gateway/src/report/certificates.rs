@@ -11,7 +11,7 @@ use ordo_wire::v1::{ClusterProblemKind as Kind, GatewayWarning};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::Subject;
+use super::WarningSubject;
 use crate::tls::TlsFiles;
 
 /// How long before a certificate's expiry the warning begins. For a short-lived certificate, a third of its lifetime is
@@ -35,7 +35,7 @@ struct Partner {
 impl PartnerCertificates {
     /// Records the certificate that a sender presented. The sender counts as connected for as long as the caller holds
     /// its `Arc` of `certificate`.
-    pub(crate) fn sender(&self, listener: &str, certificate: &Arc<Certificate>) {
+    pub(crate) fn record_sender(&self, listener: &str, certificate: &Arc<Certificate>) {
         let name = quoted(Self::name_of(certificate));
         let partner = Partner {
             certificate: Arc::clone(certificate),
@@ -44,7 +44,7 @@ impl PartnerCertificates {
         self.keep(format!("sender {name} on listener {listener}"), partner);
     }
 
-    pub(crate) fn receiver(&self, table: &str, server_name: &str, certificate: Certificate) {
+    pub(crate) fn record_receiver(&self, table: &str, server_name: &str, certificate: Certificate) {
         let partner = Partner {
             certificate: Arc::new(certificate),
             connected_at: None,
@@ -128,6 +128,6 @@ fn warning(owner: &str, certificate: &Certificate, now_ms: u64) -> Option<Gatewa
         "expires"
     };
     let text = format!("the certificate of {owner} {verb} at {}", date(end_ms));
-    let subject = Subject::of(&[text.as_bytes()]);
+    let subject = WarningSubject::of(&[text.as_bytes()]);
     Some(subject.warning(Kind::GatewayCertificate, &text, Duration::ZERO))
 }

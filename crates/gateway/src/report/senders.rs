@@ -16,16 +16,16 @@ use ordo_wire::v1::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::Subject;
+use super::WarningSubject;
 
 /// The number of consecutive refusals, or of duplicates of one message, that raises a warning about a sender.
-const WARNED_FROM: usize = 3;
+const WARNING_THRESHOLD: usize = 3;
 /// How many of a sender's latest duplicates are remembered. One is not enough, because a sender may cycle through
 /// several messages.
 const REPEATS_COMPARED: usize = 64;
 /// Maximum number of tracked sender problems. The oldest is evicted first, and problems that have raised a warning are
 /// evicted last.
-const TROUBLES_MAX: usize = 4_096;
+const PROBLEMS_MAX: usize = 4_096;
 /// How long the gateway remembers that a sender got through, in case the leader turns out to have a warning about that
 /// sender.
 const PASS_KEPT_FOR: Duration = Duration::from_secs(60);
@@ -33,33 +33,33 @@ const PASS_KEPT_FOR: Duration = Duration::from_secs(60);
 const PASSES_MAX: usize = 65_536;
 
 /// Tracks the senders that are refused or keep sending duplicates, and which of them have got through since.
-pub(crate) struct SenderTroubles {
-    table: Mutex<Table>,
+pub(crate) struct SenderProblems {
+    table: Mutex<SenderProblemTable>,
     /// Whether successful messages must be recorded. False while no success could end a problem, either here or at the
     /// leader, which lets the hot path skip the lock.
     needs_passes: AtomicBool,
 }
 
 #[derive(Default)]
-struct Table {
-    troubles: BTreeMap<(Subject, Kind), Trouble>,
+struct SenderProblemTable {
+    problems: BTreeMap<(WarningSubject, Kind), SenderProblem>,
     /// When each sender last got a message or a connection through.
-    passes: BTreeMap<Subject, Instant>,
+    passes: BTreeMap<WarningSubject, Instant>,
     /// The senders about which the leader has a warning. This includes warnings that were raised before this gateway
     /// started.
-    warned_by_leader: BTreeSet<Subject>,
+    warned_by_leader: BTreeSet<WarningSubject>,
 }
 
-struct Trouble {
+struct SenderProblem {
     last_at: Instant,
     /// The latest occurrences, newest first: the sender's hash for a refusal, or the message's hash for a duplicate.
     /// Enough equal entries raise a warning.
-    occurrences: VecDeque<Subject>,
+    occurrences: VecDeque<WarningSubject>,
     /// The text of the warning. `None` until there are enough occurrences to raise one.
     warning: Option<String>,
 }
 
-impl Default for SenderTroubles {
+impl Default for SenderProblems {
     fn default() -> Self {
         Self {
             table: Mutex::default(),
@@ -68,35 +68,38 @@ impl Default for SenderTroubles {
     }
 }
 
-impl SenderTroubles {
+impl SenderProblems {
     /// Records a refusal that the sender gets no reply about. A single such refusal raises a warning.
-    pub(crate) fn refused_silently(&self, sender: Subject, text: String) {
+    pub(crate) fn refused_silently(&self, sender: WarningSubject, text: String) {
         self.record((sender, Kind::GatewayUnnoticedRefusal), sender, 1, text);
     }
 
     /// Records a refusal that the sender is told about. Only repeated refusals raise a warning.
-    pub(crate) fn refused(&self, sender: Subject, text: String) {
+    pub(crate) fn refused(&self, sender: WarningSubject, text: String) {
         self.record(
             (sender, Kind::GatewayRepeatedRefusals),
             sender,
-            WARNED_FROM,
+            WARNING_THRESHOLD,
             text,
         );
     }
 
     /// Records a duplicate message that gets no reply. Repeated duplicates of one message raise a warning.
-    pub(crate) fn repeated(&self, sender: Subject, message: Subject, text: String) {
+    pub(crate) fn repeated(&self, sender: WarningSubject, message: WarningSubject, text: String) {
         self.record(
             (sender, Kind::GatewayUnansweredRepeats),
             message,
-            WARNED_FROM,
+            WARNING_THRESHOLD,
             text,
         );
     }
 
     /// Records that a sender has got through, which ends the warnings about its repeated refusals or duplicates.
     /// `subjects` computes the sender's hashes, and is called only if some problem could end.
-    pub(crate) fn passed<S: IntoIterator<Item = Subject>>(&self, subjects: impl FnOnce() -> S) {
+    pub(crate) fn passed<S: IntoIterator<Item = WarningSubject>>(
+        &self,
+        subjects: impl FnOnce() -> S,
+    ) {
         if !self.needs_passes.load(Ordering::Relaxed) {
             return;
         }
@@ -104,24 +107,30 @@ impl SenderTroubles {
         let subjects = subjects();
         let mut table = self.table();
         for subject in subjects {
-            table.end_troubles(subject, now);
+            table.end_problems(subject, now);
             if table.passes.len() < PASSES_MAX || table.warned_by_leader.contains(&subject) {
                 table.passes.insert(subject, now);
             }
         }
     }
 
-    fn record(&self, key: (Subject, Kind), occurrence: Subject, warned_from: usize, text: String) {
+    fn record(
+        &self,
+        key: (WarningSubject, Kind),
+        occurrence: WarningSubject,
+        warned_from: usize,
+        text: String,
+    ) {
         let last_at = Instant::now();
         let mut table = self.table();
         self.needs_passes.store(true, Ordering::Relaxed);
-        let troubles = &mut table.troubles;
-        if troubles.len() >= TROUBLES_MAX && !troubles.contains_key(&key) {
+        let troubles = &mut table.problems;
+        if troubles.len() >= PROBLEMS_MAX && !troubles.contains_key(&key) {
             let oldest = (troubles.iter()).min_by_key(|(_, it)| (it.warning.is_some(), it.last_at));
             let oldest = *oldest.expect("the table is full").0;
             troubles.remove(&oldest);
         }
-        let trouble = troubles.entry(key).or_insert_with(|| Trouble {
+        let trouble = troubles.entry(key).or_insert_with(|| SenderProblem {
             last_at,
             occurrences: VecDeque::new(),
             warning: None,
@@ -143,12 +152,12 @@ impl SenderTroubles {
     /// leader is warning.
     pub(super) fn report(&self) -> (Vec<GatewayWarning>, Vec<SenderPass>) {
         let table = &mut *self.table();
-        (table.troubles).retain(|_, trouble| trouble.last_at.elapsed() < SENDER_WARNING_LASTS);
+        (table.problems).retain(|_, trouble| trouble.last_at.elapsed() < SENDER_WARNING_LASTS);
         let warned = &table.warned_by_leader;
         (table.passes)
             .retain(|subject, at| warned.contains(subject) || at.elapsed() < PASS_KEPT_FOR);
         let warnings = table
-            .troubles
+            .problems
             .iter()
             .filter_map(|((subject, kind), trouble)| {
                 Some(subject.warning(*kind, trouble.warning.as_ref()?, trouble.last_at.elapsed()))
@@ -168,33 +177,33 @@ impl SenderTroubles {
             .warned_subjects
             .iter()
             .copied()
-            .map(Subject)
+            .map(WarningSubject)
             .collect();
         for pass in &response.passes {
             if let Some(at) = Instant::now().checked_sub(Duration::from_millis(pass.age_ms)) {
-                table.end_troubles(Subject(pass.subject), at);
+                table.end_problems(WarningSubject(pass.subject), at);
             }
         }
-        let has_troubles = table.troubles.keys().any(|(_, kind)| ends_with_pass(*kind));
+        let has_troubles = table.problems.keys().any(|(_, kind)| ends_with_pass(*kind));
         let needs_passes = has_troubles || !table.warned_by_leader.is_empty();
         self.needs_passes.store(needs_passes, Ordering::Relaxed);
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, SenderProblemTable> {
         self.table.lock()
     }
 }
 
-impl Table {
-    fn end_troubles(&mut self, sender: Subject, passed_at: Instant) {
+impl SenderProblemTable {
+    fn end_problems(&mut self, sender: WarningSubject, passed_at: Instant) {
         for kind in KINDS.into_iter().filter(|kind| ends_with_pass(*kind)) {
             let key = (sender, kind);
             if self
-                .troubles
+                .problems
                 .get(&key)
                 .is_some_and(|it| it.last_at <= passed_at)
             {
-                self.troubles.remove(&key);
+                self.problems.remove(&key);
             }
         }
     }
@@ -204,7 +213,7 @@ impl Table {
 mod tests {
     use super::*;
 
-    fn kinds(senders: &SenderTroubles) -> Vec<Kind> {
+    fn kinds(senders: &SenderProblems) -> Vec<Kind> {
         senders
             .report()
             .0
@@ -215,23 +224,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_lasting_or_unnoticed_trouble_is_reported() {
-        let senders = SenderTroubles::default();
-        let sender = Subject(1);
+        let senders = SenderProblems::default();
+        let sender = WarningSubject(1);
         // A sender has occasional bad messages, and sends a day's messages again.
         for message in 0..100 {
             senders.refused(sender, String::new());
             senders.refused(sender, String::new());
             senders.passed(|| [sender]);
-            senders.repeated(Subject(2), Subject(message), String::new());
+            senders.repeated(WarningSubject(2), WarningSubject(message), String::new());
         }
         assert_eq!(kinds(&senders), []);
 
         senders.refused_silently(sender, String::new());
-        for turn in 0..2 * WARNED_FROM as u64 {
+        for turn in 0..2 * WARNING_THRESHOLD as u64 {
             senders.refused(sender, String::new());
-            senders.repeated(sender, Subject(turn % 2), String::new());
+            senders.repeated(sender, WarningSubject(turn % 2), String::new());
         }
-        senders.passed(|| [Subject(3)]);
+        senders.passed(|| [WarningSubject(3)]);
         assert_eq!(kinds(&senders), KINDS[..3]);
         senders.passed(|| [sender]);
         assert_eq!(kinds(&senders), KINDS[..1]);
@@ -241,8 +250,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_pass_right_after_a_restart_reaches_the_leader() {
-        let senders = SenderTroubles::default();
-        senders.passed(|| [Subject(1), Subject(2)]);
+        let senders = SenderProblems::default();
+        senders.passed(|| [WarningSubject(1), WarningSubject(2)]);
         senders.take_response(&ReportGatewayResponse {
             warned_subjects: vec![2, 3],
             passes: Vec::new(),
@@ -259,10 +268,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn single_refusals_of_many_senders_displace_no_warning() {
-        let senders = SenderTroubles::default();
-        senders.refused_silently(Subject(0), String::new());
-        (1..TROUBLES_MAX as u64 + 10).for_each(|n| senders.refused(Subject(n), String::new()));
-        assert_eq!(senders.table().troubles.len(), TROUBLES_MAX);
+        let senders = SenderProblems::default();
+        senders.refused_silently(WarningSubject(0), String::new());
+        (1..PROBLEMS_MAX as u64 + 10)
+            .for_each(|n| senders.refused(WarningSubject(n), String::new()));
+        assert_eq!(senders.table().problems.len(), PROBLEMS_MAX);
         assert_eq!(kinds(&senders), KINDS[..1]);
     }
 }

@@ -48,7 +48,7 @@ pub(super) fn of_payload(payload: Bytes, map: &mut HeaderMap, orders_as_json: bo
         .into()
 }
 
-pub(super) fn is_default(body: &[u8]) -> bool {
+pub(super) fn is_placeholder(body: &[u8]) -> bool {
     DEFAULT_BODIES
         .iter()
         .any(|text| body.trim_ascii().eq_ignore_ascii_case(text.as_bytes()))
@@ -60,7 +60,7 @@ pub(super) fn has_no_length(map: &HeaderMap) -> bool {
 }
 
 /// Returns true if a body ends in the middle of a JSON document, which may be the last of several.
-pub(super) fn is_cut_json(body: &[u8]) -> bool {
+pub(super) fn is_truncated_json(body: &[u8]) -> bool {
     let text = body
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(body)
@@ -69,7 +69,7 @@ pub(super) fn is_cut_json(body: &[u8]) -> bool {
     // The parser reports a truncated number, such as `1.`, as a syntax error and not as an unexpected end.
     let ends_in_number = matches!(text.last(), Some(b'.' | b'-' | b'+' | b'e' | b'E'));
     let is_at_end = |error: serde_json::Error| {
-        error.is_eof() || ends_in_number && is_cut_json(&[text, b"0"].concat())
+        error.is_eof() || ends_in_number && is_truncated_json(&[text, b"0"].concat())
     };
     matches!(text.first(), Some(b'{' | b'[' | b'"'))
         && documents.find_map(Result::err).is_some_and(is_at_end)
@@ -83,10 +83,10 @@ mod tests {
     fn every_part_of_a_json_document_is_cut() {
         let document = r#"{"a": [-1.5e+3, true, null], "é": "\u00e9 \n"}"#.as_bytes();
         for length in 1..document.len() {
-            assert!(is_cut_json(&document[..length]), "{length}");
+            assert!(is_truncated_json(&document[..length]), "{length}");
         }
         for whole in [document, b"{}\n{}\n", b"[INFO] done", b"MSH|", b"t"] {
-            assert!(!is_cut_json(whole));
+            assert!(!is_truncated_json(whole));
         }
     }
 

@@ -13,10 +13,10 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use ordo_tls::{Cause, HandshakeError, Io};
+use ordo_tls::{HandshakeError, HandshakeFailureCause, Io};
 use tokio::time::{Instant, timeout};
 
-use crate::seams::{Dialed, TcpControl};
+use crate::seams::{DialedConnection, TcpControl};
 
 /// A connection that has been idle for longer than this is not reused, because a firewall may have dropped it silently.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -28,25 +28,27 @@ const DISCARD_BYTES_MAX: usize = 64 << 10;
 /// Timeout for reading a response body that is not needed.
 const DISCARD_WITHIN: Duration = Duration::from_millis(100);
 
-type Driver = http1::Connection<TokioIo<Box<dyn Io>>, Full<Bytes>>;
+type HttpDriver = http1::Connection<TokioIo<Box<dyn Io>>, Full<Bytes>>;
 
-pub(super) struct Connection {
+pub(super) struct WebhookConnection {
     sender: http1::SendRequest<Full<Bytes>>,
     /// The hyper future that performs the connection's I/O while it is polled; `None` once the connection has ended.
-    driver: Option<Box<Driver>>,
+    driver: Option<Box<HttpDriver>>,
     control: Box<dyn TcpControl>,
     used_at: Instant,
 }
 
 /// A response whose body has not been read.
-pub(super) struct Head {
+pub(super) struct ResponseHead {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Incoming,
 }
 
-impl Connection {
-    pub(super) async fn new(Dialed { stream, control }: Dialed) -> hyper::Result<Self> {
+impl WebhookConnection {
+    pub(super) async fn new(
+        DialedConnection { stream, control }: DialedConnection,
+    ) -> hyper::Result<Self> {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(HEAD_BYTES_MAX);
         let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
@@ -66,7 +68,10 @@ impl Connection {
         self.driver.is_some() && self.sender.is_ready() && self.used_at.elapsed() < IDLE_MAX
     }
 
-    pub(super) async fn send(&mut self, request: Request<Full<Bytes>>) -> hyper::Result<Head> {
+    pub(super) async fn send(
+        &mut self,
+        request: Request<Full<Bytes>>,
+    ) -> hyper::Result<ResponseHead> {
         // Until the response arrives, a close discards unacknowledged bytes. The kernel would otherwise keep
         // retransmitting an abandoned request, which could arrive after later ones.
         self.control.discard_on_close(true);
@@ -74,7 +79,7 @@ impl Connection {
         let (head, body) = self.drive(response).await?.into_parts();
         self.control.discard_on_close(false);
         self.used_at = Instant::now();
-        Ok(Head {
+        Ok(ResponseHead {
             status: head.status,
             headers: head.headers,
             body,
@@ -122,9 +127,13 @@ impl Connection {
 /// Returns the TLS error if a request failed because the endpoint refused the gateway's certificate, which TLS 1.3
 /// reports only at the first read.
 pub(super) fn refusal_in(error: &hyper::Error) -> Option<HandshakeError> {
-    let refusal = HandshakeError::within(error.source()?.downcast_ref()?)?;
+    let refusal = HandshakeError::find_in(error.source()?.downcast_ref()?)?;
     // `Other` and `Plaintext` are excluded, because they can also occur after the endpoint has read a request.
-    (!matches!(refusal.cause, Cause::Other | Cause::Plaintext)).then_some(refusal)
+    (!matches!(
+        refusal.cause,
+        HandshakeFailureCause::Other | HandshakeFailureCause::Plaintext
+    ))
+    .then_some(refusal)
 }
 
 /// Describes an error and the underlying cause. The text quotes no request or response, and so is safe to log.

@@ -14,13 +14,13 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
-use super::connection::{Connection, describe, refusal_in};
+use super::connection::{WebhookConnection, describe, refusal_in};
 use super::headers::{retry_after, set};
-use super::secrets::Secrets;
+use super::secrets::WebhookSecrets;
 use super::{body, hl7};
 use crate::config::{GatewayConfig, ListenConfig, OnStatus, WebhookConfig};
 use crate::metrics::Metrics;
-use crate::outbound::dial::Tcp;
+use crate::outbound::dial::ReceiverDialer;
 use crate::outbound::with_address;
 use crate::seams::SystemSockets;
 use crate::tls::TlsClient;
@@ -33,27 +33,27 @@ pub(super) const BODY_BYTES_MAX: usize = ordo_wire::limits::PAYLOAD_BYTES_MAX as
 pub(crate) struct EndpointFiles {
     /// The name of the endpoint's table in the configuration, such as `send[0]`.
     pub(crate) table: String,
-    pub(crate) secrets: Arc<Secrets>,
+    pub(crate) secrets: Arc<WebhookSecrets>,
     pub(crate) tls: Option<Arc<TlsClient>>,
 }
 
 /// A webhook URL, with its pool of connections.
-pub(crate) struct Endpoint {
+pub(crate) struct WebhookEndpoint {
     pub(super) config: WebhookConfig,
     /// The gateway's listeners, whose `charset` settings apply to messages without MSH-18.
     pub(super) listeners: Vec<ListenConfig>,
     /// The number of deliveries that the endpoint has accepted or refused.
     pub(super) answers: AtomicU64,
     files: EndpointFiles,
-    tcp: Tcp,
+    tcp: ReceiverDialer,
     /// One permit for each request in flight, which also bounds the number of connections.
     slots: Semaphore,
-    idle: Mutex<Vec<Connection>>,
+    idle: Mutex<Vec<WebhookConnection>>,
     metrics: Metrics,
 }
 
 /// A message to post.
-pub(super) struct Post {
+pub(super) struct WebhookRequest {
     /// The value of the `webhook-id` header, by which the endpoint recognizes repeats.
     pub(super) id: Uuid,
     pub(super) interface: String,
@@ -63,7 +63,7 @@ pub(super) struct Post {
     pub(super) wants_body: bool,
 }
 
-pub(super) struct Response {
+pub(super) struct WebhookResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     /// The body if the request wanted one, and otherwise empty; `None` if the body exceeds [`BODY_BYTES_MAX`].
@@ -74,7 +74,7 @@ pub(super) struct Response {
     pub(super) unwanted_body: Bytes,
 }
 
-impl Response {
+impl WebhookResponse {
     /// Returns the header `ordo-reason`, the only text from the endpoint that is copied into reasons.
     pub(super) fn own_reason(&self) -> Option<&str> {
         let text = self.headers.get("ordo-reason")?.to_str().ok();
@@ -84,7 +84,7 @@ impl Response {
 
 /// The failure of a request that got no complete response.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct RequestFailure {
     /// A human-readable reason, which includes the endpoint's address.
     pub(super) reason: String,
     /// True if the request may have reached the endpoint.
@@ -92,13 +92,13 @@ pub(super) struct Failure {
 }
 
 /// A permit to have one request in flight.
-pub(super) struct Slot<'a> {
-    endpoint: &'a Endpoint,
+pub(super) struct RequestSlot<'a> {
+    endpoint: &'a WebhookEndpoint,
     sent: bool,
     _permit: SemaphorePermit<'a>,
 }
 
-impl Endpoint {
+impl WebhookEndpoint {
     pub(crate) fn new(
         config: WebhookConfig,
         files: EndpointFiles,
@@ -106,10 +106,10 @@ impl Endpoint {
         metrics: Metrics,
     ) -> Self {
         Self {
-            tcp: Tcp {
+            tcp: ReceiverDialer {
                 sockets: Arc::new(SystemSockets),
                 address: config.url.address(),
-                limit: gateway.outbound.connect,
+                timeout: gateway.outbound.connect,
                 tls: files.tls.clone(),
             },
             slots: Semaphore::new(config.concurrency as usize),
@@ -128,25 +128,25 @@ impl Endpoint {
     }
 
     /// Waits until fewer than `concurrency` requests are in flight. Callers are served in order.
-    pub(super) async fn slot(&self) -> Slot<'_> {
+    pub(super) async fn slot(&self) -> RequestSlot<'_> {
         let permit = self.slots.acquire().await;
-        Slot {
+        RequestSlot {
             endpoint: self,
             sent: false,
             _permit: permit.expect("the semaphore is never closed"),
         }
     }
 
-    pub(super) fn meaning(&self, response: &Response) -> OnStatus {
+    pub(super) fn meaning(&self, response: &WebhookResponse) -> OnStatus {
         if self.lacks_outcome(response) {
             return OnStatus::Unavailable;
         }
-        self.config.status.of(response.status.as_u16())
+        self.config.status.meaning_of(response.status.as_u16())
     }
 
     /// Like [`Self::meaning`], but for a delivery instead of a stage. With `require_outcome`, the header `ordo-outcome`
     /// decides how a 2xx response is treated, and an unknown value holds the destination.
-    pub(super) fn answer(&self, response: &Response) -> OnStatus {
+    pub(super) fn answer(&self, response: &WebhookResponse) -> OnStatus {
         let meaning = self.meaning(response);
         if meaning != OnStatus::Ack || !self.config.require_outcome {
             return meaning;
@@ -166,7 +166,7 @@ impl Endpoint {
 
     /// Returns true for a 2xx response without the required header `ordo-outcome`. Such a response may come from a
     /// proxy in front of the endpoint, for example as a maintenance page.
-    fn lacks_outcome(&self, response: &Response) -> bool {
+    fn lacks_outcome(&self, response: &WebhookResponse) -> bool {
         self.config.require_outcome
             && response.status.is_success()
             && !response.headers.contains_key("ordo-outcome")
@@ -174,14 +174,14 @@ impl Endpoint {
 
     /// Returns the pause before the next try: the response's `Retry-After`, capped at `retry_after_max`, but at least
     /// `backoff`.
-    pub(super) fn pause(&self, response: &Response, backoff: Duration) -> Duration {
+    pub(super) fn pause(&self, response: &WebhookResponse, backoff: Duration) -> Duration {
         let asked = retry_after(&response.headers, SystemTime::now()).unwrap_or_default();
         asked.min(self.config.retry_after_max).max(backoff)
     }
 
     /// Describes a response as a reason for the cluster. The only text from the endpoint that is included is the header
     /// `ordo-reason`.
-    pub(super) fn reason(&self, response: &Response) -> String {
+    pub(super) fn reason(&self, response: &WebhookResponse) -> String {
         let address = self.address();
         let status = response.status;
         let name = status.canonical_reason().unwrap_or("(unknown status)");
@@ -196,11 +196,11 @@ impl Endpoint {
     }
 
     /// Returns true if one more rejection, after `earlier` consecutive rejections, reaches `rejects_max`.
-    pub(super) fn is_too_many(&self, earlier: u32) -> bool {
+    pub(super) fn reaches_rejects_max(&self, earlier: u32) -> bool {
         self.config.rejects_max > 0 && earlier.saturating_add(1) >= self.config.rejects_max
     }
 
-    async fn connection(&self) -> Result<Connection, String> {
+    async fn connection(&self) -> Result<WebhookConnection, String> {
         loop {
             let Some(mut idle) = self.idle().pop() else {
                 break;
@@ -209,11 +209,11 @@ impl Endpoint {
                 return Ok(idle);
             }
         }
-        let connection = Connection::new(self.tcp.dial().await?).await;
+        let connection = WebhookConnection::new(self.tcp.dial().await?).await;
         connection.map_err(|error| describe(&error))
     }
 
-    fn request(&self, post: Post) -> Request<Full<Bytes>> {
+    fn request(&self, post: WebhookRequest) -> Request<Full<Bytes>> {
         let keys = self.files.secrets.keys();
         let id = post.id.to_string();
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -257,20 +257,20 @@ impl Endpoint {
         request
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<WebhookConnection>> {
         self.idle.lock()
     }
 }
 
-impl Slot<'_> {
+impl RequestSlot<'_> {
     /// Posts a message. Nothing is written unless `may_begin` returns true. If `give_up` completes first, the
     /// connection is closed, and the request fails with the reason that `give_up` returns.
     pub(super) async fn post(
         mut self,
-        post: Post,
+        post: WebhookRequest,
         may_begin: impl FnOnce() -> bool,
         give_up: impl Future<Output = &'static str>,
-    ) -> Result<Response, Failure> {
+    ) -> Result<WebhookResponse, RequestFailure> {
         let endpoint = self.endpoint;
         let begin = Instant::now();
         // `give_up` is polled first, so that a process that resumes after its deadline writes nothing more.
@@ -284,7 +284,7 @@ impl Slot<'_> {
             .ok()
             .map(|response| response.status.as_str());
         (endpoint.metrics).webhook_request(&endpoint.files.table, status, begin.elapsed());
-        result.map_err(|reason| Failure {
+        result.map_err(|reason| RequestFailure {
             reason: with_address(endpoint.address(), &reason),
             sent: self.sent,
         })
@@ -292,9 +292,9 @@ impl Slot<'_> {
 
     async fn exchange(
         &mut self,
-        post: Post,
+        post: WebhookRequest,
         may_begin: impl FnOnce() -> bool,
-    ) -> Result<Response, String> {
+    ) -> Result<WebhookResponse, String> {
         let endpoint = self.endpoint;
         let wants_body = post.wants_body;
         let mut connection = endpoint.connection().await?;
@@ -335,7 +335,7 @@ impl Slot<'_> {
         if is_reusable && connection.is_usable() {
             endpoint.idle().push(connection);
         }
-        Ok(Response {
+        Ok(WebhookResponse {
             status: head.status,
             headers: head.headers,
             body,

@@ -30,7 +30,7 @@ pub(super) fn content_type(payload: &[u8], default: Option<Charset>) -> String {
 
 /// Converts a response's body from the character set that its content type names to the set that the receiver expects.
 /// That is the request's character set, unless the endpoint has changed MSH-18.
-pub(super) fn recode(
+pub(super) fn transcode(
     request: &[u8],
     default: Option<Charset>,
     response: &HeaderMap,
@@ -78,7 +78,7 @@ mod tests {
         let mut response = HeaderMap::new();
         response.insert(CONTENT_TYPE, "text/plain; charset=UTF-8".parse().unwrap());
         let east = listener_charset(&listeners, "in/east");
-        let recoded = recode(order, east, &response, "MSH|^~\\&|Ł".into());
+        let recoded = transcode(order, east, &response, "MSH|^~\\&|Ł".into());
         assert_eq!(recoded.unwrap(), &b"MSH|^~\\&|\xa3"[..]);
     }
 }

@@ -20,32 +20,32 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use super::endpoint::{Endpoint, Failure, Post, Response};
+use super::endpoint::{RequestFailure, WebhookEndpoint, WebhookRequest, WebhookResponse};
 use super::headers::{self, set};
 use crate::backoff::Backoff;
 use crate::config::{OnStatus, SendConfig};
-use crate::metrics::{Direction, Waiting};
-use crate::outbound::directory::{Found, interfaces, options};
-use crate::outbound::resubscribe::Resubscribe;
-use crate::outbound::{self, BEGIN_AGAIN, Shared, comes_again_within, is_withdrawn};
+use crate::metrics::{Direction, WaitGaugeGuard};
+use crate::outbound::directory::{DiscoveryEvent, discover_interfaces, subscription_options};
+use crate::outbound::resubscribe::ResubscribeBackoff;
+use crate::outbound::{self, BEGIN_RETRY_PAUSE, SendContext, is_withdrawn, redelivery_timeout};
 
 /// One `[[send]]` with a URL: the state that the senders of all its interfaces share.
-pub(crate) struct Receiver {
-    pub(crate) endpoint: Endpoint,
+pub(crate) struct WebhookReceiver {
+    pub(crate) endpoint: WebhookEndpoint,
     pub(crate) config: SendConfig,
-    pub(crate) shared: Shared,
+    pub(crate) shared: SendContext,
 }
 
 /// Delivers the messages of one interface.
-struct Sender {
-    to: Arc<Receiver>,
+struct WebhookSender {
+    to: Arc<WebhookReceiver>,
     interface: String,
     backoff: Backoff,
     /// The endpoint's count of answered deliveries when this sender first found it unavailable. A higher count later
     /// shows that the endpoint is answering other interfaces.
     answers_before: Option<u64>,
     /// The message that has been tried, but not yet accepted or rejected.
-    head: Option<Head>,
+    head: Option<UnsettledMessage>,
     /// True if an operator holds the destination.
     is_held: bool,
     /// The endpoint's response to the last try, kept until it is sent to the cluster with the answer.
@@ -53,24 +53,24 @@ struct Sender {
     stop: CancellationToken,
 }
 
-struct Head {
+struct UnsettledMessage {
     position: Position,
-    waiting: Waiting,
+    waiting: WaitGaugeGuard,
     /// True if the last try got no response.
     is_unanswered: bool,
     /// True if the error about reaching `repeats_max` has been logged for this message.
     is_alarmed: bool,
 }
 
-impl Receiver {
+impl WebhookReceiver {
     /// Runs one sender task for each interface of the `[[send]]`, until the gateway stops.
     pub(crate) async fn run(self: Arc<Self>, tasks: TaskTracker) {
         let stop = &self.shared.stop;
-        let mut interfaces = interfaces(&self.config, &self.shared);
+        let mut interfaces = discover_interfaces(&self.config, &self.shared);
         let mut listed: BTreeMap<String, (JoinHandle<()>, DropGuard)> = BTreeMap::new();
         while let Some(Some(found)) = stop.run_until_cancelled(interfaces.next()).await {
             match found {
-                Found::Listed(listing) => {
+                DiscoveryEvent::Listed(listing) => {
                     listed.retain(|name, (task, _)| {
                         listing.names.contains(name) && !task.is_finished()
                     });
@@ -84,20 +84,20 @@ impl Receiver {
                         });
                     }
                 }
-                Found::Prefix(PrefixEvent::Offer(offer))
+                DiscoveryEvent::Prefix(PrefixEvent::Offer(offer))
                     if listed
                         .get(offer.interface())
                         .is_none_or(|(task, _)| task.is_finished()) =>
                 {
                     tasks.spawn(self.sender(offer.interface(), stop.clone()).serve(offer));
                 }
-                Found::Prefix(_) => {}
+                DiscoveryEvent::Prefix(_) => {}
             }
         }
     }
 
-    fn sender(self: &Arc<Self>, interface: &str, stop: CancellationToken) -> Sender {
-        Sender {
+    fn sender(self: &Arc<Self>, interface: &str, stop: CancellationToken) -> WebhookSender {
+        WebhookSender {
             to: Arc::clone(self),
             interface: interface.to_owned(),
             backoff: Backoff::new(self.shared.limits.pause_min, self.shared.limits.pause_max),
@@ -129,12 +129,12 @@ impl Receiver {
     }
 }
 
-impl Sender {
+impl WebhookSender {
     /// Accepts an interface that the leader has offered under a prefix, and delivers until the interface is idle. After
     /// an error, the leader offers the interface again if it still exists.
     async fn serve(mut self, offer: Offer) {
         if let Err(error) = self.deliver_all(offer.accept(None), &mut false).await {
-            let pause = Resubscribe::new(self.to.shared.denials.clone()).pause(
+            let pause = ResubscribeBackoff::new(self.to.shared.denials.clone()).pause(
                 &self.interface,
                 &self.to.config.destination,
                 &error,
@@ -147,9 +147,9 @@ impl Sender {
     /// Subscribes to the interface by name and delivers until the sender is stopped, subscribing again after errors. A
     /// stop lets the request in flight finish, and then returns the grant.
     async fn run(mut self) {
-        let mut resubscribe = Resubscribe::new(self.to.shared.denials.clone());
+        let mut resubscribe = ResubscribeBackoff::new(self.to.shared.denials.clone());
         loop {
-            let to = options(&self.to.config, &self.to.shared.limits, &self.interface);
+            let to = subscription_options(&self.to.config, &self.to.shared.limits, &self.interface);
             let mut delivered = false;
             let subscription = self.to.shared.consumer.subscribe(to);
             let Err(error) = self.deliver_all(subscription, &mut delivered).await else {
@@ -172,25 +172,25 @@ impl Sender {
         mut subscription: Subscription,
         delivered: &mut bool,
     ) -> Result<(), ConsumeError> {
-        let mut in_hand: Option<Box<Delivery>> = None;
+        let mut pending_delivery: Option<Box<Delivery>> = None;
         loop {
             tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return Ok(()),
                 event = subscription.next_event() => match event.transpose()? {
                     None => return Ok(()),
-                    Some(RelayEvent::Delivery(delivery)) => in_hand = Some(delivery),
+                    Some(RelayEvent::Delivery(delivery)) => pending_delivery = Some(delivery),
                     Some(RelayEvent::Changed(standing)) => {
                         self.is_held = standing.update.hold_turn != 0;
-                        in_hand.take_if(|delivery| !matches!(standing.grant, GrantState::Granted { epoch, .. } if epoch == delivery.epoch()));
+                        pending_delivery.take_if(|delivery| !matches!(standing.grant, GrantState::Granted { epoch, .. } if epoch == delivery.epoch()));
                     }
                 },
-                () = sleep(BEGIN_AGAIN), if in_hand.is_some() && !self.is_held => {}
+                () = sleep(BEGIN_RETRY_PAUSE), if pending_delivery.is_some() && !self.is_held => {}
             }
-            if let Some(delivery) = in_hand.take() {
+            if let Some(delivery) = pending_delivery.take() {
                 *delivered = true;
                 // Boxed, so that the tasks of idle interfaces stay small.
-                in_hand = Box::pin(self.attempt(delivery, &mut subscription)).await?;
+                pending_delivery = Box::pin(self.attempt(delivery, &mut subscription)).await?;
             }
         }
     }
@@ -279,13 +279,17 @@ impl Sender {
                 to.shared
                     .metrics
                     .acknowledged(&self.interface, begin.elapsed());
-                self.responded(delivery, &response).await
+                self.answer_for_response(delivery, &response).await
             }
-            Err(failure) => self.failed(delivery, failure),
+            Err(failure) => self.answer_for_failure(delivery, failure),
         })
     }
 
-    async fn responded(&mut self, delivery: &Delivery, response: &Response) -> Answer {
+    async fn answer_for_response(
+        &mut self,
+        delivery: &Delivery,
+        response: &WebhookResponse,
+    ) -> Answer {
         let to = Arc::clone(&self.to);
         let endpoint = &to.endpoint;
         let address = endpoint.address();
@@ -344,11 +348,14 @@ impl Sender {
                 format!("{address}: ordo-outcome must be ack, retry or reject"),
             ),
             OnStatus::Hold => hold(delivery, endpoint.reason(response)),
-            OnStatus::Reject => self.rejected(delivery, endpoint.reason(response)).await,
+            OnStatus::Reject => {
+                self.answer_for_rejection(delivery, endpoint.reason(response))
+                    .await
+            }
         }
     }
 
-    async fn rejected(&self, delivery: &Delivery, reason: String) -> Answer {
+    async fn answer_for_rejection(&self, delivery: &Delivery, reason: String) -> Answer {
         let to = &self.to;
         let rejects_max = to.endpoint.config.rejects_max;
         let earlier = if rejects_max <= 1 {
@@ -361,7 +368,7 @@ impl Sender {
             }
         };
         match earlier {
-            Ok(earlier) if to.endpoint.is_too_many(earlier) => hold(
+            Ok(earlier) if to.endpoint.reaches_rejects_max(earlier) => hold(
                 delivery,
                 format!("{reason}; {rejects_max} messages in a row were rejected"),
             ),
@@ -373,7 +380,11 @@ impl Sender {
         }
     }
 
-    fn failed(&mut self, delivery: &Delivery, Failure { reason, sent }: Failure) -> Answer {
+    fn answer_for_failure(
+        &mut self,
+        delivery: &Delivery,
+        RequestFailure { reason, sent }: RequestFailure,
+    ) -> Answer {
         let interface = delivery.interface();
         let destination = delivery.destination();
         let sequence = delivery.sequence();
@@ -431,13 +442,13 @@ impl Sender {
         let metrics = &self.to.shared.metrics;
         match &self.head {
             Some(head) if head.position == position => {
-                head.waiting.goes_on();
+                head.waiting.keep_counting();
                 if head.is_unanswered {
                     metrics.repeated(&self.interface);
                 }
             }
             _ => {
-                self.head = Some(Head {
+                self.head = Some(UnsettledMessage {
                     position,
                     waiting: metrics.waiting(Direction::Out, &self.interface),
                     is_unanswered: false,
@@ -455,7 +466,7 @@ impl Sender {
         match (answer, &self.head) {
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(head)) => {
                 head.waiting
-                    .ends_after(comes_again_within(delivery, *after));
+                    .ends_after(redelivery_timeout(delivery, *after));
             }
             _ => self.head = None,
         }
@@ -479,7 +490,7 @@ fn hold(delivery: &Delivery, reason: String) -> Answer {
     }
 }
 
-fn post_of(delivery: &Delivery, message: &DeliveredMessage) -> Post {
+fn post_of(delivery: &Delivery, message: &DeliveredMessage) -> WebhookRequest {
     let position = delivery.position();
     let mut map = headers::of_message(&message.key, &message.headers);
     set(&mut map, "ordo-interface", delivery.interface());
@@ -492,7 +503,7 @@ fn post_of(delivery: &Delivery, message: &DeliveredMessage) -> Post {
     set(&mut map, "ordo-message-id", delivery.message_id());
     set(&mut map, "ordo-attempts", delivery.attempts());
     set(&mut map, "ordo-repeats", delivery.repeats());
-    Post {
+    WebhookRequest {
         id: webhook_id(position.interface_id, delivery.destination(), message),
         interface: delivery.interface().to_owned(),
         headers: map,

@@ -10,7 +10,7 @@ use http::HeaderValue;
 use ordo_tls::{FileStatus, LoadError, Reload};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::config::{Problem, WebhookConfig};
+use crate::config::{InvalidSetting, WebhookConfig};
 
 const SECRET_FILE: &str = "secret_file";
 const AUTHORIZATION_FILE: &str = "authorization_file";
@@ -19,22 +19,22 @@ const FILE_BYTES_MAX: u64 = 16 << 10;
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
 
 /// The paths of one endpoint's secret files, and their last usable contents.
-pub(crate) struct Secrets {
+pub(crate) struct WebhookSecrets {
     secret_file: PathBuf,
     authorization_file: Option<PathBuf>,
-    loaded: Mutex<(Arc<Keys>, Option<LoadError>)>,
+    loaded: Mutex<(Arc<LoadedSecrets>, Option<LoadError>)>,
 }
 
 /// The parsed contents of an endpoint's `secret_file` and `authorization_file`.
 #[derive(PartialEq, Eq)]
-pub(super) struct Keys {
+pub(super) struct LoadedSecrets {
     secrets: Vec<Vec<u8>>,
     pub(super) authorization: Option<HeaderValue>,
 }
 
-impl Secrets {
+impl WebhookSecrets {
     pub(crate) fn load(config: &WebhookConfig) -> Result<Self, LoadError> {
-        let keys = Keys::read(&config.secret_file, config.authorization_file.as_deref())?;
+        let keys = LoadedSecrets::read(&config.secret_file, config.authorization_file.as_deref())?;
         Ok(Self {
             secret_file: config.secret_file.clone(),
             authorization_file: config.authorization_file.clone(),
@@ -44,27 +44,27 @@ impl Secrets {
 
     /// Converts the error about an unusable file into a configuration problem. `table` names the endpoint's table, such
     /// as `send[0]`.
-    pub(crate) fn problem(table: &str, error: &LoadError) -> Problem {
+    pub(crate) fn problem(table: &str, error: &LoadError) -> InvalidSetting {
         let allowed = match error.setting {
             SECRET_FILE => "a file with one or two lines, each whsec_ and 24 to 64 bytes in base64",
             _ => "a file with one line, such as \"Bearer TOKEN\"",
         };
         let key = format!("{table}.{}", error.setting);
-        Problem::new(key, format!("unusable: {}", error.text), allowed)
+        InvalidSetting::new(key, format!("unusable: {}", error.text), allowed)
     }
 
-    pub(super) fn keys(&self) -> Arc<Keys> {
+    pub(super) fn keys(&self) -> Arc<LoadedSecrets> {
         Arc::clone(&self.loaded().0)
     }
 
-    fn loaded(&self) -> MutexGuard<'_, (Arc<Keys>, Option<LoadError>)> {
+    fn loaded(&self) -> MutexGuard<'_, (Arc<LoadedSecrets>, Option<LoadError>)> {
         self.loaded.lock()
     }
 }
 
-impl Reload for Secrets {
+impl Reload for WebhookSecrets {
     fn reload(&self) -> bool {
-        let read = Keys::read(&self.secret_file, self.authorization_file.as_deref());
+        let read = LoadedSecrets::read(&self.secret_file, self.authorization_file.as_deref());
         let (keys, last_error) = &mut *self.loaded();
         match read {
             Ok(new) => {
@@ -94,7 +94,7 @@ impl Reload for Secrets {
     }
 }
 
-impl Keys {
+impl LoadedSecrets {
     /// Returns the value of the `webhook-signature` header, which has one signature for each secret.
     pub(super) fn sign(&self, id: &str, timestamp: u64, body: &[u8]) -> String {
         let sign = |secret: &Vec<u8>| {
@@ -202,7 +202,7 @@ mod tests {
         let path = directory.path().join("secret");
         std::fs::write(&path, secret(1, 32)).unwrap();
         let url = WebhookUrl::parse("http://localhost").unwrap();
-        let secrets = Secrets::load(&WebhookConfig::new(url, &path)).unwrap();
+        let secrets = WebhookSecrets::load(&WebhookConfig::new(url, &path)).unwrap();
         let sign = || secrets.keys().sign("id", 1, b"body");
         let first = sign();
         assert!(!secrets.reload());

@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::body::{has_no_length, is_cut_json, is_default};
-use super::endpoint::{BODY_BYTES_MAX, Endpoint, Post, Response};
+use super::body::{has_no_length, is_placeholder, is_truncated_json};
+use super::endpoint::{BODY_BYTES_MAX, WebhookEndpoint, WebhookRequest, WebhookResponse};
 use super::headers::{self, HEADERS, KEY, STATE, get_bytes, retry_after, set, set_bytes};
 use super::hl7;
 use crate::config::{OnStatus, StageConfig};
-use crate::denials::Denials;
+use crate::denials::DenialTracker;
 use crate::gateway::NAME;
 use crate::outbound::resubscribe::RESUBSCRIBE_DENIED;
 
@@ -31,12 +31,12 @@ const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(1);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// Maximum number of interfaces whose consecutive rejections are counted. Without a limit, the entries of deleted
 /// interfaces would accumulate.
-const COUNTED_MAX: usize = 100_000;
+const COUNTED_INTERFACES_MAX: usize = 100_000;
 /// The response headers that must not appear with two different values.
-const SINGLE: [&str; 4] = ["ordo-outcome", KEY, STATE, "retry-after"];
+const SINGLE_VALUED_HEADERS: [&str; 4] = ["ordo-outcome", KEY, STATE, "retry-after"];
 /// The `ordo-` headers that a response may have besides the single-valued ones: further response headers, and request
 /// headers that an endpoint may echo.
-const OTHERS: [&str; 11] = [
+const OTHER_ALLOWED_HEADERS: [&str; 11] = [
     HEADERS,
     "ordo-destinations",
     "ordo-reason",
@@ -51,11 +51,11 @@ const OTHERS: [&str; 11] = [
 ];
 
 /// The worker for one `[[stage]]` table.
-pub(crate) struct Stage {
+pub(crate) struct WebhookStage {
     name: String,
     interface_prefix: String,
     literal_bodies: bool,
-    endpoint: Endpoint,
+    endpoint: WebhookEndpoint,
     pause_min: Duration,
     /// For each interface id, the sequences of the messages that were rejected in a row. Each set has fewer than
     /// `rejects_max` entries.
@@ -65,10 +65,10 @@ pub(crate) struct Stage {
     abort: CancellationToken,
 }
 
-impl Stage {
+impl WebhookStage {
     pub(crate) fn new(
         config: &StageConfig,
-        endpoint: Endpoint,
+        endpoint: WebhookEndpoint,
         pause_min: Duration,
         abort: CancellationToken,
     ) -> Arc<Self> {
@@ -89,7 +89,7 @@ impl Stage {
     pub(crate) async fn run(
         self: Arc<Self>,
         cluster: Cluster,
-        denials: Denials,
+        denials: DenialTracker,
         stop: CancellationToken,
     ) {
         let mut logged = None;
@@ -143,7 +143,7 @@ impl Stage {
         };
         let slot = self.endpoint.slot().await;
         match slot.post(post_of(&assignment), || true, cut_off).await {
-            Ok(response) => self.responded(&assignment, response),
+            Ok(response) => self.outcome_for_response(&assignment, response),
             Err(failure) => {
                 tracing::warn!(
                     ?assignment,
@@ -155,7 +155,7 @@ impl Stage {
         }
     }
 
-    fn responded(&self, assignment: &Assignment, response: Response) -> Outcome {
+    fn outcome_for_response(&self, assignment: &Assignment, response: WebhookResponse) -> Outcome {
         let endpoint = &self.endpoint;
         let meaning = endpoint.meaning(&response);
         let reason = endpoint.reason(&response);
@@ -178,12 +178,13 @@ impl Stage {
                 "ignoring the body of a response, so the payload stays as it is; respond with 200 to replace it, or with 204 to keep it (logged once a minute)"
             );
         }
-        let earlier = self.count(assignment.interface_id(), assignment.sequence(), meaning);
+        let earlier =
+            self.count_rejections(assignment.interface_id(), assignment.sequence(), meaning);
         let pause = endpoint.pause(&response, self.pause_min);
         match meaning {
-            OnStatus::Ack => check_whole(&response, endpoint.config.require_outcome)
+            OnStatus::Ack => check_not_truncated(&response, endpoint.config.require_outcome)
                 .map(|()| self.without_placeholder(assignment, response))
-                .and_then(|response| self.recoded(assignment, response))
+                .and_then(|response| self.transcode_body(assignment, response))
                 .and_then(|response| outcome_of(response, reason, self.pause_min))
                 .unwrap_or_else(|error| {
                     tracing::warn!(
@@ -195,7 +196,7 @@ impl Stage {
                     Outcome::retry(format!("{address}: the response is invalid: {error}"))
                 }),
             OnStatus::Retry => Outcome::retry(reason),
-            OnStatus::Reject if endpoint.is_too_many(earlier) => {
+            OnStatus::Reject if endpoint.reaches_rejects_max(earlier) => {
                 let count = endpoint.config.rejects_max;
                 Outcome::unavailable(
                     pause,
@@ -209,13 +210,17 @@ impl Stage {
 
     /// Empties a response body that is probably a web framework's placeholder, such as `null`, so that the payload
     /// stays unchanged.
-    fn without_placeholder(&self, assignment: &Assignment, mut response: Response) -> Response {
+    fn without_placeholder(
+        &self,
+        assignment: &Assignment,
+        mut response: WebhookResponse,
+    ) -> WebhookResponse {
         if self.literal_bodies || !completes(&response) {
             return response;
         }
         if let Some(body) = &mut response.body
             && !body.is_empty()
-            && is_default(body)
+            && is_placeholder(body)
         {
             body.clear();
             if self.may_warn() {
@@ -229,10 +234,15 @@ impl Stage {
         response
     }
 
-    fn recoded(&self, assignment: &Assignment, mut response: Response) -> Result<Response, String> {
+    fn transcode_body(
+        &self,
+        assignment: &Assignment,
+        mut response: WebhookResponse,
+    ) -> Result<WebhookResponse, String> {
         if self.endpoint.config.posts_hl7() && completes(&response) {
             let charset = hl7::listener_charset(&self.endpoint.listeners, assignment.interface());
-            let recode = |body| hl7::recode(assignment.payload(), charset, &response.headers, body);
+            let recode =
+                |body| hl7::transcode(assignment.payload(), charset, &response.headers, body);
             response.body = response.body.take().map(recode).transpose()?;
         }
         Ok(response)
@@ -249,7 +259,7 @@ impl Stage {
 
     /// Updates an interface's run of consecutive rejections with a response. For a rejection, returns the number of
     /// other messages in the run. A message counts once, however often the circuit breaker retries it.
-    fn count(&self, interface_id: Uuid, sequence: u64, meaning: OnStatus) -> u32 {
+    fn count_rejections(&self, interface_id: Uuid, sequence: u64, meaning: OnStatus) -> u32 {
         let mut counts = self.rejections.lock();
         if meaning == OnStatus::Ack {
             counts.remove(&interface_id);
@@ -257,20 +267,20 @@ impl Stage {
         if meaning != OnStatus::Reject || self.endpoint.config.rejects_max == 0 {
             return 0;
         }
-        if counts.len() > COUNTED_MAX {
+        if counts.len() > COUNTED_INTERFACES_MAX {
             counts.clear();
         }
         let rejected = counts.entry(interface_id).or_default();
         rejected.remove(&sequence);
         let others = u32::try_from(rejected.len()).unwrap_or(u32::MAX);
-        if !self.endpoint.is_too_many(others) {
+        if !self.endpoint.reaches_rejects_max(others) {
             rejected.insert(sequence);
         }
         others
     }
 }
 
-fn post_of(assignment: &Assignment) -> Post {
+fn post_of(assignment: &Assignment) -> WebhookRequest {
     let mut map = headers::of_message(assignment.key(), assignment.headers());
     set(&mut map, "ordo-interface", assignment.interface());
     set(&mut map, "ordo-interface-id", assignment.interface_id());
@@ -281,7 +291,7 @@ fn post_of(assignment: &Assignment) -> Post {
     set(&mut map, "ordo-attempts", assignment.attempts());
     set(&mut map, "ordo-deferrals", assignment.deferrals());
     set_bytes(&mut map, STATE, assignment.defer_state());
-    Post {
+    WebhookRequest {
         id: assignment.idempotency_key(),
         interface: assignment.interface().to_owned(),
         headers: map,
@@ -292,18 +302,18 @@ fn post_of(assignment: &Assignment) -> Post {
 
 /// Returns true if a response completes the stage, but its body was ignored because the status is not 200 (for example
 /// 201 or 202). The endpoint may have meant that body as the new payload.
-fn completes_without_its_body(response: &Response) -> bool {
+fn completes_without_its_body(response: &WebhookResponse) -> bool {
     response.is_body_discarded && response.status.is_success() && completes(response)
 }
 
-fn completes(response: &Response) -> bool {
+fn completes(response: &WebhookResponse) -> bool {
     let outcome = response.headers.get("ordo-outcome");
     outcome.is_none_or(|outcome| outcome == "complete")
 }
 
 /// Fails if the response body may be truncated, so that an incomplete body never becomes the payload. `is_strict` is
 /// the setting `require_outcome`.
-fn check_whole(response: &Response, is_strict: bool) -> Result<(), String> {
+fn check_not_truncated(response: &WebhookResponse, is_strict: bool) -> Result<(), String> {
     if response.status != StatusCode::OK || !completes(response) {
         return Ok(());
     }
@@ -311,14 +321,18 @@ fn check_whole(response: &Response, is_strict: bool) -> Result<(), String> {
     if is_strict && is_unmeasured {
         return Err("its body may be cut off; send Content-Length or chunks".to_owned());
     }
-    if (is_strict || is_unmeasured) && response.body.as_deref().is_some_and(is_cut_json) {
+    if (is_strict || is_unmeasured) && response.body.as_deref().is_some_and(is_truncated_json) {
         return Err("its body ends within a JSON document".to_owned());
     }
     Ok(())
 }
 
 /// Reads the outcome from a successful response. An error never quotes the response.
-fn outcome_of(response: Response, reason: String, defer_min: Duration) -> Result<Outcome, String> {
+fn outcome_of(
+    response: WebhookResponse,
+    reason: String,
+    defer_min: Duration,
+) -> Result<Outcome, String> {
     let map = &response.headers;
     check_headers(map)?;
     match map.get("ordo-outcome").map(|value| value.as_bytes()) {
@@ -338,7 +352,7 @@ fn outcome_of(response: Response, reason: String, defer_min: Duration) -> Result
 /// Fails if the response's headers could be misread: conflicting values, an unknown `ordo-` header, or `ordo-`
 /// trailers.
 fn check_headers(map: &HeaderMap) -> Result<(), String> {
-    for name in SINGLE {
+    for name in SINGLE_VALUED_HEADERS {
         if map
             .get_all(name)
             .iter()
@@ -348,9 +362,11 @@ fn check_headers(map: &HeaderMap) -> Result<(), String> {
         }
     }
     let mut names = map.keys().map(|name| name.as_str());
-    if names
-        .any(|name| name.starts_with("ordo-") && !SINGLE.contains(&name) && !OTHERS.contains(&name))
-    {
+    if names.any(|name| {
+        name.starts_with("ordo-")
+            && !SINGLE_VALUED_HEADERS.contains(&name)
+            && !OTHER_ALLOWED_HEADERS.contains(&name)
+    }) {
         return Err("it has an unknown header that begins with ordo-; allowed: ordo-outcome, ordo-headers, ordo-key, \
                     ordo-destinations, ordo-state, ordo-reason".to_owned());
     }
@@ -365,7 +381,7 @@ fn check_headers(map: &HeaderMap) -> Result<(), String> {
     }
 }
 
-fn completion_of(response: Response) -> Result<Outcome, String> {
+fn completion_of(response: WebhookResponse) -> Result<Outcome, String> {
     let map = &response.headers;
     if matches!(
         response.status,
@@ -426,7 +442,7 @@ mod tests {
             }
             let body = Some(bytes::Bytes::new());
             outcome_of(
-                Response {
+                WebhookResponse {
                     status,
                     headers,
                     body,
@@ -485,7 +501,7 @@ mod tests {
         ] {
             let mut headers = HeaderMap::new();
             set(&mut headers, name, value);
-            let response = Response {
+            let response = WebhookResponse {
                 status: StatusCode::OK,
                 headers,
                 body: body.map(Into::into),

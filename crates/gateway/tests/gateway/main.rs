@@ -20,10 +20,10 @@ use ordo_gateway::config::{
 use ordo_gateway::gateway::{Gateway, StartError};
 use ordo_gateway::mllp::MllpCodec;
 use ordo_gateway::refusals;
-use ordo_hl7::ack::{AckCode, Outcome, ReceivedAck, acknowledge};
+use ordo_hl7::ack::{AckCode, AckOutcome, ReceivedAck, acknowledge};
 use ordo_hl7::msh::Msh;
 use ordo_hl7::time::Hl7Time;
-use ordo_test_support::scripted_node::{Deliver, Ingest, Node, within};
+use ordo_test_support::scripted_node::{Deliver, Ingest, ScriptedNode, within};
 use ordo_test_support::waiting::eventually;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::answer::Answer as Kind;
@@ -78,7 +78,7 @@ fn sending(address: SocketAddr) -> GatewayConfig {
     }
 }
 
-async fn start(config: GatewayConfig, node: &Node) -> Gateway {
+async fn start(config: GatewayConfig, node: &ScriptedNode) -> Gateway {
     Gateway::start(config, &node.cluster()).await.unwrap()
 }
 
@@ -133,7 +133,7 @@ fn refused(reason: Reason, refusal: u64) -> IngestResponse {
 
 #[tokio::test]
 async fn an_order_reaches_the_cluster_and_its_reply_outlasts_refusals_and_leaders() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let gateway = start(listening(), &node).await;
     let mut sender = connect(&gateway).await;
     let order = orders(1).remove(0);
@@ -163,7 +163,7 @@ async fn an_order_reaches_the_cluster_and_its_reply_outlasts_refusals_and_leader
 
 #[tokio::test]
 async fn a_refusal_for_good_reaches_the_sender() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let gateway = start(listening(), &node).await;
     let mut sender = connect(&gateway).await;
     let expected = [
@@ -187,7 +187,7 @@ async fn a_refusal_for_good_reaches_the_sender() {
 #[tokio::test]
 async fn a_shutdown_waits_for_the_reply_in_flight_but_not_for_ever() {
     for answered in [true, false] {
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let mut config = listening();
         if !answered {
             config.shutdown = Duration::from_millis(100);
@@ -214,7 +214,7 @@ async fn a_repetition_that_may_differ_is_the_same_for_the_cluster() {
     };
     let sent = [order("1", "\r"), order("22", "\r"), order("1", "")];
     for ignored in [&[][..], &["MSH-7"]] {
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let mut config = listening();
         config.listen[0].messages.ignored = ignored
             .iter()
@@ -249,7 +249,7 @@ async fn a_repetition_that_may_differ_is_the_same_for_the_cluster() {
 #[tokio::test]
 async fn refusals_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let rows = async |expected: usize| {
         eventually("the refusals in the file", async || {
             let rows = refusals::read(directory.path()).unwrap();
@@ -291,7 +291,7 @@ async fn refusals_survive_a_restart() {
 
 #[tokio::test]
 async fn what_cannot_be_listened_on_or_is_configured_wrongly_is_named() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let taken = TcpListener::bind(FREE).await.unwrap();
     let mut config = listening();
     config.listen[0].address = taken.local_addr().unwrap();
@@ -322,7 +322,7 @@ struct Side {
 }
 
 impl Side {
-    async fn open(node: &mut Node) -> Self {
+    async fn open(node: &mut ScriptedNode) -> Self {
         let stream = node.deliver().await;
         let mut side = Self {
             stream,
@@ -472,7 +472,7 @@ fn ids(orders: &[Order]) -> Vec<String> {
 
 #[tokio::test]
 async fn a_laboratory_gets_messages_in_order_and_no_skip_marker() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let lab = lab().await;
     let gateway = start(sending(lab.address()), &node).await;
     let mut side = Side::open(&mut node).await;
@@ -505,7 +505,7 @@ async fn no_laboratory_that_answers_sees_an_order_twice() {
         LabAnswer::AcceptLate(Duration::from_millis(2)),
     ];
     for answer in answers {
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let lab = lab().await;
         let case = format!("{answer:?}");
         lab.answer_with(move |_| answer.clone());
@@ -532,7 +532,7 @@ async fn no_laboratory_that_answers_sees_an_order_twice() {
 
 #[tokio::test]
 async fn what_the_laboratory_answers_is_reported_to_the_cluster() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let mut lab = lab().await;
     lab.answer_with(|message| match (message.control_id, message.earlier) {
         ("RAD-000002", 0) => LabAnswer::Error("busy".to_owned()),
@@ -596,7 +596,7 @@ async fn what_the_laboratory_answers_is_reported_to_the_cluster() {
 
 #[tokio::test]
 async fn a_rejection_that_is_lost_with_the_leader_is_given_to_the_next_one() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let lab = lab().await;
     lab.answer_with(|message| LabAnswer::Reject(format!("copy {}", message.earlier)));
     let gateway = start(sending(lab.address()), &node).await;
@@ -622,7 +622,7 @@ async fn a_rejection_that_is_lost_with_the_leader_is_given_to_the_next_one() {
 
 #[tokio::test]
 async fn a_subscription_that_the_cluster_ends_is_tried_again() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let lab = lab().await;
     let gateway = start(sending(lab.address()), &node).await;
     let mut side = Side::open(&mut node).await;
@@ -639,7 +639,7 @@ async fn a_subscription_that_the_cluster_ends_is_tried_again() {
 
 #[tokio::test]
 async fn a_shutdown_finishes_the_delivery_in_flight_and_begins_no_other() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let receiver = TcpListener::bind(FREE).await.unwrap();
     let gateway = start(sending(receiver.local_addr().unwrap()), &node).await;
     let mut side = Side::open(&mut node).await;
@@ -649,7 +649,7 @@ async fn a_shutdown_finishes_the_delivery_in_flight_and_begins_no_other() {
     let received = within(receiver.next()).await.unwrap().unwrap();
     let shutdown = tokio::spawn(gateway.shutdown());
     let msh = Msh::scan(&received).unwrap();
-    let reply = acknowledge(&msh, &Outcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
+    let reply = acknowledge(&msh, &AckOutcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
     let early = tokio::time::timeout(SILENCE, receiver.next()).await;
     assert!(
         early.is_err(),
@@ -666,7 +666,7 @@ async fn a_shutdown_finishes_the_delivery_in_flight_and_begins_no_other() {
 
 #[tokio::test]
 async fn a_shutdown_that_cuts_a_delivery_off_reports_it_and_gives_the_grant_back() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let receiver = TcpListener::bind(FREE).await.unwrap();
     let mut config = sending(receiver.local_addr().unwrap());
     config.shutdown = Duration::ZERO;

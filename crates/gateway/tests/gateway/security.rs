@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use ordo_client::{Cluster, Credentials, Secret};
 use ordo_gateway::config::SendTls;
 use ordo_test_support::waiting::until;
-use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, IssuedCertificate, valid_for};
 use ordo_tls::{Acceptor, Certificate, Connector, Io, Mode, Protocol, Settings};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -40,7 +40,7 @@ impl Site {
     }
 
     /// Writes `issued`, and returns settings that present it and trust this CA.
-    fn presenting(&self, name: &str, issued: &Issued) -> Settings {
+    fn presenting(&self, name: &str, issued: &IssuedCertificate) -> Settings {
         issued.write(self.directory.path(), name).unwrap();
         Settings {
             mode: Mode::Required,
@@ -58,7 +58,7 @@ impl Site {
     }
 
     fn self_signed(&self, name: &str) -> Settings {
-        let issued = Issued::self_signed(&subject(name), valid_for(DAY));
+        let issued = IssuedCertificate::self_signed(&subject(name), valid_for(DAY));
         self.presenting(name, &issued.unwrap())
     }
 
@@ -73,8 +73,8 @@ impl Site {
     }
 }
 
-fn subject(name: &str) -> Subject {
-    Subject {
+fn subject(name: &str) -> CertificateSubject {
+    CertificateSubject {
         name: name.to_owned(),
         hosts: vec![HOST.to_owned()],
     }
@@ -166,7 +166,7 @@ async fn until_counted(gateway: &Gateway, table: &str, cause: &str) {
 /// Sends an order that the node accepts on `stream`, which is opened with the first.
 async fn assert_accepted(
     sender: &mut Framed<impl Io, MllpCodec>,
-    node: &mut Node,
+    node: &mut ScriptedNode,
     stream: &mut Option<Ingest>,
 ) {
     let order = orders(1).remove(0).payload;
@@ -183,7 +183,7 @@ async fn assert_accepted(
 pub(super) async fn acknowledge_next(receiver: &mut Mllp) -> Bytes {
     let received = within(receiver.next()).await.unwrap().unwrap();
     let msh = Msh::scan(&received).unwrap();
-    let reply = acknowledge(&msh, &Outcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
+    let reply = acknowledge(&msh, &AckOutcome::Accepted, Hl7Time::from_unix_ms(0), "1").unwrap();
     receiver.send(reply).await.unwrap();
     received
 }
@@ -192,7 +192,7 @@ pub(super) async fn acknowledge_next(receiver: &mut Mllp) -> Bytes {
 async fn a_sender_is_verified_by_a_ca_or_a_fingerprint_and_others_are_refused_with_their_cause() {
     for (is_pinned, unknown) in [(false, "unknown_ca"), (true, "not_pinned")] {
         let site = Site::new();
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let (own, partner) = site.pair(is_pinned);
         let gateway = start(listening_with(own.clone()), &node).await;
         let mut sender = connect_tls(&gateway, &partner).await;
@@ -220,7 +220,7 @@ async fn a_sender_is_verified_by_a_ca_or_a_fingerprint_and_others_are_refused_wi
 #[tokio::test]
 async fn optional_mode_serves_and_counts_both_transports() {
     let site = Site::new();
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let mut stream = None;
     let (mut own, partner) = site.pair(false);
     own.mode = Mode::Optional;
@@ -242,7 +242,7 @@ async fn optional_mode_serves_and_counts_both_transports() {
 #[tokio::test]
 async fn a_stalled_handshake_holds_a_slot_but_delays_nobody() {
     let site = Site::new();
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let (own, partner) = site.pair(false);
     let gateway = start(listening_with(own), &node).await;
     let mut stalled = TcpStream::connect(gateway.listening()[0]).await.unwrap();
@@ -258,7 +258,7 @@ async fn a_stalled_handshake_holds_a_slot_but_delays_nobody() {
 #[tokio::test]
 async fn new_files_are_used_and_bad_ones_are_reported_while_a_connection_stays_open() {
     let site = Site::new();
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let (own, partner) = site.pair(false);
     let gateway = start(listening_with(own), &node).await;
     let mut sender = connect_tls(&gateway, &partner).await;
@@ -281,7 +281,7 @@ async fn new_files_are_used_and_bad_ones_are_reported_while_a_connection_stays_o
 #[tokio::test]
 async fn the_pages_are_served_over_tls_and_the_state_directory_is_private() {
     let site = Site::new();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let (own, partner) = site.pair(false);
     let config = GatewayConfig {
         http: Some(FREE),
@@ -300,7 +300,7 @@ async fn the_pages_are_served_over_tls_and_the_state_directory_is_private() {
 #[tokio::test]
 async fn an_expired_certificate_keeps_the_gateway_from_starting() {
     let site = Site::new();
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let past = SystemTime::now() - 2 * DAY..SystemTime::now() - DAY;
     let expired = site.authority.issue(&subject("old"), past).unwrap();
     let config = listening_with(site.presenting("old", &expired));
@@ -319,7 +319,7 @@ async fn an_expired_certificate_keeps_the_gateway_from_starting() {
 async fn a_receiver_is_verified_by_a_ca_or_a_fingerprint_and_may_close_without_close_notify() {
     for is_pinned in [false, true] {
         let site = Site::new();
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let (own, partner) = site.pair(is_pinned);
         let listener = TcpListener::bind(FREE).await.unwrap();
         let gateway = start(sending_with(&listener, own, None), &node).await;
@@ -368,7 +368,7 @@ async fn a_failed_handshake_makes_the_receiver_unavailable_and_counts_nothing_as
         (stranger.clone(), None, &partner, "unknown_ca"),
         (anonymous, None, &partner, "no_certificate"),
     ] {
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let listener = TcpListener::bind(FREE).await.unwrap();
         let gateway = start(sending_with(&listener, own, name), &node).await;
         let mut side = Side::open(&mut node).await;
@@ -387,7 +387,7 @@ async fn a_failed_handshake_makes_the_receiver_unavailable_and_counts_nothing_as
 
 #[tokio::test]
 async fn a_denied_message_waits_until_the_role_is_granted() {
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let gateway = start(listening_with(Settings::default()), &node).await;
     let mut sender = connect(&gateway).await;
     sender.send(orders(1).remove(0).payload).await.unwrap();
@@ -407,7 +407,7 @@ async fn a_denied_message_waits_until_the_role_is_granted() {
 #[tokio::test]
 async fn both_directions_recover_when_a_revoked_token_is_replaced() {
     let site = Site::new();
-    let mut node = Node::start().await;
+    let mut node = ScriptedNode::start().await;
     let lab = lab().await;
     let [old, new] = [1, 2].map(|byte| Secret::from_random([byte; 32]));
     std::fs::write(site.path("token"), old.expose()).unwrap();

@@ -2,7 +2,7 @@
 
 use std::net::Shutdown;
 
-use ordo_gateway::config::Replies;
+use ordo_gateway::config::ReplyPolicy;
 use ordo_test_support::waiting::until;
 use ordo_tls::{Acceptor, Io, Protocol, Settings};
 use socket2::{SockFilter, SockRef, Socket};
@@ -19,7 +19,7 @@ struct Link {
     gateway: Gateway,
     side: Side,
     receiver: Receiver,
-    _node: Node,
+    _node: ScriptedNode,
 }
 
 struct Receiver {
@@ -31,7 +31,7 @@ struct Receiver {
 impl Link {
     async fn start(is_tls: bool, change: impl FnOnce(&mut GatewayConfig)) -> Self {
         let site = Site::new();
-        let mut node = Node::start().await;
+        let mut node = ScriptedNode::start().await;
         let (own, partner) = site.pair(false);
         let listener = TcpListener::bind(FREE).await.unwrap();
         SockRef::from(&listener)
@@ -99,7 +99,7 @@ fn retransmits(ports: &str) -> bool {
 #[tokio::test]
 async fn a_lost_message_is_not_settled_by_silence_and_its_connection_ends_for_good() {
     for is_tls in [false, true] {
-        for replies in [Replies::Always, Replies::Never] {
+        for replies in [ReplyPolicy::Always, ReplyPolicy::Never] {
             let mut link =
                 Link::start(is_tls, |config| config.send[0].replies = Some(replies)).await;
             let (_frames, socket) = link.lose_second_order().await;
@@ -160,7 +160,7 @@ async fn a_receiver_with_a_full_window_keeps_its_connection() {
 async fn a_message_that_needs_no_reply_is_repeated_if_the_receiver_closes_without_reading_it() {
     for is_tls in [false, true] {
         let mut link = Link::start(is_tls, |config| {
-            config.send[0].replies = Some(Replies::Never);
+            config.send[0].replies = Some(ReplyPolicy::Never);
             config.outbound.silence = Duration::from_secs(60);
         })
         .await;

@@ -6,9 +6,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use encoding_rs::{Encoding, ISO_2022_JP};
 
-use super::{AckCode, REASON_CHARACTERS_MAX, Verdict};
-use crate::charset::{Charset, Reading, with_ascii_delimiters};
-use crate::message::{Message, Segment};
+use super::{AckCode, AckVerdict, REASON_CHARACTERS_MAX};
+use crate::charset::{Charset, ReadingMode, with_ascii_delimiters};
+use crate::message::{Hl7Message, Hl7Segment};
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
 
 /// The order control codes of table 0119 with which a receiver refuses what an order asks for.
@@ -85,7 +85,7 @@ impl ReceivedAck {
     /// If the reply is not an acknowledgement. Such a reply says nothing about the message.
     pub fn read(reply: &[u8]) -> Result<Self, AckError> {
         let ack = Self::read_in_any_case(reply)?;
-        match Message::read(reply)?.first("MSA") {
+        match Hl7Message::read(reply)?.first("MSA") {
             Some(msa) if msa.field(1).raw().trim_ascii() != ack.code.as_str().as_bytes() => {
                 Err(AckError::CodeInLowerCase)
             }
@@ -98,14 +98,14 @@ impl ReceivedAck {
     /// # Errors
     /// As [`ReceivedAck::read`], but never [`AckError::CodeInLowerCase`].
     pub fn read_in_any_case(reply: &[u8]) -> Result<Self, AckError> {
-        let message = Message::read(reply)?;
+        let message = Hl7Message::read(reply)?;
         let msa = message.first("MSA").ok_or(AckError::NoMsa)?;
         let code = msa.field(1).raw().trim_ascii().to_ascii_uppercase();
         let code = AckCode::from_bytes(&code).ok_or(AckError::UnknownCode)?;
-        let err = message.named("ERR").min_by_key(severity_rank);
+        let err = message.segments_named("ERR").min_by_key(severity_rank);
         let refusal = order_refusal(&message);
         let refuses_order = refusal.is_some();
-        let is_plain = |segment: Segment<'_>| {
+        let is_plain = |segment: Hl7Segment<'_>| {
             matches!(
                 segment.name().trim_ascii(),
                 b"MSH" | b"SFT" | b"UAC" | b"MSA" | b""
@@ -139,7 +139,7 @@ impl ReceivedAck {
         Ok(Self {
             code,
             control_id: msa.field(2).raw().to_vec(),
-            text: readable(reason, &message.msh()),
+            text: to_readable_text(reason, &message.msh()),
             is_outage: is_outage(&message, &msa),
             has_only_warnings: err
                 .is_some_and(|err| matches!(err.field(4).component(1).trim_ascii(), b"W" | b"I")),
@@ -151,7 +151,7 @@ impl ReceivedAck {
 
     /// Returns true if the reply refuses the message, or an order in the message.
     pub fn is_rejection(&self) -> bool {
-        self.refuses_order || self.code.verdict() != Verdict::Accept
+        self.refuses_order || self.code.verdict() != AckVerdict::Accept
     }
 
     /// Returns true if this answers the message with the given header: MSA-2 equals its MSH-10, byte for byte.
@@ -162,7 +162,7 @@ impl ReceivedAck {
 
 /// Ranks an ERR segment by its severity (ERR-4), lowest for the most severe. A segment without a severity, as before
 /// version 2.5, counts as an error.
-fn severity_rank(err: &Segment<'_>) -> u8 {
+fn severity_rank(err: &Hl7Segment<'_>) -> u8 {
     match err.field(4).component(1).trim_ascii() {
         b"F" => 0,
         b"E" => 1,
@@ -173,7 +173,7 @@ fn severity_rank(err: &Segment<'_>) -> u8 {
 }
 
 /// Summarizes an ERR segment by its code (ERR-3.1) and severity (ERR-4), because the segment may have no text.
-fn err_name(err: &Segment<'_>) -> String {
+fn err_name(err: &Hl7Segment<'_>) -> String {
     let mut name = "ERR".to_owned();
     for code in [3, 4].map(|field| err.field(field).component(1).trim_ascii()) {
         if (1..=ERR_CODE_BYTES_MAX).contains(&code.len()) && code.iter().all(u8::is_ascii_graphic) {
@@ -186,8 +186,8 @@ fn err_name(err: &Segment<'_>) -> String {
 
 /// Describes the first refused order in a reply; `None` if no order is refused. With several orders, the text also says
 /// how many are refused, because sending the message again would duplicate the accepted ones.
-fn order_refusal(message: &Message<'_>) -> Option<String> {
-    let mut refusals = message.named("ORC").filter_map(|orc| {
+fn order_refusal(message: &Hl7Message<'_>) -> Option<String> {
+    let mut refusals = message.segments_named("ORC").filter_map(|orc| {
         let given = orc.field(1).component(1).trim_ascii();
         ORDER_REFUSALS
             .iter()
@@ -195,7 +195,7 @@ fn order_refusal(message: &Message<'_>) -> Option<String> {
     });
     let (code, meaning) = refusals.next()?;
     let refused = 1 + refusals.count();
-    Some(match message.named("ORC").count() {
+    Some(match message.segments_named("ORC").count() {
         1 => format!("ORC {code}, {meaning}"),
         all => format!("ORC {code}, {meaning}; {refused} of {all} orders refused"),
     })
@@ -203,16 +203,16 @@ fn order_refusal(message: &Message<'_>) -> Option<String> {
 
 /// Looks for error code 206 or 207 wherever a version of HL7 puts it: ERR-3 from 2.5 on, and ERR-1.4 or MSA-6 before.
 /// Warnings and information (ERR-4) count only in a reply without any other ERR segment.
-fn is_outage(message: &Message<'_>, msa: &Segment<'_>) -> bool {
+fn is_outage(message: &Hl7Message<'_>, msa: &Hl7Segment<'_>) -> bool {
     let subcomponent = message.msh().encoding_characters().subcomponent;
     let is_code = |value: &[u8]| {
         let code = value.split(|byte| *byte == subcomponent).next();
         matches!(code.unwrap_or_default().trim_ascii(), b"206" | b"207")
     };
-    let is_error = |err: &Segment<'_>| !matches!(err.field(4).raw().trim_ascii(), b"W" | b"I");
-    let has_errors = message.named("ERR").any(|err| is_error(&err));
+    let is_error = |err: &Hl7Segment<'_>| !matches!(err.field(4).raw().trim_ascii(), b"W" | b"I");
+    let has_errors = message.segments_named("ERR").any(|err| is_error(&err));
     let mut errors = message
-        .named("ERR")
+        .segments_named("ERR")
         .filter(|err| !has_errors || is_error(err));
     is_code(msa.field(6).component(1))
         || errors.any(|err| {
@@ -225,10 +225,10 @@ fn is_outage(message: &Message<'_>, msa: &Segment<'_>) -> bool {
 }
 
 /// Converts a raw reason to human-readable text: decoded, unescaped, on one line, and truncated.
-fn readable(reason: &[u8], msh: &Msh<'_>) -> String {
+fn to_readable_text(reason: &[u8], msh: &Msh<'_>) -> String {
     let encoding = msh.encoding_characters();
-    let text = decoded(reason, msh.character_set(), encoding.repetition);
-    let text = unescaped(&text, msh.field_separator(), encoding);
+    let text = decode_text(reason, msh.character_set(), encoding.repetition);
+    let text = unescape_text(&text, msh.field_separator(), encoding);
     let shown = |character: char| if is_shown(character) { character } else { '?' };
     text.chars()
         .take(REASON_CHARACTERS_MAX)
@@ -245,8 +245,8 @@ fn is_shown(character: char) -> bool {
 
 /// Decodes `text` from the character set that MSH-18 names. Without a known set, the text is read as UTF-8 if it is
 /// valid, and otherwise as ASCII with replacement characters.
-fn decoded<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
-    match named(msh_18, repetition) {
+fn decode_text<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
+    match encoding_named_in(msh_18, repetition) {
         Some(encoding) if encoding == ISO_2022_JP => {
             with_ascii_delimiters(&encoding.decode_without_bom_handling(text).0).into()
         }
@@ -269,9 +269,9 @@ fn decoded<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
 
 /// Returns the encoding for the character sets that MSH-18 lists: ISO 2022 if any of them is selected by escape
 /// sequences, and otherwise the first set other than ASCII.
-fn named(msh_18: &[u8], repetition: u8) -> Option<&'static Encoding> {
+fn encoding_named_in(msh_18: &[u8], repetition: u8) -> Option<&'static Encoding> {
     let encoding = |set: Charset| match (set.encoding, set.reading) {
-        (None, Reading::Iso2022) => Some(ISO_2022_JP),
+        (None, ReadingMode::Iso2022) => Some(ISO_2022_JP),
         (known, _) => known,
     };
     let names = msh_18.split(|byte| *byte == repetition);
@@ -284,7 +284,7 @@ fn named(msh_18: &[u8], repetition: u8) -> Option<&'static Encoding> {
 }
 
 /// Undoes [`escape_text`](super::escape_text). Unknown escape sequences stay as they are.
-fn unescaped(text: &str, separator: u8, encoding: EncodingCharacters) -> String {
+fn unescape_text(text: &str, separator: u8, encoding: EncodingCharacters) -> String {
     let escape = char::from(encoding.escape);
     let mut out = String::with_capacity(text.len());
     let mut rest = text.chars();

@@ -17,19 +17,19 @@ fn time() -> Hl7Time {
     Hl7Time::from_unix_ms(0)
 }
 
-fn answer(message: &str, outcome: &Outcome) -> Option<String> {
+fn answer(message: &str, outcome: &AckOutcome) -> Option<String> {
     let msh = Msh::scan(message.as_bytes()).unwrap();
     acknowledge(&msh, outcome, time(), "A1").map(|ack| String::from_utf8(ack.to_vec()).unwrap())
 }
 
-fn refused(text: &str) -> Refusal {
-    Refusal::new(ErrorCondition::Internal, text)
+fn refused(text: &str) -> AckRefusal {
+    AckRefusal::new(ErrorCondition::Internal, text)
 }
 
 #[test]
 fn an_accept_in_original_mode_is_exactly_this() {
     assert_eq!(
-        answer(&order(""), &Outcome::Accepted).unwrap(),
+        answer(&order(""), &AckOutcome::Accepted).unwrap(),
         "MSH|^~\\&|LIS|LAB|HIS^1.2^ISO|WARD|19700101000000.000+0000||ACK^O01^ACK|A1|P|2.5.1||||||8859/1\rMSA|AA|RAD-17\r"
     );
 }
@@ -38,7 +38,7 @@ fn an_accept_in_original_mode_is_exactly_this() {
 fn a_separator_that_stands_in_the_time_shifts_no_field() {
     for separator in ["+", "."] {
         let message = order("").replace('.', "").replace('|', separator);
-        let ack = answer(&message, &Outcome::Accepted).unwrap();
+        let ack = answer(&message, &AckOutcome::Accepted).unwrap();
         let msh = Msh::scan(ack.as_bytes()).unwrap();
         assert_eq!(msh.control_id(), Ok(&b"A1"[..]), "{ack}");
     }
@@ -47,7 +47,7 @@ fn a_separator_that_stands_in_the_time_shifts_no_field() {
 #[test]
 fn a_reject_names_field_condition_and_reason() {
     let message = order("").replace("RAD-17", "");
-    let outcome = Outcome::Rejected(MshError::ControlIdMissing.into());
+    let outcome = AckOutcome::Rejected(MshError::ControlIdMissing.into());
     let ack = answer(&message, &outcome).unwrap();
     let segments: Vec<_> = ack.split('\r').collect();
     assert_eq!(segments[1], "MSA|AR||MSH-10 message control id is missing");
@@ -60,14 +60,14 @@ fn a_reject_names_field_condition_and_reason() {
 #[test]
 fn versions_before_2_5_get_the_reason_in_msa_3_alone() {
     let message = order("").replace("2.5.1", "2.3");
-    let ack = answer(&message, &Outcome::Failed(refused("no"))).unwrap();
+    let ack = answer(&message, &AckOutcome::Failed(refused("no"))).unwrap();
     assert!(ack.ends_with("\rMSA|AE|RAD-17|no\r"), "{ack}");
 }
 
 #[test]
 fn msh_15_decides_mode_and_condition() {
-    let error = Outcome::Failed(refused("x"));
-    let reject = Outcome::Rejected(refused("x"));
+    let error = AckOutcome::Failed(refused("x"));
+    let reject = AckOutcome::Rejected(refused("x"));
     let table: [(&str, [Option<&str>; 3]); 7] = [
         ("", [Some("AA"), Some("AE"), Some("AR")]),
         ("\"\"", [Some("AA"), Some("AE"), Some("AR")]),
@@ -78,7 +78,7 @@ fn msh_15_decides_mode_and_condition() {
         ("??", [Some("CA"), Some("CE"), Some("CR")]),
     ];
     for (msh_15, expected) in table {
-        for (outcome, code) in [&Outcome::Accepted, &error, &reject]
+        for (outcome, code) in [&AckOutcome::Accepted, &error, &reject]
             .into_iter()
             .zip(expected)
         {
@@ -100,9 +100,9 @@ fn msh_15_decides_mode_and_condition() {
 #[test]
 fn where_msh_15_asks_for_silence_msh_16_may_ask_for_an_application_reply() {
     let outcomes = [
-        Outcome::Accepted,
-        Outcome::Failed(refused("x")),
-        Outcome::Rejected(refused("x")),
+        AckOutcome::Accepted,
+        AckOutcome::Failed(refused("x")),
+        AckOutcome::Rejected(refused("x")),
     ];
     let table: [(&str, [Option<&str>; 3]); 13] = [
         ("|AL", [Some("AA"), Some("AE"), Some("AR")]),
@@ -132,9 +132,9 @@ fn where_msh_15_asks_for_silence_msh_16_may_ask_for_an_application_reply() {
 #[test]
 fn the_standard_codes_are_ar_for_a_failure_and_ae_for_an_error_in_the_message() {
     let outcomes = [
-        Outcome::Accepted,
-        Outcome::Failed(refused("x")),
-        Outcome::Rejected(refused("x")),
+        AckOutcome::Accepted,
+        AckOutcome::Failed(refused("x")),
+        AckOutcome::Rejected(refused("x")),
     ];
     for (msh_15, expected) in [("", ["AA", "AR", "AE"]), ("AL", ["CA", "CE", "CE"])] {
         let message = order(msh_15);
@@ -179,14 +179,14 @@ fn msh_9_names_the_structure_from_2_4_on() {
         ("", "|ACK^O01|"),
     ] {
         let message = format!("MSH|^~\\&|A|B|C|D|||ORM^O01|7|P|{version}\r");
-        let ack = answer(&message, &Outcome::Accepted).unwrap();
+        let ack = answer(&message, &AckOutcome::Accepted).unwrap();
         assert!(ack.contains(expected), "{version}: {ack}");
     }
 }
 
 #[test]
 fn a_reply_is_final_by_its_type_or_where_msh_15_asks_for_nothing() {
-    let is = |text: &str| is_final(&Message::read(text.as_bytes()).unwrap());
+    let is = |text: &str| is_final(&Hl7Message::read(text.as_bytes()).unwrap());
     assert!(is("MSH|^~\\&|A|B|C|D|||ACK^O01|7\rMSA|AA|1"));
     assert!(is("MSH|^~\\&|A|B|C|D|||ACK|7"));
     assert!(is("MSH|^~\\&|A|B|C|D|||ORR^O02|7\r\nMSA|AA|1"));
@@ -200,7 +200,7 @@ fn reasons_keep_their_characters_where_the_senders_set_has_them() {
     let text = |set: &str| {
         let message = format!("MSH|^~\\&|A|B|C|D|||ORM^O01|7|P|2.3||||||{set}\r");
         let msh = Msh::scan(message.as_bytes()).unwrap();
-        let outcome = Outcome::Failed(refused("Pr\u{fc}fung \u{20ac}|"));
+        let outcome = AckOutcome::Failed(refused("Pr\u{fc}fung \u{20ac}|"));
         let ack = acknowledge(&msh, &outcome, time(), "A1").unwrap();
         let msa = ack.split(|byte| *byte == b'\r').nth(1).unwrap().to_vec();
         msa.strip_prefix(b"MSA|AE|7|").unwrap().to_vec()
@@ -217,7 +217,7 @@ fn reasons_keep_their_characters_where_the_senders_set_has_them() {
 #[test]
 fn the_senders_own_separators_are_used_and_escaped() {
     let message = "MSH#*~\\&#HIS#WARD#LIS#LAB###ORM*O01#7#P#2.5";
-    let ack = answer(message, &Outcome::Rejected(refused("a#b*c"))).unwrap();
+    let ack = answer(message, &AckOutcome::Rejected(refused("a#b*c"))).unwrap();
     assert!(
         ack.starts_with(
             "MSH#*~\\&#LIS#LAB#HIS#WARD#19700101000000.000+0000##ACK*O01*ACK#A1#P#2.5\r"
@@ -234,13 +234,13 @@ fn the_senders_own_separators_are_used_and_escaped() {
 
 #[test]
 fn a_message_without_msh_2_is_answered_with_the_usual_characters() {
-    let ack = answer("MSH||A|B|C|D|||ORM^O01|7|P|2.3", &Outcome::Accepted).unwrap();
+    let ack = answer("MSH||A|B|C|D|||ORM^O01|7|P|2.3", &AckOutcome::Accepted).unwrap();
     assert!(ack.starts_with("MSH|^~\\&|C|D|A|B|"), "{ack}");
 }
 
 #[test]
 fn bytes_without_a_header_get_a_reject_that_answers_no_control_id() {
-    let refusal = Refusal::from(Msh::scan(b"hello").unwrap_err());
+    let refusal = AckRefusal::from(Msh::scan(b"hello").unwrap_err());
     let reply = reject_unreadable(&refusal, time(), "A9");
     let ack = ReceivedAck::read(&reply).unwrap();
     assert_eq!(ack.code, AckCode::ApplicationReject);
@@ -258,7 +258,7 @@ fn bytes_without_a_header_get_a_reject_that_answers_no_control_id() {
 
 #[test]
 fn nothing_of_the_body_is_in_an_acknowledgement_or_in_debug_output() {
-    let ack = answer(&order(""), &Outcome::Rejected(refused("no"))).unwrap();
+    let ack = answer(&order(""), &AckOutcome::Rejected(refused("no"))).unwrap();
     assert!(!ack.contains("SECRET"));
     let read = ReceivedAck::read(b"MSH|^~\\&|\rMSA|AE|1|SECRET\r").unwrap();
     assert_eq!(read.text, "SECRET");
@@ -340,7 +340,7 @@ proptest! {
     #[test]
     fn any_reason_arrives_as_printable_ascii(text in "\\PC{0,300}", other in any::<bool>()) {
         let message = if other { "MSH#*~\\&#A#B#C#D###ORM*O01#7#P#2.5" } else { "MSH|^~\\&|A|B|C|D|||ORM^O01|7|P|2.5" };
-        let ack = answer(message, &Outcome::Failed(refused(&text))).unwrap();
+        let ack = answer(message, &AckOutcome::Failed(refused(&text))).unwrap();
         prop_assert_eq!(ack.split('\r').count(), 4);
         let ascii: String = text
             .chars()

@@ -1,7 +1,7 @@
 //! Checks that the envelope of a batch or file is complete: `[FHS] { [BHS] { MSH … } [BTS] } [FTS]`, with a trailer
 //! for each header and with the counts that the trailers state.
 
-use super::Kind;
+use super::BoundarySegment;
 use crate::msh::is_blank;
 
 /// Reasons why a batch or file envelope is invalid. No variant contains message content.
@@ -72,23 +72,33 @@ pub(super) struct Envelope {
 
 impl Envelope {
     /// Validates the next MSH, header or trailer segment of the frame, and updates the counts.
-    pub(super) fn take(&mut self, kind: Kind, segment: &[u8]) -> Result<(), EnvelopeError> {
+    pub(super) fn check_segment(
+        &mut self,
+        kind: BoundarySegment,
+        segment: &[u8],
+    ) -> Result<(), EnvelopeError> {
         match kind {
-            Kind::Message if self.needs_header => return Err(EnvelopeError::MessageOutside),
-            Kind::Message => self.messages += 1,
-            Kind::File | Kind::Batch | Kind::FileEnd if self.in_batch => return Err(NO_BTS),
-            Kind::File if self.in_file => return Err(NO_FTS),
-            Kind::File | Kind::Batch if self.messages > 0 => {
+            BoundarySegment::Message if self.needs_header => {
                 return Err(EnvelopeError::MessageOutside);
             }
-            Kind::File => {
+            BoundarySegment::Message => self.messages += 1,
+            BoundarySegment::File | BoundarySegment::Batch | BoundarySegment::FileEnd
+                if self.in_batch =>
+            {
+                return Err(NO_BTS);
+            }
+            BoundarySegment::File if self.in_file => return Err(NO_FTS),
+            BoundarySegment::File | BoundarySegment::Batch if self.messages > 0 => {
+                return Err(EnvelopeError::MessageOutside);
+            }
+            BoundarySegment::File => {
                 *self = Self {
                     in_file: true,
                     ..Self::default()
                 };
             }
-            Kind::Batch => (self.in_batch, self.needs_header) = (true, false),
-            Kind::BatchEnd => {
+            BoundarySegment::Batch => (self.in_batch, self.needs_header) = (true, false),
+            BoundarySegment::BatchEnd => {
                 let found = std::mem::take(&mut self.messages);
                 if let Some(stated) = count("BTS", segment)?.filter(|stated| *stated != found) {
                     return Err(EnvelopeError::MessageCount { stated, found });
@@ -96,7 +106,7 @@ impl Envelope {
                 self.needs_header |= std::mem::take(&mut self.in_batch);
                 self.batches += 1;
             }
-            Kind::FileEnd => {
+            BoundarySegment::FileEnd => {
                 // Senders differ on whether messages without BHS and BTS count as a batch.
                 let found = self.batches + usize::from(self.messages > 0);
                 let is_wrong = |stated: &usize| !(self.batches..=found).contains(stated);

@@ -2,7 +2,7 @@
 
 use encoding_rs::{Encoding, ISO_2022_JP, UTF_8, WINDOWS_1252, WINDOWS_1254};
 
-use super::{Charset, ESCAPE, Reading};
+use super::{Charset, ESCAPE, ReadingMode};
 
 /// A character set that a media type can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ impl MediaCharset {
                 .decode_without_bom_handling_and_without_replacement(message)
                 .is_some()
         };
-        let escaped = (declared.reading == Reading::Iso2022 && message.contains(&ESCAPE))
+        let escaped = (declared.reading == ReadingMode::Iso2022 && message.contains(&ESCAPE))
             .then_some(ISO_2022_JP);
         let mut candidates = escaped.into_iter().chain(declared.encoding).chain([UTF_8]);
         Self(candidates.find(is_valid).unwrap_or(WINDOWS_1252))

@@ -7,16 +7,16 @@
 )]
 use encoding_rs::*;
 
-use super::{Charset, Reading};
+use super::{Charset, ReadingMode};
 
 /// Looks up a character set by name, ignoring case, blanks and punctuation.
 pub(super) fn look_up(name: &[u8]) -> Option<Charset> {
     let counts = |byte: &&u8| byte.is_ascii_alphanumeric() || !byte.is_ascii();
     let key = name.iter().filter(counts).map(u8::to_ascii_lowercase);
     let of = |reading, encoding| Charset { reading, encoding };
-    let bytewise = |encoding| of(Reading::Bytes, Some(encoding));
-    let multibyte = |encoding| of(Reading::Decoded(encoding), Some(encoding));
-    let switching = |encoding| of(Reading::Iso2022, encoding);
+    let bytewise = |encoding| of(ReadingMode::Bytes, Some(encoding));
+    let multibyte = |encoding| of(ReadingMode::Decoded(encoding), Some(encoding));
+    let switching = |encoding| of(ReadingMode::Iso2022, encoding);
     Some(match String::from_utf8(key.collect()).ok()?.as_str() {
         "isoir6" | "ascii" | "usascii" | "ansix341968" => Charset::ASCII,
         "big5" | "csbig5" | "cnbig5" | "xxbig5" | "big5hkscs" | "cp950" => multibyte(BIG5),

@@ -10,7 +10,7 @@
 //! is not shifted.
 
 use super::{Msh, MshError};
-use crate::charset::{Charset, Reading};
+use crate::charset::{Charset, ReadingMode};
 
 /// The largest shift that is detected, in fields.
 const SHIFT_MAX: isize = 32;
@@ -23,7 +23,7 @@ impl Msh<'_> {
     /// # Errors
     /// If the fields are evidently shifted.
     pub fn check_alignment(&self) -> Result<(), MshError> {
-        let forms = Forms::of(self);
+        let forms = FirstComponents::of(self);
         let in_place = forms.found_at(0);
         if in_place > 2 {
             return Ok(());
@@ -46,22 +46,24 @@ impl Msh<'_> {
     /// control id. The guess is not good enough to accept the message, because several sets may fit the header and
     /// decode the rest differently.
     pub fn aligning_charset(&self) -> Option<Charset> {
-        let readings = Reading::MULTIPLE_BYTES.into_iter().chain([Reading::Bytes]);
+        let readings = ReadingMode::MULTIPLE_BYTES
+            .into_iter()
+            .chain([ReadingMode::Bytes]);
         let mut charsets = readings.map(|reading| Charset {
             reading,
             ..Charset::ASCII
         });
         charsets.find(|&charset| {
             let msh = Self { charset, ..*self };
-            Forms::of(&msh).found_at(0) >= 2 && msh.check_alignment().is_ok()
+            FirstComponents::of(&msh).found_at(0) >= 2 && msh.check_alignment().is_ok()
         })
     }
 }
 
 /// The first component of each MSH field, indexed by field number.
-struct Forms<'a>([&'a [u8]; FIELDS + 1]);
+struct FirstComponents<'a>([&'a [u8]; FIELDS + 1]);
 
-impl<'a> Forms<'a> {
+impl<'a> FirstComponents<'a> {
     fn of(msh: &Msh<'a>) -> Self {
         let mut firsts: [&[u8]; FIELDS + 1] = [b""; FIELDS + 1];
         for (first, field) in firsts[2..].iter_mut().zip(msh.fields_from_2()) {

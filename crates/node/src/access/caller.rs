@@ -1,8 +1,8 @@
 //! The caller of an RPC, with the presented credential and the role checks.
 
-use super::gate::{Gate, View};
-use super::oidc::Claims;
-use super::permissions::{Permission, Rpc};
+use super::gate::{AccessSnapshot, Gate};
+use super::oidc::OidcTokenClaims;
+use super::permissions::{Permission, RpcAccessRule};
 use super::usage::CallPermit;
 use crate::config::AccessMode;
 use ordo_core::access::{
@@ -42,7 +42,7 @@ pub(crate) enum Credential {
     /// A JSON Web Token that [`Gate::verify`] has not verified yet: the token's hash and bytes.
     Jwt(TokenHash, Box<[u8]>),
     /// The result of verifying a JSON Web Token from the OpenID Connect provider.
-    Oidc(Result<Arc<Claims>, Box<Failure>>),
+    Oidc(Result<Arc<OidcTokenClaims>, Box<Failure>>),
     /// A client certificate, which the TLS handshake has already verified.
     Certificate(Arc<Certificate>),
 }
@@ -86,7 +86,7 @@ impl Credential {
 #[derive(Clone)]
 pub(crate) struct Caller {
     gate: Arc<Gate>,
-    pub(super) rpc: Rpc,
+    pub(super) rpc: RpcAccessRule,
     pub(super) address: Option<IpAddr>,
     credential: Credential,
     identity: Option<Arc<str>>,
@@ -97,9 +97,9 @@ pub(crate) struct Caller {
     /// The identity of the token that the client used first, if the client has switched tokens and also presented the
     /// first one.
     pub(crate) first_identity: Option<Arc<str>>,
-    view: watch::Receiver<View>,
+    view: watch::Receiver<AccessSnapshot>,
     /// Number of denials logged for this call, shared by all clones. See `LOGGED_MAX`.
-    logged: Arc<AtomicU32>,
+    logged_denials: Arc<AtomicU32>,
 }
 
 fn namespace_of(identity: &str) -> Uuid {
@@ -111,7 +111,7 @@ impl Caller {
     /// Creates a caller that is not authenticated yet, and has no grants.
     pub(crate) fn new(
         gate: &Arc<Gate>,
-        rpc: Rpc,
+        rpc: RpcAccessRule,
         credential: Credential,
         address: Option<IpAddr>,
     ) -> Self {
@@ -125,7 +125,7 @@ impl Caller {
             grants: Arc::default(),
             namespace: None,
             first_identity: None,
-            logged: Arc::default(),
+            logged_denials: Arc::default(),
         }
     }
 
@@ -149,16 +149,16 @@ impl Caller {
         (self.identity, self.grants) = (Some(identity), grants);
         let has = |role: &Role| self.grants.iter().any(|grant| grant.role.includes(*role));
         let everywhere = |role| {
-            if self.has(role, "", "") {
+            if self.has_role(role, "", "") {
                 Ok(())
             } else {
-                Err(self.lacks(&[role], "all interfaces"))
+                Err(self.missing_role_failure(&[role], "all interfaces"))
             }
         };
         match self.rpc.permission {
             Permission::Open | Permission::Authenticated => Ok(()),
             Permission::Interfaces(roles) if roles.iter().any(has) => Ok(()),
-            Permission::Interfaces(roles) => Err(self.lacks(roles, "any interface")),
+            Permission::Interfaces(roles) => Err(self.missing_role_failure(roles, "any interface")),
             Permission::Cluster(role) => everywhere(role),
             Permission::AccessControl => everywhere(Role::Admin),
         }
@@ -167,13 +167,13 @@ impl Caller {
     /// Counts the call against its identity's stream and connection limits until the returned permit is dropped.
     /// Returns `None` if the call is not counted: access control is off, the caller is anonymous, or an exceeded limit
     /// is only logged.
-    pub(crate) fn begin(&self, connection: u64) -> Result<Option<CallPermit>, Failure> {
+    pub(crate) fn acquire_permit(&self, connection: u64) -> Result<Option<CallPermit>, Failure> {
         let identity = if self.gate.mode != AccessMode::Off {
             self.identity.as_ref()
         } else {
             None
         };
-        match identity.map(|identity| self.gate.begin(identity, connection)) {
+        match identity.map(|identity| self.gate.acquire_permit(identity, connection)) {
             Some(Err(failure)) => self.deny(|| failure).map(|()| None),
             permit => permit.transpose(),
         }
@@ -183,13 +183,15 @@ impl Caller {
     /// call proceed, after recording the denial if `access.mode` is `log`.
     pub(crate) fn deny(&self, failure: impl FnOnce() -> Failure) -> Result<(), Failure> {
         if self.is_enforced() {
-            return Err(self.gate.refuse(self, failure(), true));
+            return Err(self.gate.record_denial(self, failure(), true));
         }
-        if self.gate.mode == AccessMode::Log && self.logged.load(Ordering::Relaxed) < LOGGED_MAX {
+        if self.gate.mode == AccessMode::Log
+            && self.logged_denials.load(Ordering::Relaxed) < LOGGED_MAX
+        {
             // Log only one denial for an anonymous caller, because all further ones would have the same reason.
             let count = self.identity.as_ref().map_or(LOGGED_MAX, |_| 1);
-            self.logged.fetch_add(count, Ordering::Relaxed);
-            self.gate.refuse(self, failure(), false);
+            self.logged_denials.fetch_add(count, Ordering::Relaxed);
+            self.gate.record_denial(self, failure(), false);
         }
         Ok(())
     }
@@ -258,7 +260,7 @@ impl Caller {
     /// Returns true if the caller has `role` on `interface`, or if roles are not enforced. No denial is recorded, so
     /// this suits filtering. See [`RoleGrant::allows`] for empty names and for prefixes.
     pub(crate) fn may(&self, role: Role, interface: &str) -> bool {
-        !self.is_enforced() || self.has(role, interface, "")
+        !self.is_enforced() || self.has_role(role, interface, "")
     }
 
     /// Returns true if the caller needs the role `reader` to see the texts that workers and receivers wrote
@@ -277,13 +279,15 @@ impl Caller {
         if self.is_in_scope(interface) {
             return Ok(());
         }
-        self.deny(|| self.lacks(self.roles(), &format!("interface {}", quoted(interface))))
+        self.deny(|| {
+            self.missing_role_failure(self.roles(), &format!("interface {}", quoted(interface)))
+        })
     }
 
     /// Checks that the caller has `role` on `interface`. `part` names a stage or a destination, and an empty `part`
     /// asks for all of them.
     pub(crate) fn require(&self, role: Role, interface: &str, part: &str) -> Result<(), Failure> {
-        if self.has(role, interface, part) {
+        if self.has_role(role, interface, part) {
             return Ok(());
         }
         self.deny(|| {
@@ -296,13 +300,13 @@ impl Caller {
                 (stage, Role::Worker) => format!("{scope}, stage {}", quoted(stage)),
                 (destination, _) => format!("{scope}, destination {}", quoted(destination)),
             };
-            self.lacks(&[role], &scope)
+            self.missing_role_failure(&[role], &scope)
         })
     }
 
     /// Returns true if one of the caller's grants allows `role` on `interface` and its stage or destination `part`,
     /// regardless of `access.mode`.
-    pub(crate) fn has(&self, role: Role, interface: &str, part: &str) -> bool {
+    pub(crate) fn has_role(&self, role: Role, interface: &str, part: &str) -> bool {
         let mut grants = self.grants.iter();
         grants.any(|grant| grant.allows(role, interface, part))
     }
@@ -319,7 +323,7 @@ impl Caller {
 
     /// Hashes a client-chosen id with the caller's identity, so that no other identity can use the same id. The result
     /// is the same on every node. An anonymous caller's id is returned unchanged.
-    pub(crate) fn own_id(&self, id: Uuid) -> Uuid {
+    pub(crate) fn namespaced_id(&self, id: Uuid) -> Uuid {
         self.namespace
             .map_or(id, |namespace| Uuid::new_v5(&namespace, id.as_bytes()))
     }
@@ -327,7 +331,7 @@ impl Caller {
     /// Keeps the caller's grants up to date, and resolves with the failure when the caller's stream must end. That is
     /// the case when the credentials are no longer valid, a grant was revoked, this node may have missed a revocation,
     /// or the cluster is superseded. Cancel safe.
-    pub(crate) async fn ended(&mut self) -> Failure {
+    pub(crate) async fn wait_until_access_ends(&mut self) -> Failure {
         loop {
             if let Some(failure) = self.gate.restores.superseded() {
                 return failure;
@@ -383,7 +387,7 @@ impl Caller {
     }
 
     /// Builds the `PermissionDenied` failure for a caller that has none of `roles` on `scope`.
-    fn lacks(&self, roles: &[Role], scope: &str) -> Failure {
+    fn missing_role_failure(&self, roles: &[Role], scope: &str) -> Failure {
         let names: Vec<_> = roles.iter().map(|role| role.name()).collect();
         let mut text = if roles.len() == Role::ALL.len() {
             format!("{} has no role on {scope}", self.name())

@@ -25,12 +25,12 @@ const OTHER_CALLERS: &str = "system:other-callers";
 
 /// Failed authentications per client address in the current rate-limit window.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(super) struct FailedAuthentications {
     since: Option<Instant>,
     by_address: BTreeMap<Option<IpAddr>, u32>,
 }
 
-impl Failures {
+impl FailedAuthentications {
     /// Returns true if this address has failed to authenticate too often in the current window. Starts a new window if
     /// the last one is over.
     pub(super) fn is_limited(&mut self, address: Option<IpAddr>) -> bool {
@@ -56,18 +56,18 @@ impl Failures {
 
 /// The denied calls since the last audit summary, by caller name.
 #[derive(Default)]
-pub(super) struct Denials {
+pub(super) struct UnauditedDenials {
     taken_at: Option<Instant>,
-    by_caller: BTreeMap<String, Denied>,
+    by_caller: BTreeMap<String, CallerDenials>,
 }
 
 #[derive(Default)]
-struct Denied {
+struct CallerDenials {
     count: u64,
     examples: Vec<String>,
 }
 
-impl Denials {
+impl UnauditedDenials {
     /// Counts a denial. Returns true if `text` was kept as a new example for this caller, and is therefore worth a log
     /// line.
     pub(super) fn add(&mut self, caller: &str, text: &str) -> bool {
@@ -91,7 +91,7 @@ impl Denials {
             return Vec::new();
         }
         self.taken_at = Some(Instant::now());
-        let row = |(caller, denied): (String, Denied)| {
+        let row = |(caller, denied): (String, CallerDenials)| {
             let mut detail = format!("requests at node {node_id}: {}", denied.count);
             for example in denied.examples {
                 let _ = write!(detail, "; {example}");
@@ -111,7 +111,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_address_is_limited_for_the_rest_of_its_window() {
-        let mut failures = Failures::default();
+        let mut failures = FailedAuthentications::default();
         let [one, other] = [1, 2].map(|n| Some(IpAddr::from([10, 0, 0, n])));
         assert!((0..FAILURES_MAX).all(|_| !failures.add(one)));
         assert!(failures.add(one) && !failures.add(other));
@@ -121,7 +121,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_of_callers_makes_few_rows_and_is_counted_in_full() {
-        let mut denials = Denials::default();
+        let mut denials = UnauditedDenials::default();
         for n in 0..1_000 {
             denials.add(&format!("cert:{n}"), &format!("refusal {n}"));
         }

@@ -2,10 +2,10 @@
 //! be stale.
 
 use super::caller::{Caller, Credential};
-use super::denials::{Denials, FAILURES_WINDOW, Failures};
-use super::oidc::{self, Claims, Verifier};
-use super::restores::Restores;
-use super::usage::{CallPermit, Usage};
+use super::denials::{FAILURES_WINDOW, FailedAuthentications, UnauditedDenials};
+use super::oidc::{self, OidcTokenClaims, OidcTokenVerifier};
+use super::restores::RestoreStatus;
+use super::usage::{CallPermit, IdentityUsage};
 use crate::config::{AccessConfig, AccessMode, ConfigErrors};
 use crate::metrics::Metrics;
 use crate::proposer::WallClock;
@@ -45,23 +45,23 @@ pub(crate) struct Gate {
     /// They are ignored once the replicated state has an admin.
     pub(crate) first_admins: Vec<(String, Option<TokenHash>)>,
     /// The cluster's incarnation and restore status. Callers that have seen a higher incarnation are refused.
-    pub(crate) restores: Restores,
+    pub(crate) restores: RestoreStatus,
     /// Verifies OpenID Connect tokens; `None` unless `[access.oidc]` is configured.
-    pub(crate) verifier: Option<Verifier>,
+    pub(crate) verifier: Option<OidcTokenVerifier>,
     wall: WallClock,
     metrics: Arc<Metrics>,
-    pub(super) view: watch::Sender<View>,
+    pub(super) view: watch::Sender<AccessSnapshot>,
     /// True if a caller is waiting for the leader to confirm this node's copy, which makes the node ask for a
     /// confirmation sooner.
-    is_awaited: AtomicBool,
-    usage: Arc<Usage>,
-    failures: Mutex<Failures>,
-    denials: Mutex<Denials>,
+    is_confirmation_requested: AtomicBool,
+    usage: Arc<IdentityUsage>,
+    failures: Mutex<FailedAuthentications>,
+    denials: Mutex<UnauditedDenials>,
 }
 
 /// This node's copy of the tokens and grants. Open streams watch it, and recheck their caller on every change.
 #[derive(Default)]
-pub(super) struct View {
+pub(super) struct AccessSnapshot {
     access: Arc<Access>,
     /// `access` includes every change that the cluster acknowledged before this time. `None` until the first
     /// confirmation.
@@ -69,7 +69,7 @@ pub(super) struct View {
 }
 
 /// An authenticated identity and its grants.
-pub(super) type Identified = (Arc<str>, Arc<[RoleGrant]>);
+pub(super) type IdentityWithGrants = (Arc<str>, Arc<[RoleGrant]>);
 
 impl Gate {
     pub(crate) fn new(
@@ -85,19 +85,19 @@ impl Gate {
         Ok(Arc::new(Self {
             mode: config.mode,
             hides_reasons: config.hide_reasons,
-            is_awaited: AtomicBool::new(false),
+            is_confirmation_requested: AtomicBool::new(false),
             first_admins: token.into_iter().chain(certificate).collect(),
-            restores: Restores::new(Arc::clone(&metrics)),
+            restores: RestoreStatus::new(Arc::clone(&metrics)),
             verifier: config
                 .oidc
                 .as_ref()
-                .map(Verifier::new)
+                .map(OidcTokenVerifier::new)
                 .transpose()
                 .map_err(invalid)?,
             wall,
             metrics,
             view: watch::Sender::default(),
-            usage: Usage::new(config),
+            usage: IdentityUsage::new(config),
             failures: Mutex::default(),
             denials: Mutex::default(),
         }))
@@ -105,7 +105,7 @@ impl Gate {
 
     /// Updates the gate's copy of the tokens and grants if the replicated state has changed them. Runs on the machine
     /// thread.
-    pub(crate) fn follow(&self, access: &Arc<Access>) {
+    pub(crate) fn update_access(&self, access: &Arc<Access>) {
         if !Arc::ptr_eq(&self.view.borrow().access, access) {
             self.view
                 .send_modify(|view| view.access = Arc::clone(access));
@@ -114,11 +114,11 @@ impl Gate {
 
     /// Applies the backup repository's mark that this cluster is superseded, or the removal of that mark. Setting the
     /// mark ends all client streams.
-    pub(crate) fn follow_mark(&self, mark: ordo_backup::Mark) {
+    pub(crate) fn apply_superseded_mark(&self, mark: ordo_backup::SupersededMark) {
         if !self.restores.set_mark(mark) {
             return;
         }
-        self.recheck();
+        self.recheck_streams();
         match self.restores.superseded() {
             Some(failure) => tracing::error!("{}", failure.text),
             None => tracing::info!("the cluster is no longer marked as superseded"),
@@ -138,7 +138,7 @@ impl Gate {
 
     /// Makes all open streams recheck their credentials. Credentials can expire without any change of the state, so
     /// this is called periodically.
-    pub(crate) fn recheck(&self) {
+    pub(crate) fn recheck_streams(&self) {
         self.view.send_modify(|_| ());
     }
 
@@ -152,7 +152,8 @@ impl Gate {
     /// Requests an early confirmation, and waits until this node has applied every change that the cluster acknowledged
     /// before `at`.
     pub(crate) async fn confirmed_since(&self, at: Instant) {
-        self.is_awaited.store(true, Ordering::Relaxed);
+        self.is_confirmation_requested
+            .store(true, Ordering::Relaxed);
         let mut view = self.view.subscribe();
         // This cannot fail, because `self` owns the sender.
         let _ = view.wait_for(|view| view.confirmed_at >= Some(at)).await;
@@ -160,8 +161,9 @@ impl Gate {
 
     /// Returns true if a caller has requested an early confirmation since this method was last called, and clears the
     /// request.
-    pub(crate) fn take_awaited(&self) -> bool {
-        self.is_awaited.swap(false, Ordering::Relaxed)
+    pub(crate) fn take_confirmation_request(&self) -> bool {
+        self.is_confirmation_requested
+            .swap(false, Ordering::Relaxed)
     }
 
     /// The current wall-clock time, against which the expiry of credentials is checked.
@@ -194,7 +196,10 @@ impl Gate {
 
     /// Returns the identity and grants of a credential. Fails if the credential is missing, unknown, expired or
     /// revoked.
-    pub(super) fn authenticate(&self, credential: &Credential) -> Result<Identified, Failure> {
+    pub(super) fn authenticate(
+        &self,
+        credential: &Credential,
+    ) -> Result<IdentityWithGrants, Failure> {
         let access = self.access();
         let now = self.now();
         let first_admins = if access.has_admin() {
@@ -314,12 +319,12 @@ impl Gate {
     }
 
     /// Counts a call against the identity's stream and connection limits until the permit is dropped.
-    pub(super) fn begin(
+    pub(super) fn acquire_permit(
         &self,
         identity: &Arc<str>,
         connection: u64,
     ) -> Result<CallPermit, Failure> {
-        self.usage.begin(identity, connection)
+        self.usage.acquire_permit(identity, connection)
     }
 
     /// Returns the (expiry time, identity) of each token that is in use on this node and expires soon or has expired,
@@ -376,10 +381,17 @@ impl Gate {
     /// Records a denial in the metrics, the log and the next audit summary, and returns the failure to send to the
     /// caller. `is_enforced` is false if the call is served anyway. Repeated failed authentications turn the failure
     /// into `RateLimited`.
-    pub(super) fn refuse(&self, caller: &Caller, failure: Failure, is_enforced: bool) -> Failure {
+    pub(super) fn record_denial(
+        &self,
+        caller: &Caller,
+        failure: Failure,
+        is_enforced: bool,
+    ) -> Failure {
         let name = caller.name();
         let rpc = caller.rpc.name();
-        self.metrics.access.refused(failure.reason, is_enforced);
+        self.metrics
+            .access
+            .count_refusal(failure.reason, is_enforced);
         // In `log` mode most denied calls are still served, so mark the ones that were really refused.
         let mark = if is_enforced && self.mode == AccessMode::Log {
             " (refused)"
@@ -418,7 +430,7 @@ impl Gate {
 /// grant).
 fn grants_with_groups<'a>(
     access: &'a Access,
-    claims: &'a Claims,
+    claims: &'a OidcTokenClaims,
 ) -> impl Iterator<Item = (&'a str, &'a RoleGrant)> {
     let groups = claims.groups.iter().map(String::as_str);
     let identities = std::iter::once(&*claims.identity).chain(groups);
@@ -475,10 +487,10 @@ mod tests {
             Arc::default(),
         )
         .unwrap();
-        gate.follow(State::load(rows).unwrap().access());
-        let _stream = gate.begin(&tokens[0].0.into(), 1).unwrap();
+        gate.update_access(State::load(rows).unwrap().access());
+        let _stream = gate.acquire_permit(&tokens[0].0.into(), 1).unwrap();
         for (name, ..) in &tokens[1..7] {
-            gate.begin(&(*name).into(), 1).unwrap();
+            gate.acquire_permit(&(*name).into(), 1).unwrap();
         }
         let reported = || -> Vec<String> {
             gate.expiring_tokens()

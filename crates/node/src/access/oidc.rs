@@ -6,12 +6,12 @@
 mod claims;
 mod keys;
 
-use crate::checks::Checks;
-use crate::config::{KeySet, OidcConfig, Problem, Verdict};
-pub(crate) use claims::Claims;
+use crate::checks::NodeHealthChecks;
+use crate::config::{InvalidSetting, KeySet, OidcConfig, SignatureVerdict};
+pub(crate) use claims::OidcTokenClaims;
 use jsonwebtoken::Header;
 use jsonwebtoken::dangerous::insecure_decode_claims;
-use keys::Keys;
+use keys::ProviderKeys;
 pub use keys::reload_provider_keys;
 use ordo_core::WallTime;
 use ordo_core::access::TokenHash;
@@ -27,32 +27,32 @@ use std::sync::Arc;
 const VERIFIED_MAX: usize = 4_096;
 
 /// Verifies the tokens of one OpenID Connect provider, and caches the results.
-pub(crate) struct Verifier {
+pub(crate) struct OidcTokenVerifier {
     config: OidcConfig,
-    keys: Keys,
-    verified: Mutex<Verified>,
+    keys: ProviderKeys,
+    verified: Mutex<VerifiedTokenCache>,
 }
 
 /// The claims of verified tokens by token hash, with the key set that verified them.
 #[derive(Default)]
-struct Verified {
+struct VerifiedTokenCache {
     keys: Arc<KeySet>,
-    tokens: BTreeMap<TokenHash, Arc<Claims>>,
+    tokens: BTreeMap<TokenHash, Arc<OidcTokenClaims>>,
 }
 
-impl Verifier {
+impl OidcTokenVerifier {
     /// Creates a verifier, and reads the files that the configuration names. The provider need not be running.
-    pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
+    pub(crate) fn new(config: &OidcConfig) -> Result<Self, InvalidSetting> {
         Ok(Self {
-            keys: Keys::new(config)?,
+            keys: ProviderKeys::new(config)?,
             config: config.clone(),
             verified: Mutex::default(),
         })
     }
 
     /// Keeps the provider's signing keys up to date. Never returns.
-    pub(crate) async fn follow_keys(&self, checks: &Checks) {
-        self.keys.follow(checks).await;
+    pub(crate) async fn refresh_keys_forever(&self, checks: &NodeHealthChecks) {
+        self.keys.refresh_forever(checks).await;
     }
 
     /// Checks a token's signature and claims, but not the expiry. The caller must check the expiry on every use of the
@@ -62,25 +62,27 @@ impl Verifier {
         token: &[u8],
         hash: TokenHash,
         now: WallTime,
-    ) -> Result<Arc<Claims>, Failure> {
+    ) -> Result<Arc<OidcTokenClaims>, Failure> {
         let mut keys = self.keys.current();
-        if let Some(claims) = self.verified_by(&keys).tokens.get(&hash) {
+        if let Some(claims) = self.lock_cache_for(&keys).tokens.get(&hash) {
             return Ok(Arc::clone(claims));
         }
         // Check the claims before the signature, so that a token from another issuer cannot make this node fetch keys.
         let (header, claims) = self.parse(token, now).map_err(|why| invalid(&why))?;
         let mut verdict = keys.verify(token, &header);
-        if verdict == Verdict::UnknownKey {
+        if verdict == SignatureVerdict::UnknownKey {
             keys = self.keys.fetch_again().await?;
             verdict = keys.verify(token, &header);
         }
         match verdict {
-            Verdict::Valid => {}
-            Verdict::Invalid => return Err(invalid("its signature is wrong")),
-            Verdict::UnknownKey => return Err(invalid("no key of the provider has signed it")),
+            SignatureVerdict::Valid => {}
+            SignatureVerdict::Invalid => return Err(invalid("its signature is wrong")),
+            SignatureVerdict::UnknownKey => {
+                return Err(invalid("no key of the provider has signed it"));
+            }
         }
         let claims = Arc::new(claims);
-        let mut verified = self.verified_by(&keys);
+        let mut verified = self.lock_cache_for(&keys);
         if verified.tokens.len() >= VERIFIED_MAX {
             verified.tokens.clear();
         }
@@ -88,7 +90,7 @@ impl Verifier {
         Ok(claims)
     }
 
-    fn parse(&self, token: &[u8], now: WallTime) -> Result<(Header, Claims), String> {
+    fn parse(&self, token: &[u8], now: WallTime) -> Result<(Header, OidcTokenClaims), String> {
         if token.len() > JWT_BYTES_MAX {
             let bytes = token.len();
             return Err(format!(
@@ -104,12 +106,12 @@ impl Verifier {
             ));
         }
         let claims: Value = insecure_decode_claims(token).map_err(malformed)?;
-        Ok((header, Claims::check(&claims, &self.config, now)?))
+        Ok((header, OidcTokenClaims::check(&claims, &self.config, now)?))
     }
 
     /// Locks the cache of verified tokens. Clears the cache first if it was filled under another key set than `keys`,
     /// because a key may have been withdrawn.
-    fn verified_by(&self, keys: &Arc<KeySet>) -> MutexGuard<'_, Verified> {
+    fn lock_cache_for(&self, keys: &Arc<KeySet>) -> MutexGuard<'_, VerifiedTokenCache> {
         let mut verified = self.verified.lock();
         if !Arc::ptr_eq(&verified.keys, keys) {
             verified.keys = Arc::clone(keys);

@@ -21,7 +21,7 @@ pub(crate) enum Permission {
 
 /// One row of `TABLE`: an RPC and the required permission.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rpc {
+pub(crate) struct RpcAccessRule {
     /// The RPC's HTTP/2 path, such as `/ordo.v1.WorkService/Work`.
     pub(crate) path: &'static str,
     pub(crate) permission: Permission,
@@ -151,7 +151,7 @@ const STATUS: &str = "/ordo.v1.AdminService/GetClusterStatus";
 const CALLER: &str = "/ordo.v1.AccessService/GetCaller";
 const INIT: &str = "/ordo.v1.AdminService/InitCluster";
 
-impl Rpc {
+impl RpcAccessRule {
     /// Looks up the RPC with this HTTP/2 path; `None` if the path is not in `TABLE`.
     pub(crate) fn of(path: &str) -> Option<Self> {
         let &(path, permission) = TABLE.iter().find(|(listed, _)| *listed == path)?;

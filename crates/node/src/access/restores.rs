@@ -2,7 +2,7 @@
 //! incarnation.
 
 use crate::metrics::Metrics;
-use ordo_backup::Mark;
+use ordo_backup::SupersededMark;
 use ordo_core::{Incarnation, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
@@ -12,15 +12,15 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 /// The incarnation of this node's state, the number of interfaces under a restore hold, and whether the cluster is
 /// superseded.
-pub(crate) struct Restores {
+pub(crate) struct RestoreStatus {
     incarnation: AtomicU32,
     held_interfaces: AtomicU64,
     /// The backup repository's mark that this cluster is superseded; `None` if there is no such mark.
-    mark: RwLock<Option<Mark>>,
+    mark: RwLock<Option<SupersededMark>>,
     metrics: Arc<Metrics>,
 }
 
-impl Restores {
+impl RestoreStatus {
     pub(super) const fn new(metrics: Arc<Metrics>) -> Self {
         Self {
             incarnation: AtomicU32::new(Incarnation::FIRST.0),
@@ -32,7 +32,7 @@ impl Restores {
 
     /// Copies the incarnation and the number of held interfaces from the state, and updates their metrics. Runs on the
     /// machine thread.
-    pub(crate) fn follow(&self, state: &State) {
+    pub(crate) fn update_from(&self, state: &State) {
         let incarnation = state.incarnation().0;
         let held = state.held_interfaces().any;
         self.incarnation.store(incarnation, Ordering::Release);
@@ -43,7 +43,7 @@ impl Restores {
 
     /// Stores the mark that this cluster is superseded, or clears it if `mark.is_removed`. Returns true if the stored
     /// mark changed.
-    pub(super) fn set_mark(&self, mark: Mark) -> bool {
+    pub(super) fn set_mark(&self, mark: SupersededMark) -> bool {
         self.metrics.superseded.set(i64::from(!mark.is_removed));
         let new = (!mark.is_removed).then_some(mark);
         let mut current = self.mark.write();

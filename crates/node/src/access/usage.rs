@@ -18,28 +18,28 @@ const IN_USE_FOR: Duration = Duration::from_hours(8 * 24);
 
 /// The open calls of each identity. A connection counts toward the identity's limit only while it carries a call. Idle
 /// connections are closed when the port is full.
-pub(super) struct Usage {
+pub(super) struct IdentityUsage {
     connections_max: usize,
     calls_max: usize,
-    open: Mutex<BTreeMap<Arc<str>, Open>>,
+    open: Mutex<BTreeMap<Arc<str>, IdentityCalls>>,
     /// When each token's last call ended, by the token's identity.
     last_used: Mutex<BTreeMap<Arc<str>, Instant>>,
 }
 
 #[derive(Default)]
-struct Open {
+struct IdentityCalls {
     calls: usize,
     by_connection: BTreeMap<u64, usize>,
 }
 
 /// Counts one call against its identity's limits until the permit is dropped.
 pub(crate) struct CallPermit {
-    usage: Arc<Usage>,
+    usage: Arc<IdentityUsage>,
     identity: Arc<str>,
     connection: u64,
 }
 
-impl Usage {
+impl IdentityUsage {
     pub(super) fn new(config: &AccessConfig) -> Arc<Self> {
         Arc::new(Self {
             connections_max: config.connections_per_identity as usize,
@@ -49,7 +49,7 @@ impl Usage {
         })
     }
 
-    pub(super) fn begin(
+    pub(super) fn acquire_permit(
         self: &Arc<Self>,
         identity: &Arc<str>,
         connection: u64,
@@ -103,7 +103,7 @@ impl Usage {
         self.last_used.lock()
     }
 
-    fn open(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Open>> {
+    fn open(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, IdentityCalls>> {
         self.open.lock()
     }
 }
@@ -133,17 +133,17 @@ mod tests {
 
     #[test]
     fn each_identity_has_its_own_limits_and_gets_them_back() {
-        let usage = Usage::new(&AccessConfig {
+        let usage = IdentityUsage::new(&AccessConfig {
             connections_per_identity: 2,
             streams_per_identity: 3,
             ..AccessConfig::default()
         });
         let a = "token:a".into();
         let b = "token:b".into();
-        let refusal = |connection| usage.begin(&a, connection).err().map(|it| it.text);
-        let mut open = vec![usage.begin(&a, 1), usage.begin(&a, 2)];
+        let refusal = |connection| usage.acquire_permit(&a, connection).err().map(|it| it.text);
+        let mut open = vec![usage.acquire_permit(&a, 1), usage.acquire_permit(&a, 2)];
         assert!(refusal(3).is_some_and(|text| text.contains("2 connections")));
-        open.extend([usage.begin(&a, 2), usage.begin(&b, 3)]);
+        open.extend([usage.acquire_permit(&a, 2), usage.acquire_permit(&b, 3)]);
         assert!(refusal(1).is_some_and(|text| text.contains("3 streams")));
         assert!(open.iter().all(Result::is_ok));
         drop(open.remove(0));

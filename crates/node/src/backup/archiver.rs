@@ -10,13 +10,13 @@
 
 use super::continuity;
 use super::uploader::Uploader;
-use super::{BackupError, TICK, exchange_time, refuse_plaintext};
+use super::{BackupError, TICK, refuse_plaintext, report_exchange_time};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use openraft::async_runtime::WatchReceiver;
-use ordo_backup::{Entry, Gap, Segment, Writer};
-use ordo_storage::log::{Log, Record};
+use ordo_backup::{ArchiveEntry, ArchiveSegment, Gap, RepositoryWriter};
+use ordo_storage::log::{Log, LogRecord};
 use ordo_storage::{EntryPayload, decode_record};
 use ordo_wire::v1::{ArchiveGap, LastBackup};
 use std::time::{Duration, SystemTime};
@@ -26,17 +26,17 @@ use tokio::time::{Instant, sleep, timeout};
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_ENTRIES_MAX: u64 = 100_000;
 /// Timeout of one repository operation, long enough to upload a full segment at 1 Mbit/s.
-pub(super) const OPERATION_WITHIN: Duration = Duration::from_secs(180);
+pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
 /// Backoff after the first failure. Doubles with each further failure, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// How long a leader that lacks the next entries waits for a follower to archive them. After this time without
 /// progress, the leader records a gap.
-const STAND_IN_WITHIN: Duration = Duration::from_secs(60);
+const STAND_IN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stopping node archives the remaining committed entries if it was responsible for the archive within this time.
 /// Such a node has just handed over leadership, and the other nodes may be stopping too.
-const FLUSHES_AFTER: Duration = Duration::from_secs(10);
-const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+const FINAL_FLUSH_WINDOW: Duration = Duration::from_secs(10);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before retrying when the repository is ahead of this node's log and no leader has confirmed the commit index.
 const UNCONFIRMED_PAUSE: Duration = Duration::from_secs(1);
 
@@ -47,20 +47,20 @@ pub(super) struct Archiver<'a> {
     uploader: Uploader,
     /// The archiver's position. `None` until this node, in its current role, has asked the repository where the archive
     /// ends.
-    cursor: Option<Cursor>,
+    cursor: Option<ArchiveCursor>,
     /// When this node was last responsible for the archive.
     responsible_at: Option<Instant>,
     /// The most recent retry delay, or `None` if the last attempt succeeded.
     backoff: Option<Duration>,
     /// The index that the last upload skipped because the archive already reached it. If the same index is skipped
     /// twice in a row, the repository's listings are inconsistent.
-    preceded_at: Option<u64>,
+    already_archived_index: Option<u64>,
     throttle: LogThrottle,
 }
 
 /// The archiver's position in the archive. Valid only for one Raft term and one repository history.
 #[derive(Clone, Copy)]
-struct Cursor {
+struct ArchiveCursor {
     term: u64,
     history: u64,
     /// The archive's modification time after this node's last upload, if the repository reports one. An unchanged time
@@ -77,17 +77,17 @@ struct Cursor {
     reported: Option<u64>,
     /// The newest backup at the time when this node last asked whether the repository is encrypted. A newer backup
     /// triggers the question again. The outer `None` means that the node has not asked yet.
-    asked_after: Option<Option<LastBackup>>,
+    encryption_checked_after: Option<Option<LastBackup>>,
 }
 
 /// The outcome of an attempt to upload a segment.
-enum Uploaded {
+enum SegmentUpload {
     /// The uploaded segment, the bytes of its log records, and the archive's new modification time.
-    Segment(Segment, usize, Option<SystemTime>),
+    Segment(ArchiveSegment, usize, Option<SystemTime>),
     /// Nothing was uploaded, because the entries have just been purged from the log.
     Purged,
     /// Nothing was uploaded, because the archive already reaches the segment's first index.
-    Preceded,
+    AlreadyArchived,
 }
 
 impl<'a> Archiver<'a> {
@@ -105,7 +105,7 @@ impl<'a> Archiver<'a> {
             cursor: None,
             responsible_at: None,
             backoff: None,
-            preceded_at: None,
+            already_archived_index: None,
             throttle: LogThrottle::default(),
         }
     }
@@ -113,10 +113,11 @@ impl<'a> Archiver<'a> {
     pub(super) async fn run(mut self) {
         let context = self.context;
         context.stop.run_until_cancelled(self.archive()).await;
-        let was_responsible = (self.responsible_at).is_some_and(|at| at.elapsed() < FLUSHES_AFTER);
+        let was_responsible =
+            (self.responsible_at).is_some_and(|at| at.elapsed() < FINAL_FLUSH_WINDOW);
         if was_responsible
             && self.backoff.is_none()
-            && !matches!(timeout(FLUSH_WITHIN, self.flush()).await, Ok(Ok(())))
+            && !matches!(timeout(FINAL_FLUSH_TIMEOUT, self.flush()).await, Ok(Ok(())))
         {
             tracing::warn!("the end of the log was not archived; the next leader will do that");
         }
@@ -125,7 +126,7 @@ impl<'a> Archiver<'a> {
     async fn archive(&mut self) {
         loop {
             let leads = self.context.raft.is_leader();
-            if !leads && !self.status.stands_in() {
+            if !leads && !self.status.is_stand_in_archiver() {
                 (self.cursor, self.backoff) = (None, None);
                 self.status.set_archive_error(None);
                 self.context.tick(TICK).await;
@@ -135,7 +136,7 @@ impl<'a> Archiver<'a> {
             match self.step(leads).await {
                 Ok(true) => {}
                 Ok(false) | Err(BackupError::OtherHistory) => self.context.tick(TICK).await,
-                Err(error) => sleep(self.failed(&error)).await,
+                Err(error) => sleep(self.record_failure(&error)).await,
             }
         }
     }
@@ -148,12 +149,16 @@ impl<'a> Archiver<'a> {
         };
         let first = self.log.bounds().first;
         if cursor.next < first {
-            return self.pass_missing(cursor, first, leads).await;
+            return self.skip_missing_entries(cursor, first, leads).await;
         }
         // The repository has lost the archive's last segment, so archive the last entry again. Without a last segment,
         // a restore could not tell an idle cluster from a lost archive.
         if self.status.take_wants_end() && cursor.next > first {
-            (cursor.next, cursor.flushed_at, cursor.asked_after) = (cursor.next - 1, None, None);
+            (
+                cursor.next,
+                cursor.flushed_at,
+                cursor.encryption_checked_after,
+            ) = (cursor.next - 1, None, None);
         }
         if self.awaits_reports(cursor) {
             return Ok(false);
@@ -168,13 +173,13 @@ impl<'a> Archiver<'a> {
 
     /// Returns true if this node has no encryption keys, is about to write the first segment, and is still waiting for
     /// the other members' reports to learn whether they encrypt.
-    fn awaits_reports(&self, cursor: Cursor) -> bool {
+    fn awaits_reports(&self, cursor: ArchiveCursor) -> bool {
         let metrics = self.context.raft.metrics();
         cursor.next == 0
             && self.status.config.lacks_keys()
             && self.status.answered_count() + 1
                 < metrics.borrow_watched().membership_config.nodes().count()
-            && cursor.moved_at.elapsed() < exchange_time(self.context)
+            && cursor.moved_at.elapsed() < report_exchange_time(self.context)
     }
 
     async fn flush(&mut self) -> Result<(), BackupError> {
@@ -192,7 +197,7 @@ impl<'a> Archiver<'a> {
         Ok(())
     }
 
-    fn is_due(&self, cursor: Cursor) -> bool {
+    fn is_due(&self, cursor: ArchiveCursor) -> bool {
         let config = &self.status.config;
         let interval = Duration::from_millis(config.archive_interval_ms);
         // When disk space is short, little unarchived log may be retained, so start the upload at half of that limit.
@@ -205,10 +210,10 @@ impl<'a> Archiver<'a> {
 
     /// Returns the cursor for the current term and history. If there is none, finds where the archive ends, in a
     /// history that this node's log continues. Returns `None` if that cannot be decided yet.
-    async fn current_cursor(&mut self) -> Result<Option<Cursor>, BackupError> {
+    async fn current_cursor(&mut self) -> Result<Option<ArchiveCursor>, BackupError> {
         let term = self.context.raft.metrics().borrow_watched().current_term;
         let is_current =
-            |cursor: &Cursor| (cursor.term, cursor.history) == (term, self.status.history());
+            |cursor: &ArchiveCursor| (cursor.term, cursor.history) == (term, self.status.history());
         if let Some(cursor) = self.cursor.filter(is_current) {
             return Ok(Some(cursor));
         }
@@ -218,29 +223,29 @@ impl<'a> Archiver<'a> {
         };
         let next = end.next;
         let committed = self.log.committed().unwrap_or(0);
-        self.status.archived(next, end.gap);
-        if self.preceded_at != Some(next) {
-            self.succeeded();
+        self.status.record_archive_end(next, end.gap);
+        if self.already_archived_index != Some(next) {
+            self.record_success();
         }
-        Ok(Some(*self.cursor.insert(Cursor {
+        Ok(Some(*self.cursor.insert(ArchiveCursor {
             term,
             history: self.status.history(),
             modified: None,
-            next: self.context.rules.archive_goes_on_from(next, committed),
+            next: self.context.rules.archive_resume_index(next, committed),
             flushed_at: None,
             moved_at: Instant::now(),
             reported: None,
-            asked_after: None,
+            encryption_checked_after: None,
         })))
     }
 
     /// Uploads the next segment. Returns false if the entries to archive have just been purged from the log.
-    async fn append(&mut self, cursor: Cursor, committed: u64) -> Result<bool, BackupError> {
+    async fn append(&mut self, cursor: ArchiveCursor, committed: u64) -> Result<bool, BackupError> {
         let asked_after = Some(self.status.last_backup());
         refuse_plaintext(
             self.status,
             &mut self.uploader,
-            cursor.asked_after != asked_after,
+            cursor.encryption_checked_after != asked_after,
         )
         .await?;
         let began = Instant::now();
@@ -248,18 +253,18 @@ impl<'a> Archiver<'a> {
         let next = cursor.next;
         let end = (committed + 1).min(next + SEGMENT_ENTRIES_MAX);
         let bytes_max = self.status.config.archive_bytes.max(SEGMENT_BYTES);
-        let upload = move |writer: Writer| async move {
+        let upload = move |writer: RepositoryWriter| async move {
             let directory = writer.directory();
             let is_unchanged =
                 cursor.modified.is_some() && directory.archive_modified().await == cursor.modified;
             if !is_unchanged && directory.archive_reaches(next).await? {
-                return Ok(Uploaded::Preceded);
+                return Ok(SegmentUpload::AlreadyArchived);
             }
             let records = log.read(next, end, bytes_max as usize)?;
             if records.first().is_none_or(|first| first.index != next) {
-                return Ok(Uploaded::Purged);
+                return Ok(SegmentUpload::Purged);
             }
-            let bytes: usize = records.iter().map(Record::len).sum();
+            let bytes: usize = records.iter().map(LogRecord::len).sum();
             let entries = records.into_iter().map(entry_of);
             let entries = entries.collect::<Result<Vec<_>, _>>()?;
             let last = &entries[entries.len() - 1];
@@ -268,19 +273,19 @@ impl<'a> Archiver<'a> {
                 .leader_id
                 .term;
             let segment = writer.append(entries, term).await?;
-            Ok(Uploaded::Segment(
+            Ok(SegmentUpload::Segment(
                 segment,
                 bytes,
                 directory.archive_modified().await,
             ))
         };
-        let within = OPERATION_WITHIN * bytes_max.div_ceil(SEGMENT_BYTES) as u32;
+        let within = OPERATION_TIMEOUT * bytes_max.div_ceil(SEGMENT_BYTES) as u32;
         let (segment, bytes, modified) = match self.uploader.run(within, upload).await? {
-            Uploaded::Segment(segment, bytes, modified) => (segment, bytes, modified),
-            Uploaded::Purged => return Ok(false),
-            Uploaded::Preceded => {
+            SegmentUpload::Segment(segment, bytes, modified) => (segment, bytes, modified),
+            SegmentUpload::Purged => return Ok(false),
+            SegmentUpload::AlreadyArchived => {
                 self.cursor = None;
-                if self.preceded_at.replace(next) == Some(next) {
+                if self.already_archived_index.replace(next) == Some(next) {
                     return Err(BackupError::InconsistentListing(next));
                 }
                 return Ok(true);
@@ -288,13 +293,13 @@ impl<'a> Archiver<'a> {
         };
         let metrics = &self.context.metrics.backup;
         metrics.archived_bytes.inc_by(bytes as u64);
-        self.status.wrote(segment);
-        self.succeeded();
+        self.status.record_segment(segment);
+        self.record_success();
         let flushed_at = (segment.last == committed).then_some(began);
         self.move_to(
-            Cursor {
+            ArchiveCursor {
                 flushed_at,
-                asked_after,
+                encryption_checked_after: asked_after,
                 modified,
                 ..cursor
             },
@@ -306,15 +311,15 @@ impl<'a> Archiver<'a> {
     /// Handles an archive that ends before `first`, the first index in this node's log. Advances the cursor if another
     /// node has archived the missing entries. Otherwise the leader records a gap after a timeout. Returns true if the
     /// cursor moved.
-    async fn pass_missing(
+    async fn skip_missing_entries(
         &mut self,
-        cursor: Cursor,
+        cursor: ArchiveCursor,
         first: u64,
         leads: bool,
     ) -> Result<bool, BackupError> {
         let patience = match self.status.holder_of(cursor.next) {
-            Some(node_id) if node_id != self.context.config.node_id => STAND_IN_WITHIN,
-            _ => exchange_time(self.context),
+            Some(node_id) if node_id != self.context.config.node_id => STAND_IN_TIMEOUT,
+            _ => report_exchange_time(self.context),
         };
         let gives_up = leads && cursor.moved_at.elapsed() >= patience;
         // Other nodes' reports only trigger a check of the repository, and are not trusted. Those nodes may have
@@ -323,17 +328,18 @@ impl<'a> Archiver<'a> {
         if !gives_up && reported <= cursor.reported.max(Some(cursor.next)) {
             return Ok(false);
         }
-        let cursor = Cursor { reported, ..cursor };
-        let look = move |writer: Writer| async move { recorded_end(&writer, first).await };
-        let (end, last_gap) = self.uploader.run(OPERATION_WITHIN, look).await?;
+        let cursor = ArchiveCursor { reported, ..cursor };
+        let look =
+            move |writer: RepositoryWriter| async move { recorded_end(&writer, first).await };
+        let (end, last_gap) = self.uploader.run(OPERATION_TIMEOUT, look).await?;
         if let Some(last) = end.filter(|last| *last >= cursor.next) {
-            self.status.archived(last + 1, last_gap);
-            self.succeeded();
+            self.status.record_archive_end(last + 1, last_gap);
+            self.record_success();
             self.move_to(cursor, last + 1);
             return Ok(true);
         }
         if !gives_up {
-            self.succeeded();
+            self.record_success();
             self.cursor = Some(cursor);
             return Ok(false);
         }
@@ -342,30 +348,32 @@ impl<'a> Archiver<'a> {
             last: first - 1,
             recorded_ms: (self.context.wall)(),
         };
-        let record = move |writer: Writer| async move { Ok(writer.record_gap(gap).await?) };
-        self.uploader.run(OPERATION_WITHIN, record).await?;
+        let record =
+            move |writer: RepositoryWriter| async move { Ok(writer.record_gap(gap).await?) };
+        self.uploader.run(OPERATION_TIMEOUT, record).await?;
         tracing::error!(
             first_index = gap.first,
             last_index = gap.last,
             "log entries were purged before they were archived; the archive has a gap, and a full backup follows"
         );
         self.context.metrics.backup.archive_gaps.inc();
-        self.status.archived(first, Some(gap_to_proto(&gap)));
-        self.succeeded();
+        self.status
+            .record_archive_end(first, Some(gap_to_proto(&gap)));
+        self.record_success();
         self.move_to(cursor, first);
         Ok(true)
     }
 
-    fn move_to(&mut self, cursor: Cursor, next: u64) {
-        self.cursor = Some(Cursor {
+    fn move_to(&mut self, cursor: ArchiveCursor, next: u64) {
+        self.cursor = Some(ArchiveCursor {
             next,
             moved_at: Instant::now(),
             ..cursor
         });
     }
 
-    fn succeeded(&mut self) {
-        self.preceded_at = None;
+    fn record_success(&mut self) {
+        self.already_archived_index = None;
         if self.backoff.take().is_some() {
             self.status.set_archive_error(None);
             tracing::info!("the repository of the log archive is available again");
@@ -373,8 +381,8 @@ impl<'a> Archiver<'a> {
     }
 
     /// Logs and records a failure, and returns the backoff before the next attempt.
-    fn failed(&mut self, error: &BackupError) -> Duration {
-        let error = error.text();
+    fn record_failure(&mut self, error: &BackupError) -> Duration {
+        let error = error.text_with_causes();
         if self.throttle.may_log() {
             tracing::error!(error, "cannot archive the log; this is retried");
         }
@@ -388,7 +396,7 @@ impl<'a> Archiver<'a> {
 /// Returns the last index covered by a segment or a recorded gap, and the last recorded gap. `first` is the first index
 /// in this node's log.
 async fn recorded_end(
-    writer: &Writer,
+    writer: &RepositoryWriter,
     first: u64,
 ) -> Result<(Option<u64>, Option<ArchiveGap>), BackupError> {
     let directory = writer.directory();
@@ -404,14 +412,14 @@ pub(super) const fn gap_to_proto(gap: &Gap) -> ArchiveGap {
     }
 }
 
-pub(super) fn entry_of(record: Record) -> Result<Entry, BackupError> {
+pub(super) fn entry_of(record: LogRecord) -> Result<ArchiveEntry, BackupError> {
     let index = record.index;
     let data = record.into_payload();
     let wall_time_ms = match decode_record(index, data.clone())?.payload {
         EntryPayload::Normal(entry) => ordo_storage::entry::wall_time_of(&entry.0).0,
         EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     };
-    Ok(Entry {
+    Ok(ArchiveEntry {
         index,
         wall_time_ms,
         data,

@@ -9,7 +9,7 @@ use super::uploader::Uploader;
 use super::{BackupError, TICK};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
-use ordo_backup::{Checked, Location, Writer, time_text};
+use ordo_backup::{Location, RepositoryCheckResult, RepositoryWriter, time_text};
 use ordo_wire::internal::v1::RepositoryCheck;
 use ordo_wire::v1::LastBackup;
 use std::time::Duration;
@@ -22,21 +22,21 @@ const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
 const BUCKET_EVERY_MAX: Duration = Duration::from_secs(20);
 /// Number of check intervals between two write tests. With an S3 bucket, nodes that only confirm the backup also do so
 /// at this rate.
-const RARELY: u32 = 9;
-const CHECK_WITHIN: Duration = Duration::from_secs(180);
+const WRITE_TEST_INTERVALS: u32 = 9;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(180);
 /// Backoff before requesting a second replacement backup, if the first did not remove the damage. Doubles with each
 /// further request.
 const REPLACEMENT_PAUSE_MIN: Duration = Duration::from_secs(10);
 const REPLACEMENT_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) struct Checker<'a> {
+pub(super) struct RepositoryChecker<'a> {
     context: &'a Context,
     status: &'a BackupStatus,
     uploader: Uploader,
     /// What earlier checks learned about the repository, carried over to the next check.
-    known: ordo_backup::Checker,
+    known: ordo_backup::RestorabilityChecker,
     /// The last request for a replacement backup, or `None` if the last check found no damage.
-    replacement: Option<Replacement>,
+    replacement: Option<ReplacementRequest>,
     /// The log index of the newest backup that the last check found.
     found_index: Option<u64>,
     /// True if the last check did not find the newest backup that the cluster is known to have taken.
@@ -48,20 +48,20 @@ pub(super) struct Checker<'a> {
 
 /// A request for a full backup to replace a damaged one.
 #[derive(Clone, Copy)]
-struct Replacement {
+struct ReplacementRequest {
     /// The newest backup at the time of the request.
     replaces: Option<LastBackup>,
     at: Instant,
     pause: Duration,
 }
 
-impl<'a> Checker<'a> {
+impl<'a> RepositoryChecker<'a> {
     pub(super) fn new(context: &'a Context, status: &'a BackupStatus, uploader: Uploader) -> Self {
         Self {
             context,
             status,
             uploader,
-            known: ordo_backup::Checker::default(),
+            known: ordo_backup::RestorabilityChecker::default(),
             replacement: None,
             found_index: None,
             lacked_newest: false,
@@ -86,7 +86,7 @@ impl<'a> Checker<'a> {
         }
         loop {
             self.context.tick(TICK).await;
-            let checks = status.checks();
+            let checks = status.is_checking_node();
             let backup = status.last_backup();
             let is_rare = Instant::now() >= rare_at;
             let mut has_succeeded = if checks {
@@ -103,7 +103,7 @@ impl<'a> Checker<'a> {
             {
                 has_succeeded = self.try_write().await;
                 if has_succeeded {
-                    rare_at = Instant::now() + every * RARELY;
+                    rare_at = Instant::now() + every * WRITE_TEST_INTERVALS;
                 }
             }
             let pause = if has_succeeded { every } else { backoff };
@@ -117,7 +117,7 @@ impl<'a> Checker<'a> {
             // Cut the wait short if this node's role or the newest backup changes, since that changes the result of the
             // check.
             while Instant::now() < until
-                && status.checks() == checks
+                && status.is_checking_node() == checks
                 && (!checks || status.last_backup() == backup)
                 && status.checked_backup().is_some() == knows_backup
             {
@@ -133,7 +133,7 @@ impl<'a> Checker<'a> {
         let now_ms = (self.context.wall)();
         let (expected, before) = self.status.take_expected();
         let mut known = std::mem::take(&mut self.known);
-        let check = move |writer: Writer| async move {
+        let check = move |writer: RepositoryWriter| async move {
             let checked = known.check(writer.directory(), &expected, now_ms).await?;
             let directory = writer.directory();
             let history = writer.directory().history();
@@ -149,14 +149,14 @@ impl<'a> Checker<'a> {
             }
             Ok((known, checked, fork, writer.recipients().fingerprints()))
         };
-        match self.uploader.run(CHECK_WITHIN, check).await {
+        match self.uploader.run(CHECK_TIMEOUT, check).await {
             Ok((known, checked, fork, keys)) => {
                 (self.known, self.has_failed) = (known, false);
                 self.report(checked, &keys, before, began);
                 fork.inspect(|fork| self.status.saw_fork(fork));
             }
             Err(BackupError::OtherHistory) => return false,
-            Err(error) => self.failed(&error),
+            Err(error) => self.record_failure(&error),
         }
         !self.has_failed
     }
@@ -165,19 +165,20 @@ impl<'a> Checker<'a> {
     /// error is reported only after two failures in a row.
     async fn try_write(&mut self) -> bool {
         let node_id = self.context.config.node_id;
-        let write =
-            move |writer: Writer| async move { Ok(writer.directory().try_write(node_id).await?) };
+        let write = move |writer: RepositoryWriter| async move {
+            Ok(writer.directory().try_write(node_id).await?)
+        };
         self.uploader.reopen();
-        let error = self.uploader.run(CHECK_WITHIN, write).await.err();
+        let error = self.uploader.run(CHECK_TIMEOUT, write).await.err();
         let has_failed_before = std::mem::replace(&mut self.has_write_failed, error.is_some());
         let error = if has_failed_before { error } else { None };
         self.status
-            .set_write_error(error.map(|error| error.text()).as_deref());
+            .set_write_error(error.map(|error| error.text_with_causes()).as_deref());
         !self.has_write_failed
     }
 
     /// Returns a problem description if the oldest restorable time is later than `backup.keep_for_ms` promises.
-    fn unmet_retention(&self, checked: &Checked) -> Option<String> {
+    fn unmet_retention(&self, checked: &RepositoryCheckResult) -> Option<String> {
         let oldest = checked.oldest.as_ref()?;
         let keep_for_ms = self.status.config.retention.keep_for_ms?;
         let promised_ms = (self.context.wall)().saturating_sub(keep_for_ms);
@@ -194,7 +195,7 @@ impl<'a> Checker<'a> {
     /// fingerprints of the configured keys, and `before` is the newest backup that was known when the check began.
     fn report(
         &mut self,
-        checked: Checked,
+        checked: RepositoryCheckResult,
         keys: &[String],
         before: Option<LastBackup>,
         began: Instant,
@@ -218,7 +219,7 @@ impl<'a> Checker<'a> {
         }
         self.found_index = found_index;
         self.lacked_newest = found_index < before.map(|backup| backup.index);
-        let request = |pause| Replacement {
+        let request = |pause| ReplacementRequest {
             replaces: before,
             at: began,
             pause,
@@ -229,7 +230,7 @@ impl<'a> Checker<'a> {
             Some(last) => request(REPLACEMENT_PAUSE_MAX.min(2 * last.pause)),
         });
         if let Some(newest) = &checked.newest {
-            self.status.backed_up(last_backup(newest), None);
+            self.status.record_backup(last_backup(newest), None);
         }
         if checked.lacks_end {
             self.status.want_end_archived();
@@ -238,7 +239,7 @@ impl<'a> Checker<'a> {
             age_ms: 0,
             restorable_from_ms: checked.oldest.as_ref().map(|oldest| oldest.time_ms),
             retention_unmet: self.unmet_retention(&checked).unwrap_or_default(),
-            other_key: other_key(&checked, keys).unwrap_or_default(),
+            other_key: key_mismatch(&checked, keys).unwrap_or_default(),
             restorable_index: checked.restorable_index,
             restorable_ms: checked.restorable_ms,
             backup_id: checked.newest.map(|backup| backup.id).unwrap_or_default(),
@@ -248,48 +249,50 @@ impl<'a> Checker<'a> {
                 .replacement
                 .and_then(|replacement| replacement.replaces),
         };
-        self.status.checked(check, began);
+        self.status.record_check(check, began);
     }
 
     /// Confirms that this node sees the backup that the checking node has found. The repository is read only if `looks`
     /// is true. Returns false if the backup is missing or the read fails.
     async fn confirm(&mut self, looks: bool) -> bool {
-        (self.known, self.replacement) = (ordo_backup::Checker::default(), None);
+        (self.known, self.replacement) = (ordo_backup::RestorabilityChecker::default(), None);
         let found = if let Some(id) = self.status.checked_backup()
             && looks
         {
-            let look = |writer: Writer| async move {
+            let look = |writer: RepositoryWriter| async move {
                 if writer.directory().has_backup_since(&id).await? {
                     Ok(())
                 } else {
                     Err(BackupError::OtherRepository(writer.directory().to_string()))
                 }
             };
-            self.uploader.run(CHECK_WITHIN, look).await
+            self.uploader.run(CHECK_TIMEOUT, look).await
         } else {
             Ok(())
         };
         match found {
             Ok(()) => {
                 self.has_failed = false;
-                self.status.confirmed();
+                self.status.record_confirmation();
             }
-            Err(error) => self.failed(&error),
+            Err(error) => self.record_failure(&error),
         }
         !self.has_failed
     }
 
-    fn failed(&mut self, error: &BackupError) {
-        if std::mem::replace(&mut self.has_failed, true) || matches!(error, BackupError::Silent(_))
+    fn record_failure(&mut self, error: &BackupError) {
+        if std::mem::replace(&mut self.has_failed, true)
+            || matches!(error, BackupError::TimedOut(_))
         {
             let is_apart = matches!(error, BackupError::OtherRepository(_));
-            self.status.check_failed(&error.text(), is_apart);
+            self.status
+                .check_failed(&error.text_with_causes(), is_apart);
         }
     }
 }
 
 /// Returns a problem description if the newest backup is encrypted for none of the configured `keys`.
-fn other_key(checked: &Checked, keys: &[String]) -> Option<String> {
+fn key_mismatch(checked: &RepositoryCheckResult, keys: &[String]) -> Option<String> {
     let newest = checked
         .newest
         .as_ref()

@@ -4,11 +4,11 @@
 //! compared too, because terms and indexes repeat after all nodes have been reverted.
 
 use super::BackupError;
-use super::archiver::{OPERATION_WITHIN, entry_of, gap_to_proto};
+use super::archiver::{OPERATION_TIMEOUT, entry_of, gap_to_proto};
 use super::uploader::Uploader;
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
-use ordo_backup::{LastEntry, SEGMENT_BYTES_MAX, Segment, SnapshotInfo, Writer};
+use ordo_backup::{ArchiveSegment, LastEntry, RepositoryWriter, SEGMENT_BYTES_MAX, SnapshotInfo};
 use ordo_storage::decode_record;
 use ordo_storage::log::Log;
 use ordo_wire::v1::ArchiveGap;
@@ -29,16 +29,17 @@ pub(super) async fn find(
     context: &Context,
     status: &BackupStatus,
     uploader: &mut Uploader,
-) -> Result<Option<End>, BackupError> {
-    let forked = |writer: Writer| async move { Ok(writer.directory().last_fork().await?) };
-    if let Some(fork) = uploader.run(OPERATION_WITHIN, forked).await? {
+) -> Result<Option<RepositoryEnd>, BackupError> {
+    let forked =
+        |writer: RepositoryWriter| async move { Ok(writer.directory().last_fork().await?) };
+    if let Some(fork) = uploader.run(OPERATION_TIMEOUT, forked).await? {
         status.enter_history(&fork);
     }
     let history = status.history();
     let log = &context.cluster.log;
     let first = context.cluster.log.bounds().first;
     let find = move |writer| find_end(writer, first);
-    let end = uploader.run(OPERATION_WITHIN, find).await?;
+    let end = uploader.run(OPERATION_TIMEOUT, find).await?;
     let continuity = match end.reached.filter(|index| Some(*index) > log.committed()) {
         // The repository is ahead of this node, which is normal if a later leader has archived. Ask the leader for the
         // commit index, which covers everything that was committed before the repository was read.
@@ -54,19 +55,19 @@ pub(super) async fn find(
             let backup = end.backup;
             let compare =
                 move |writer| async move { compare(&writer, &log, segment, backup).await };
-            uploader.run(OPERATION_WITHIN, compare).await?
+            uploader.run(OPERATION_TIMEOUT, compare).await?
         }
     };
     match continuity {
         Continuity::Differs(reason) => {
             let now_ms = (context.wall)();
-            let fork = move |writer: Writer| async move {
+            let fork = move |writer: RepositoryWriter| async move {
                 // The archiver and the scheduler may find the same difference. Fork from the history that was compared,
                 // so that they do not each start a new one.
                 let compared = writer.directory().with_history(history);
                 Ok(compared.fork(now_ms, reason).await?)
             };
-            status.enter_history(&uploader.run(OPERATION_WITHIN, fork).await?);
+            status.enter_history(&uploader.run(OPERATION_TIMEOUT, fork).await?);
             return Ok(None);
         }
         // The archive cannot be verified, so request a backup. That is unnecessary if the archive ends before this
@@ -80,19 +81,19 @@ pub(super) async fn find(
 }
 
 /// Where the repository's archive and backups end.
-pub(super) struct End {
+pub(super) struct RepositoryEnd {
     /// The next log index to archive.
     pub(super) next: u64,
     /// The last range of entries before `next` that the archive lacks.
     pub(super) gap: Option<ArchiveGap>,
     /// The highest log index in any segment, recorded gap or backup.
     reached: Option<u64>,
-    segment: Option<Segment>,
+    segment: Option<ArchiveSegment>,
     backup: Option<SnapshotInfo>,
 }
 
 /// Reads where the repository ends. `first` is the first index in this node's log.
-async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
+async fn find_end(writer: RepositoryWriter, first: u64) -> Result<RepositoryEnd, BackupError> {
     let directory = writer.directory();
     let segment = directory.last_segment(first.saturating_sub(1)).await?;
     let gap = directory.gaps().await?.last().map(gap_to_proto);
@@ -118,7 +119,7 @@ async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
             (first, before)
         }
     };
-    Ok(End {
+    Ok(RepositoryEnd {
         next,
         gap,
         reached: recorded.max(backup.map(|snapshot| snapshot.index)),
@@ -131,9 +132,9 @@ async fn find_end(writer: Writer, first: u64) -> Result<End, BackupError> {
 /// Compares the log with the archive's last segment and with the newest backup. The caller ensures that their entries
 /// are committed on this node.
 async fn compare(
-    writer: &Writer,
+    writer: &RepositoryWriter,
     log: &Log,
-    segment: Option<Segment>,
+    segment: Option<ArchiveSegment>,
     backup: Option<SnapshotInfo>,
 ) -> Result<Continuity, BackupError> {
     let differs =
@@ -150,7 +151,7 @@ async fn compare(
     let own = log.read(segment.last, segment.last + 1, usize::MAX)?.pop();
     let is_same = match (archived, own) {
         (None, _) => has_times_of(log, &segment)?,
-        (Some(archived), Some(own)) => Some(archived.is(&entry_of(own)?)),
+        (Some(archived), Some(own)) => Some(archived.matches(&entry_of(own)?)),
         (Some(archived), None) => {
             let term = match archived {
                 LastEntry::Plain(entry) => {
@@ -188,7 +189,7 @@ fn term_at(log: &Log, index: u64) -> Result<Option<u64>, BackupError> {
 
 /// Compares the earliest and latest wall times in a segment's name with those of the same entries in the log. Returns
 /// `None` if the entries that remain in the log do not settle whether they match.
-fn has_times_of(log: &Log, segment: &Segment) -> Result<Option<bool>, BackupError> {
+fn has_times_of(log: &Log, segment: &ArchiveSegment) -> Result<Option<bool>, BackupError> {
     let records = log.read(segment.first, segment.last + 1, SEGMENT_BYTES_MAX)?;
     let is_whole = records.len() as u64 == segment.last - segment.first + 1;
     let mut times = Vec::new();

@@ -15,16 +15,16 @@ use crate::error::ServeError;
 use crate::identity::markers::Marker;
 use crate::log_throttle::LogThrottle;
 use futures_util::future::join;
-use ordo_backup::{Location, Mark, Repository, Writer};
-use ordo_storage::Driver;
+use ordo_backup::{Location, Repository, RepositoryWriter, SupersededMark};
+use ordo_storage::WorkDriver;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 /// Timeout of the first read of the mark, which delays the node's startup.
-const FIRST_READ_WITHIN: Duration = Duration::from_secs(3);
-const READ_WITHIN: Duration = Duration::from_secs(10);
+const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_EVERY: Duration = Duration::from_secs(2);
 /// Interval at which a follower reads the mark from an S3 bucket. Followers poll less often, because requests cost
 /// money and only the leader accepts and delivers messages.
@@ -32,7 +32,7 @@ const FOLLOWER_READS_BUCKET_EVERY: Duration = Duration::from_secs(10);
 /// How long reads of the mark may keep failing before a problem is reported.
 const FAILING_MAX: Duration = Duration::from_secs(60);
 
-impl Marker for Mark {
+impl Marker for SupersededMark {
     const FILE: &'static str = "SUPERSEDED";
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct MarkWatcher {
     status: Arc<BackupStatus>,
     uploader: Uploader,
     /// The mark that is saved in the data directory.
-    saved: Option<Mark>,
+    saved: Option<SupersededMark>,
 }
 
 impl MarkWatcher {
@@ -49,7 +49,7 @@ impl MarkWatcher {
     /// `None` if there is no `[backup]` section, in which case a saved mark stays in effect.
     pub(crate) async fn start(
         context: &Arc<Context>,
-        saved: Option<Mark>,
+        saved: Option<SupersededMark>,
         repository: Option<Repository>,
     ) -> Result<Option<Self>, ServeError> {
         let cluster_id = context.identity.cluster_id();
@@ -57,7 +57,7 @@ impl MarkWatcher {
         let mut saved = saved.filter(|mark| Some(mark.cluster_id) == cluster_id);
         let Some(status) = context.backups.clone() else {
             if let Some(mark) = saved {
-                context.gate.follow_mark(mark);
+                context.gate.apply_superseded_mark(mark);
             }
             return Ok(None);
         };
@@ -76,15 +76,15 @@ impl MarkWatcher {
             error: error.to_string(),
         })?;
         if cluster_id.is_some()
-            && let Err(error) = read(&mut uploader, &status, FIRST_READ_WITHIN).await
+            && let Err(error) = read(&mut uploader, &status, FIRST_READ_TIMEOUT).await
         {
             tracing::warn!(
                 "cannot tell from the repository whether the cluster is superseded; this node starts, and keeps \
                  asking: {}",
-                error.text()
+                error.text_with_causes()
             );
         }
-        obey(context, &status, &mut saved, &mut LogThrottle::default()).await;
+        apply_newest_mark(context, &status, &mut saved, &mut LogThrottle::default()).await;
         Ok(Some(Self {
             context: Arc::clone(context),
             status,
@@ -102,7 +102,7 @@ impl MarkWatcher {
             let mut throttle = LogThrottle::default();
             loop {
                 context.tick(TICK).await;
-                obey(context, &self.status, &mut self.saved, &mut throttle).await;
+                apply_newest_mark(context, &self.status, &mut self.saved, &mut throttle).await;
             }
         };
         context
@@ -128,9 +128,9 @@ async fn keep_reading(context: &Context, status: &BackupStatus, uploader: &mut U
             continue;
         }
         read_at = Instant::now();
-        if let Err(error) = read(uploader, status, READ_WITHIN).await {
+        if let Err(error) = read(uploader, status, READ_TIMEOUT).await {
             if failing_since.get_or_insert(read_at).elapsed() >= FAILING_MAX {
-                status.set_mark_error(Some(&error.text()));
+                status.set_mark_error(Some(&error.text_with_causes()));
             }
         } else {
             failing_since = None;
@@ -144,7 +144,7 @@ async fn read(
     status: &BackupStatus,
     within: Duration,
 ) -> Result<(), BackupError> {
-    let read = |writer: Writer| async move {
+    let read = |writer: RepositoryWriter| async move {
         let directory = writer.directory();
         Ok(directory
             .mark()
@@ -159,13 +159,13 @@ async fn read(
 
 /// Applies the newest known mark, and then saves it to the data directory. The order matters: a failing disk must not
 /// keep the node serving.
-async fn obey(
+async fn apply_newest_mark(
     context: &Context,
     status: &BackupStatus,
-    saved: &mut Option<Mark>,
+    saved: &mut Option<SupersededMark>,
     throttle: &mut LogThrottle,
 ) {
-    if let Some(mark) = context.peers.marks.heard() {
+    if let Some(mark) = context.peers.marks.superseding_mark() {
         status.learn_mark(mark);
     }
     let Some(mark) = context
@@ -176,15 +176,15 @@ async fn obey(
         return;
     };
     status.learn_mark(mark);
-    context.gate.follow_mark(mark);
+    context.gate.apply_superseded_mark(mark);
     if *saved == Some(mark) {
         return;
     }
     let directory = context.config.data_dir.clone();
     let write = move || mark.write(&directory);
     let written = match context.store.driver() {
-        Driver::Threads => spawn_blocking(write).await,
-        Driver::Tasks => Ok(write()),
+        WorkDriver::Threads => spawn_blocking(write).await,
+        WorkDriver::Tasks => Ok(write()),
     };
     match written {
         Ok(Ok(())) => *saved = Some(mark),

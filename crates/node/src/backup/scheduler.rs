@@ -2,11 +2,13 @@
 
 use super::continuity;
 use super::uploader::Uploader;
-use super::{BackupError, BackupSnapshot, TICK, exchange_time, refuse_plaintext};
+use super::{BackupError, BackupSnapshot, TICK, refuse_plaintext, report_exchange_time};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
-use ordo_backup::{ArchiveInfo, BackupOptions, Manifest, Progress, Retention, Writer};
+use ordo_backup::{
+    ArchiveInfo, BackupOptions, BackupRetention, Manifest, RepositoryWriter, TransferProgress,
+};
 use ordo_wire::v1::LastBackup;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -14,13 +16,13 @@ use tokio::time::{Instant, sleep};
 
 /// Interval at which the node chosen for backups checks the repository for backups that an operator has made or
 /// deleted.
-const LOOK_EVERY: Duration = Duration::from_secs(15 * 60);
-const LOOK_WITHIN: Duration = Duration::from_secs(180);
+const LIST_EVERY: Duration = Duration::from_secs(15 * 60);
+const LIST_TIMEOUT: Duration = Duration::from_secs(180);
 /// A backup is aborted after this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(10 * 60);
 /// Timeout of a whole backup. After a day, a prune would treat the backup as abandoned.
-const BACKUP_WITHIN: Duration = Duration::from_secs(24 * 3_600);
-const PRUNE_WITHIN: Duration = Duration::from_secs(30 * 60);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+const PRUNE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Backoff after the first failure, in multiples of `report_exchange_time`, so that another node has time to take over.
 /// The backoff is at least a second, and doubles with each further failure.
 const BACKOFF_EXCHANGES: u32 = 4;
@@ -31,7 +33,7 @@ pub(super) struct Scheduler<'a> {
     context: &'a Context,
     status: &'a BackupStatus,
     uploader: Uploader,
-    looked_at: Instant,
+    listed_at: Instant,
     /// The most recent retry delay, or `None` if the last attempt succeeded.
     backoff: Option<Duration>,
     throttle: LogThrottle,
@@ -43,7 +45,7 @@ impl<'a> Scheduler<'a> {
             context,
             status,
             uploader,
-            looked_at: Instant::now(),
+            listed_at: Instant::now(),
             backoff: None,
             throttle: LogThrottle::default(),
         }
@@ -52,7 +54,7 @@ impl<'a> Scheduler<'a> {
     pub(super) async fn run(mut self) {
         loop {
             self.wait_for_turn().await;
-            self.looked_at = Instant::now();
+            self.listed_at = Instant::now();
             match self.back_up_if_due().await {
                 Ok(()) => self.backoff = None,
                 Err(BackupError::OtherHistory) => {
@@ -74,11 +76,11 @@ impl<'a> Scheduler<'a> {
             if self.status.gap_to_check().is_some() {
                 return;
             }
-            let has_work = self.status.is_backup_due() || self.looked_at.elapsed() >= LOOK_EVERY;
-            if !(has_work && self.status.is_chosen()) {
+            let has_work = self.status.is_backup_due() || self.listed_at.elapsed() >= LIST_EVERY;
+            if !(has_work && self.status.is_chosen_for_backup()) {
                 chosen_at = None;
             } else if chosen_at.get_or_insert_with(Instant::now).elapsed()
-                >= exchange_time(self.context)
+                >= report_exchange_time(self.context)
             {
                 return;
             }
@@ -91,16 +93,16 @@ impl<'a> Scheduler<'a> {
             let end = continuity::find(self.context, self.status, &mut self.uploader);
             end.await?.ok_or(BackupError::OtherHistory)?;
         }
-        let look = |writer: Writer| async move {
+        let look = |writer: RepositoryWriter| async move {
             let backups = writer.directory().backups().await?.readable;
             Ok(backups.last().map(last_backup))
         };
         let known = self.status.last_backup();
-        let newest = self.uploader.run(LOOK_WITHIN, look).await?;
+        let newest = self.uploader.run(LIST_TIMEOUT, look).await?;
         let was_deleted = newest.map(|backup| backup.index) < known.map(|backup| backup.index);
         if let Some(newest) = newest {
-            self.status.backed_up(newest, None);
-            self.status.gap_checked(newest.index);
+            self.status.record_backup(newest, None);
+            self.status.clear_gap_through(newest.index);
         }
         if was_deleted || self.status.is_backup_due() {
             let is_replacement = self.status.needs_replacement();
@@ -122,7 +124,7 @@ impl<'a> Scheduler<'a> {
         let began = Instant::now();
         // The backup must reach past any gap, so this node first catches up with the leader.
         let index = context.forwarder().forward(Vec::new()).await;
-        let index = index.map_err(|status| BackupError::not_forwarded(&status))?;
+        let index = index.map_err(|status| BackupError::from_forward_failure(&status))?;
         let mut snapshot = BackupSnapshot::take(context, index).await?;
         let archived = self.status.archive_next_index().unwrap_or(0);
         let options = BackupOptions {
@@ -135,14 +137,14 @@ impl<'a> Scheduler<'a> {
         };
         let progress = options.progress.clone();
         let now_ms = (context.wall)();
-        let upload = move |writer: Writer| async move {
+        let upload = move |writer: RepositoryWriter| async move {
             let info = snapshot.info();
             Ok(writer.backup(&mut snapshot, info, now_ms, &options).await?)
         };
         let created = tokio::select! {
             biased;
-            created = self.uploader.run(BACKUP_WITHIN, upload) => created?,
-            () = stalled(&progress) => return Err(BackupError::Silent(STALLED_AFTER)),
+            created = self.uploader.run(BACKUP_TIMEOUT, upload) => created?,
+            () = stalled(&progress) => return Err(BackupError::TimedOut(STALLED_AFTER)),
         };
         tracing::info!(
             id = created.manifest.id,
@@ -153,20 +155,22 @@ impl<'a> Scheduler<'a> {
             "a full backup was taken"
         );
         context.metrics.backup.backups.inc();
-        self.status.gap_checked(created.manifest.snapshot.index);
+        self.status
+            .clear_gap_through(created.manifest.snapshot.index);
         let age = Some(began.elapsed());
-        self.status.backed_up(last_backup(&created.manifest), age);
+        self.status
+            .record_backup(last_backup(&created.manifest), age);
         Ok(())
     }
 
     async fn prune(&mut self) {
         let retention = self.status.config.retention;
         let now_ms = (self.context.wall)();
-        if retention == Retention::default() {
+        if retention == BackupRetention::default() {
             return;
         }
         let interval_ms = self.status.config.interval_ms;
-        let prune = move |writer: Writer| async move {
+        let prune = move |writer: RepositoryWriter| async move {
             let directory = writer.directory();
             let pruned = directory
                 .prune_scheduled(retention, interval_ms, now_ms)
@@ -181,14 +185,14 @@ impl<'a> Scheduler<'a> {
             }
             Ok(pruned)
         };
-        match self.uploader.run(PRUNE_WITHIN, prune).await {
+        match self.uploader.run(PRUNE_TIMEOUT, prune).await {
             Ok(pruned) => {
                 let backups = pruned.backups.len();
                 let bytes = pruned.bytes;
                 tracing::info!(backups, bytes, "the repository was pruned");
             }
             Err(error) => {
-                let error = error.text();
+                let error = error.text_with_causes();
                 tracing::error!(error, "cannot prune; this is retried after the next backup");
                 self.context.metrics.backup.backup_failures.inc();
                 self.status.prune_failed(&error);
@@ -198,13 +202,13 @@ impl<'a> Scheduler<'a> {
 
     /// Records a failed backup and sleeps for the backoff, during which another node may take the backup.
     async fn back_off(&mut self, error: &BackupError) {
-        let error = error.text();
+        let error = error.text_with_causes();
         if self.throttle.may_log() {
             tracing::error!(error, "cannot take a full backup; this is retried");
         }
         self.context.metrics.backup.backup_failures.inc();
         self.status.backup_failed(&error);
-        let first = BACKOFF_MIN.max(BACKOFF_EXCHANGES * exchange_time(self.context));
+        let first = BACKOFF_MIN.max(BACKOFF_EXCHANGES * report_exchange_time(self.context));
         let doubled = self.backoff.map(|last| (2 * last).min(BACKOFF_MAX));
         sleep(*self.backoff.insert(doubled.unwrap_or(first))).await;
         self.status.end_backoff();
@@ -221,7 +225,7 @@ pub(super) fn last_backup(manifest: &Manifest) -> LastBackup {
 }
 
 /// Returns once an upload has made no progress for [`STALLED_AFTER`].
-async fn stalled(progress: &Progress) {
+async fn stalled(progress: &TransferProgress) {
     loop {
         let before = progress.done();
         sleep(STALLED_AFTER).await;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for this node to apply the log up to the index that the snapshot must include.
-const APPLIED_WITHIN: Duration = Duration::from_secs(10);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of the chunks in which a scheduled backup reads the snapshot's files.
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -30,7 +30,7 @@ impl BackupSnapshot {
         if context.is_diverged() {
             return Err(BackupError::Diverged);
         }
-        let wait = context.raft.wait(Some(APPLIED_WITHIN));
+        let wait = context.raft.wait(Some(APPLY_TIMEOUT));
         let applied = wait.applied_index_at_least(Some(index), "backup").await;
         if applied.is_err() || context.store.is_receiving_snapshot() {
             return Err(BackupError::Behind { index });

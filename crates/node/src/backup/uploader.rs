@@ -5,9 +5,9 @@ use super::BackupError;
 use crate::backup_status::BackupStatus;
 use crate::config::is_private_tmp;
 use crate::context::Context;
-use crate::identity::Identity;
-use ordo_backup::{Repository, Writer};
-use ordo_storage::{Driver, lower_priority};
+use crate::identity::NodeIdentity;
+use ordo_backup::{Repository, RepositoryWriter};
+use ordo_storage::{WorkDriver, lower_priority};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,14 +27,14 @@ const BLOCKING_THREADS_MAX: usize = 8;
 /// caller's task instead.
 pub(super) struct Uploader {
     status: Arc<BackupStatus>,
-    identity: Arc<Identity>,
+    identity: Arc<NodeIdentity>,
     /// A repository to use instead of the configured one.
-    given: Option<Repository>,
+    repository_override: Option<Repository>,
     /// The repository's directory, if it must outlive this process and so must not be in systemd's private temporary
     /// directory.
-    lasting: Option<PathBuf>,
+    persistent_dir: Option<PathBuf>,
     /// The open connection. Dropped after a failure, so that the next operation reloads the credentials.
-    writer: Option<Writer>,
+    writer: Option<RepositoryWriter>,
     /// The uploader's runtime, and a guard that stops the runtime's thread when dropped. The thread is not joined.
     runtime: Option<(Handle, DropGuard)>,
 }
@@ -48,18 +48,18 @@ impl Uploader {
         niceness: i32,
     ) -> io::Result<Self> {
         let runtime = match context.store.driver() {
-            Driver::Threads => Some(spawn_runtime(name, niceness)?),
-            Driver::Tasks => None,
+            WorkDriver::Threads => Some(spawn_runtime(name, niceness)?),
+            WorkDriver::Tasks => None,
         };
         Ok(Self {
             status,
             identity: Arc::clone(&context.identity),
-            lasting: if given.is_none() {
-                context.config.lasting_backups().map(PathBuf::from)
+            persistent_dir: if given.is_none() {
+                context.config.durable_backup_dir().map(PathBuf::from)
             } else {
                 None
             },
-            given,
+            repository_override: given,
             writer: None,
             runtime,
         })
@@ -76,7 +76,7 @@ impl Uploader {
     pub(super) async fn run<T, F>(
         &mut self,
         within: Duration,
-        operation: impl FnOnce(Writer) -> F + Send + 'static,
+        operation: impl FnOnce(RepositoryWriter) -> F + Send + 'static,
     ) -> Result<T, BackupError>
     where
         T: Send + 'static,
@@ -89,9 +89,9 @@ impl Uploader {
             .writer
             .take()
             .filter(|writer| writer.directory().history() == history);
-        let given = self.given.clone();
+        let given = self.repository_override.clone();
         let config = self.status.config.clone();
-        let lasting = self.lasting.clone();
+        let lasting = self.persistent_dir.clone();
         let work = async move {
             let writer = match opened {
                 Some(writer) => writer,
@@ -121,7 +121,7 @@ impl Uploader {
             }
         };
         let done = timeout(within, done).await;
-        let (writer, value) = done.map_err(|_| BackupError::Silent(within))??;
+        let (writer, value) = done.map_err(|_| BackupError::TimedOut(within))??;
         self.writer = Some(writer);
         if self.status.history() == history {
             Ok(value)

@@ -1,37 +1,37 @@
 //! Bookkeeping for repository checks: which node runs them, what a check must find, and which node's result counts.
 
 use super::{BackupStatus, State, printable};
-use ordo_backup::{Expected, Segment, time_text};
+use ordo_backup::{ArchiveSegment, ExpectedContents, time_text};
 use ordo_wire::internal::v1::RepositoryCheck;
 use ordo_wire::v1::LastBackup;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// A check's result expires this long after the check began.
-pub(super) const CHECK_OLD: Duration = Duration::from_secs(45);
+pub(super) const CHECK_AGE_MAX: Duration = Duration::from_secs(45);
 /// Maximum number of newly written segments remembered for the next check. The check finds any further segments by
 /// listing the repository.
 const WRITTEN_MAX: usize = 10_000;
 
 /// This node's state concerning repository checks.
 #[derive(Default)]
-pub(super) struct Checks {
+pub(super) struct RepositoryCheckState {
     /// The result of this node's last check, and when that check began.
     own: Option<(RepositoryCheck, Instant)>,
     /// The segments that this node has archived since its last check began.
-    written: Vec<Segment>,
+    written: Vec<ArchiveSegment>,
     /// True if this node does not see the backups that the checking node sees, so the two use different storage.
-    pub(super) is_apart: bool,
+    pub(super) sees_other_repository: bool,
     /// True if the last entry must be archived again, because the repository has lost the end of the archive.
     wants_end: bool,
     /// Start time of the last check that found something to restore.
     pub(super) restorable_at: Option<Instant>,
     /// The most recent damage that any node's check has found.
-    pub(super) damage: Option<Damage>,
+    pub(super) damage: Option<RepositoryDamage>,
 }
 
 /// Damage that a check found in the repository. It may have been repaired since.
-pub(super) struct Damage {
+pub(super) struct RepositoryDamage {
     pub(super) text: String,
     /// Wall time at which the damage was first reported.
     pub(super) found_ms: u64,
@@ -42,17 +42,17 @@ pub(super) struct Damage {
 impl BackupStatus {
     /// Returns true if this node is the one that checks the repository. That is the leader if it supports checks, and
     /// otherwise the node with the lowest id that does.
-    pub(crate) fn checks(&self) -> bool {
+    pub(crate) fn is_checking_node(&self) -> bool {
         let state = self.lock();
         let able = state
-            .reports(self.own)
+            .reports(self.node_id)
             .filter(|(_, report)| report.can_check);
         let able = able.map(|(node_id, _)| node_id);
-        able.min_by_key(|id| (Some(*id) != state.leader, *id)) == Some(self.own)
+        able.min_by_key(|id| (Some(*id) != state.leader, *id)) == Some(self.node_id)
     }
 
     /// Records a segment that this node has archived, so that the next check expects it.
-    pub(crate) fn wrote(&self, segment: Segment) {
+    pub(crate) fn record_segment(&self, segment: ArchiveSegment) {
         let mut state = self.lock();
         if state.checks.written.len() < WRITTEN_MAX {
             state.checks.written.push(segment);
@@ -62,10 +62,10 @@ impl BackupStatus {
 
     /// Returns what a check that starts now must find in the repository, and the newest known backup. Drains the list
     /// of newly written segments.
-    pub(crate) fn take_expected(&self) -> (Expected, Option<LastBackup>) {
+    pub(crate) fn take_expected(&self) -> (ExpectedContents, Option<LastBackup>) {
         let state = &mut *self.lock();
         let report = &state.report;
-        let expected = Expected {
+        let expected = ExpectedContents {
             backup_index: report.last_backup.map(|backup| backup.index),
             archived_index: report
                 .archive_next_index
@@ -77,12 +77,12 @@ impl BackupStatus {
     }
 
     /// Records the result of this node's repository check.
-    pub(crate) fn checked(&self, mut check: RepositoryCheck, began: Instant) {
+    pub(crate) fn record_check(&self, mut check: RepositoryCheck, began: Instant) {
         check.damage = printable(&check.damage);
         let mut state = self.lock();
-        (state.checks.own, state.checks.is_apart) = (Some((check, began)), false);
+        (state.checks.own, state.checks.sees_other_repository) = (Some((check, began)), false);
         state.report.check_error.clear();
-        state.follow_checks();
+        state.remember_latest_check();
     }
 
     /// Returns the id of the newest backup that the latest check found, on whichever node that check ran.
@@ -93,9 +93,9 @@ impl BackupStatus {
 
     /// Clears this node's check error. Called on a non-checking node that has found nothing to contradict the checking
     /// node.
-    pub(crate) fn confirmed(&self) {
+    pub(crate) fn record_confirmation(&self) {
         let mut state = self.lock();
-        (state.checks.written, state.checks.is_apart) = (Vec::new(), false);
+        (state.checks.written, state.checks.sees_other_repository) = (Vec::new(), false);
         state.report.check_error.clear();
     }
 
@@ -103,14 +103,14 @@ impl BackupStatus {
     /// than the checking node.
     pub(crate) fn check_failed(&self, error: &str, is_apart: bool) {
         let mut state = self.lock();
-        state.report.check_error = self.sentence("cannot check the backup repository", error);
-        (state.checks.own, state.checks.is_apart) = (None, is_apart);
+        state.report.check_error = self.describe_error("cannot check the backup repository", error);
+        (state.checks.own, state.checks.sees_other_repository) = (None, is_apart);
     }
 
     /// Records why this node's test writes to the repository keep failing, or clears the error with `None`.
     pub(crate) fn set_write_error(&self, error: Option<&str>) {
         let sentence =
-            error.map(|error| self.sentence("cannot write to the backup repository", error));
+            error.map(|error| self.describe_error("cannot write to the backup repository", error));
         self.lock().report.write_error = sentence.unwrap_or_default();
     }
 
@@ -155,7 +155,7 @@ impl State {
 
     /// Copies from the latest check the facts that outlive it: when the repository was last restorable, and the last
     /// damage.
-    pub(super) fn follow_checks(&mut self) {
+    pub(super) fn remember_latest_check(&mut self) {
         let Some(check) = self.latest_check() else {
             return;
         };
@@ -167,9 +167,9 @@ impl State {
         if !check.damage.is_empty() {
             let same = self.checks.damage.take();
             let same = same.filter(|damage| {
-                damage.text == check.damage && damage.seen_at.elapsed() < CHECK_OLD
+                damage.text == check.damage && damage.seen_at.elapsed() < CHECK_AGE_MAX
             });
-            self.checks.damage = Some(Damage {
+            self.checks.damage = Some(RepositoryDamage {
                 text: check.damage,
                 found_ms: same.map_or(self.wall_ms, |damage| damage.found_ms),
                 seen_at: now,
@@ -178,7 +178,7 @@ impl State {
     }
 }
 
-impl Damage {
+impl RepositoryDamage {
     pub(super) fn dated(&self) -> String {
         format!("{}: {}", time_text(self.found_ms), self.text)
     }
@@ -187,7 +187,7 @@ impl Damage {
 /// Returns a copy of `check` with the time since `at` added to its age, or `None` if the result has then expired.
 fn aged(check: &RepositoryCheck, at: Instant) -> Option<RepositoryCheck> {
     let age = Duration::from_millis(check.age_ms).saturating_add(at.elapsed());
-    (age < CHECK_OLD).then(|| RepositoryCheck {
+    (age < CHECK_AGE_MAX).then(|| RepositoryCheck {
         age_ms: age.as_millis() as u64,
         ..check.clone()
     })

@@ -13,7 +13,7 @@ impl BackupStatus {
 
     /// Switches to the history that begins with `fork`, unless this node is already in that history or a later one.
     pub(crate) fn enter_history(&self, fork: &Fork) {
-        self.lock().enter_history(fork.history, sentence(fork));
+        self.lock().enter_history(fork.history, describe_fork(fork));
     }
 
     /// Handles a fork record found in the repository. A node that has been writing to an earlier history only reports
@@ -21,8 +21,10 @@ impl BackupStatus {
     pub(crate) fn saw_fork(&self, fork: &Fork) {
         let mut state = self.lock();
         match state.report.archive_next_index {
-            None => state.enter_history(fork.history, sentence(fork)),
-            Some(_) if fork.history > state.report.history => state.report.fork = sentence(fork),
+            None => state.enter_history(fork.history, describe_fork(fork)),
+            Some(_) if fork.history > state.report.history => {
+                state.report.fork = describe_fork(fork)
+            }
             Some(_) => {}
         }
     }
@@ -62,7 +64,7 @@ impl State {
             ..std::mem::take(&mut self.report)
         };
         (self.unchecked_gap, self.backup_age) = (None, None);
-        self.checks = super::Checks::default();
+        self.checks = super::RepositoryCheckState::default();
         // Give a new history the same grace period for its first backup as a new cluster gets.
         self.checks.restorable_at = Some(tokio::time::Instant::now());
         for report in self
@@ -75,7 +77,7 @@ impl State {
     }
 }
 
-fn sentence(fork: &Fork) -> String {
+fn describe_fork(fork: &Fork) -> String {
     format!(
         "at {}, {}; the nodes that found this go on as history {}, and `ordo backup list` shows when each history was \
          written",

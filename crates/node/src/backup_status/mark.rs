@@ -2,11 +2,11 @@
 //! repository and other nodes.
 
 use super::BackupStatus;
-use ordo_backup::Mark;
+use ordo_backup::SupersededMark;
 use ordo_wire::internal::v1::ClusterMark;
 use uuid::Uuid;
 
-pub(crate) fn mark_to_proto(mark: &Mark) -> ClusterMark {
+pub(crate) fn mark_to_proto(mark: &SupersededMark) -> ClusterMark {
     let bytes = |id: Uuid| id.as_bytes().to_vec().into();
     ClusterMark {
         cluster_id: bytes(mark.cluster_id),
@@ -16,8 +16,8 @@ pub(crate) fn mark_to_proto(mark: &Mark) -> ClusterMark {
     }
 }
 
-pub(crate) fn mark_from_proto(wire: &ClusterMark) -> Option<Mark> {
-    Some(Mark {
+pub(crate) fn mark_from_proto(wire: &ClusterMark) -> Option<SupersededMark> {
+    Some(SupersededMark {
         cluster_id: Uuid::from_slice(&wire.cluster_id).ok()?,
         successor_id: Uuid::from_slice(&wire.successor_id).ok(),
         is_removed: wire.is_removed,
@@ -28,7 +28,7 @@ pub(crate) fn mark_from_proto(wire: &ClusterMark) -> Option<Mark> {
 impl BackupStatus {
     /// Records a mark of this node's cluster, unless a later one is known. The other nodes get the mark with this
     /// node's report.
-    pub(crate) fn learn_mark(&self, mark: Mark) {
+    pub(crate) fn learn_mark(&self, mark: SupersededMark) {
         let known = &mut self.lock().report.mark;
         if known
             .as_ref()
@@ -39,7 +39,7 @@ impl BackupStatus {
     }
 
     /// Returns the newest mark for `cluster_id` in any node's report.
-    pub(crate) fn newest_mark(&self, cluster_id: Uuid) -> Option<Mark> {
+    pub(crate) fn newest_mark(&self, cluster_id: Uuid) -> Option<SupersededMark> {
         let state = self.lock();
         let others = state
             .others
@@ -58,7 +58,7 @@ impl BackupStatus {
         self.lock().mark_error = error.map(|error| {
             format!(
                 "node {} cannot tell whether the cluster is superseded: {}",
-                self.own,
+                self.node_id,
                 super::printable(error)
             )
         });

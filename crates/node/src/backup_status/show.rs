@@ -1,6 +1,6 @@
 //! Presents the backup status to operators: as part of the cluster status, as problems, and as metrics.
 
-use super::check::{CHECK_OLD, Damage};
+use super::check::{CHECK_AGE_MAX, RepositoryDamage};
 use super::{BackupStatus, State};
 use crate::metrics::gauge_of;
 use ordo_wire::v1::{self, ArchiveGap, ClusterProblemKind as Kind, LastBackup};
@@ -21,7 +21,7 @@ impl BackupStatus {
     pub(crate) fn show(&self) -> (v1::BackupStatus, Vec<v1::ClusterProblem>) {
         let state = self.lock();
         let status = self.status(&state);
-        let mut problems = state.errors(self.own).concat();
+        let mut problems = state.errors(self.node_id).concat();
         // Report a failure to read the mark only if there is no other error, since an outage of the whole repository
         // causes both.
         if problems.is_empty() {
@@ -39,11 +39,11 @@ impl BackupStatus {
                 Some(_) => "the backup repository has no full backup yet, so nothing can be restored".to_owned(),
                 None => format!(
                     "no check of the backup repository has succeeded for {} s, so it is unknown what can be restored",
-                    CHECK_OLD.as_secs()
+                    CHECK_AGE_MAX.as_secs()
                 ),
             });
         }
-        let is_recent = |damage: &&Damage| damage.seen_at.elapsed() < PAST_DAMAGE_SHOWN;
+        let is_recent = |damage: &&RepositoryDamage| damage.seen_at.elapsed() < PAST_DAMAGE_SHOWN;
         if let Some(damage) = state.checks.damage.as_ref().filter(is_recent)
             && status.damage.is_empty()
             && status.restorable_through_index.is_some()
@@ -65,7 +65,7 @@ impl BackupStatus {
         let found = found.into_iter().filter(|(_, text)| !text.is_empty());
         let problems = problems.into_iter().map(|text| (Kind::Backup, text));
         let problems = problems.chain(found).map(|(kind, text)| kind.problem(text));
-        let lacks = lacks(&status).map(|text| Kind::BackupNotRestorable.problem(text));
+        let lacks = restore_obstacles(&status).map(|text| Kind::BackupNotRestorable.problem(text));
         let problems = problems.chain(lacks).collect();
         (status, problems)
     }
@@ -76,7 +76,7 @@ impl BackupStatus {
         let since = state.checks.restorable_at.unwrap_or(self.started);
         status.restorable_through_index.is_none()
             && status.damage.is_empty()
-            && since.elapsed() >= CHECK_OLD
+            && since.elapsed() >= CHECK_AGE_MAX
     }
 
     fn status(&self, state: &State) -> v1::BackupStatus {
@@ -84,7 +84,7 @@ impl BackupStatus {
         let next = report.archive_next_index;
         let committed_next = report.committed_index.map_or(0, |index| index + 1);
         let oldest = state.samples.front();
-        let [archive_errors, backup_errors, check_errors] = state.errors(self.own);
+        let [archive_errors, backup_errors, check_errors] = state.errors(self.node_id);
         let check = state.latest_check();
         v1::BackupStatus {
             location: report.location.clone(),
@@ -99,9 +99,9 @@ impl BackupStatus {
                     .unwrap_or(self.started.elapsed().as_millis() as u64),
                 ..last
             }),
-            running_on_node_id: state.running_on(self.own).unwrap_or(0),
+            running_on_node_id: state.running_on(self.node_id).unwrap_or(0),
             backup_error: backup_errors.into_iter().next().unwrap_or_default(),
-            gap: state.open_gap(self.own),
+            gap: state.open_gap(self.node_id),
             restorable_through_index: check.as_ref().and_then(|check| check.restorable_index),
             restorable_through_ms: check.as_ref().and_then(|check| check.restorable_ms),
             restorable_from_ms: check.as_ref().and_then(|check| check.restorable_from_ms),
@@ -110,7 +110,7 @@ impl BackupStatus {
             damage: check.map(|check| check.damage).unwrap_or_default(),
             check_error: check_errors.into_iter().next().unwrap_or_default(),
             last_damage: (state.checks.damage.as_ref())
-                .map(Damage::dated)
+                .map(RepositoryDamage::dated)
                 .unwrap_or_default(),
         }
     }
@@ -176,7 +176,7 @@ impl BackupStatus {
 }
 
 /// Describes the archive gap and the damage, if any, that prevent a restore to the latest state.
-fn lacks(status: &v1::BackupStatus) -> impl Iterator<Item = String> + use<> {
+fn restore_obstacles(status: &v1::BackupStatus) -> impl Iterator<Item = String> + use<> {
     let gap = status.gap.map(|gap| {
         format!(
             "the log archive has a gap: entries {} to {} were purged before they were archived, so nothing after \

@@ -7,17 +7,17 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// Three nodes that exchange their reports on request. Node 1 leads.
 struct Nodes {
-    nodes: BTreeMap<u64, (BackupStatus, Observation)>,
+    nodes: BTreeMap<u64, (BackupStatus, BackupObservation)>,
 }
 
 impl Nodes {
     fn new() -> Self {
-        let seen = Observation {
+        let seen = BackupObservation {
             leader: Some(1),
             committed_index: Some(100),
             is_connected: true,
             wall_ms: 100 * HOUR_MS,
-            ..Observation::default()
+            ..BackupObservation::default()
         };
         let config = BackupConfig::to_directory("backups");
         let node = |id| (BackupStatus::new(id, config.clone(), Arc::default()), seen);
@@ -32,7 +32,7 @@ impl Nodes {
         &self.nodes[&node_id].0
     }
 
-    fn change(&mut self, node_ids: &[u64], change: impl Fn(&mut Observation)) {
+    fn change(&mut self, node_ids: &[u64], change: impl Fn(&mut BackupObservation)) {
         for node_id in node_ids {
             change(&mut self.nodes.get_mut(node_id).unwrap().1);
         }
@@ -55,7 +55,8 @@ impl Nodes {
     fn chosen(&self) -> Vec<u64> {
         self.exchange();
         let ids = self.nodes.keys().copied();
-        ids.filter(|id| self.at(*id).is_chosen()).collect()
+        ids.filter(|id| self.at(*id).is_chosen_for_backup())
+            .collect()
     }
 
     fn backed_up(&self, node_id: u64, index: u64, taken_at_ms: u64) {
@@ -65,7 +66,7 @@ impl Nodes {
             node_id,
             age_ms: 0,
         };
-        self.at(node_id).backed_up(backup, Some(Duration::ZERO));
+        self.at(node_id).record_backup(backup, Some(Duration::ZERO));
         self.exchange();
     }
 
@@ -79,7 +80,7 @@ impl Nodes {
             replaces_backup: self.at(1).last_backup(),
             ..RepositoryCheck::default()
         };
-        self.at(1).checked(check, Instant::now());
+        self.at(1).record_check(check, Instant::now());
         self.exchange();
         self.exchange();
     }
@@ -114,14 +115,14 @@ async fn one_node_is_chosen_and_the_leader_comes_last() {
     nodes.at(3).set_running(true);
     nodes.exchange();
     nodes.nodes.remove(&3);
-    advance(RESOURCES_OLD).await;
+    advance(RESOURCES_STALE_AFTER).await;
     assert_eq!(nodes.chosen(), [2], "node 3 died during its backup");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_backup_is_due_at_first_after_the_interval_and_after_a_gap() {
     let nodes = Nodes::new();
-    nodes.at(1).archived(20, gap(0, 19));
+    nodes.at(1).record_archive_end(20, gap(0, 19));
     assert!(nodes.at(1).is_backup_due());
     assert_eq!(nodes.at(1).show().0.gap, None, "the archive begins there");
     nodes.backed_up(2, 10, 100 * HOUR_MS);
@@ -159,7 +160,7 @@ async fn a_step_of_the_wall_clock_changes_neither_the_schedule_nor_the_age() {
         taken_at_ms: 9_999 * HOUR_MS,
         ..LastBackup::default()
     };
-    restarted.at(2).backed_up(future, None);
+    restarted.at(2).record_backup(future, None);
     assert!(restarted.at(2).is_backup_due(), "its age is unknown");
 }
 
@@ -172,15 +173,15 @@ async fn only_a_recent_check_says_what_can_be_restored() {
         (status.restorable_through_ms, problems.len())
     };
     assert_eq!(
-        [1, 2, 3].map(|id| nodes.at(id).checks()),
+        [1, 2, 3].map(|id| nodes.at(id).is_checking_node()),
         [true, false, false]
     );
-    nodes.at(1).archived(101, None);
+    nodes.at(1).record_archive_end(101, None);
     nodes.backed_up(2, 100, 100 * HOUR_MS);
     assert_eq!(shown(), (None, 0));
     nodes.checked("");
     assert_eq!(shown(), (Some(7), 0));
-    advance(check::CHECK_OLD).await;
+    advance(check::CHECK_AGE_MAX).await;
     assert_eq!(shown(), (None, 1));
     assert_eq!(nodes.at(3).metrics.backup.unrestorable.get(), 1);
     nodes.checked("");
@@ -201,7 +202,7 @@ async fn damage_gets_one_backup_from_a_node_that_sees_the_repository_and_stays_v
             .map(|it| it.kind())
             .collect::<Vec<_>>()
     };
-    nodes.at(1).archived(101, None);
+    nodes.at(1).record_archive_end(101, None);
     nodes.backed_up(2, 100, 100 * HOUR_MS);
     advance(Duration::from_secs(1)).await;
     nodes.checked("a file is missing");
@@ -209,7 +210,7 @@ async fn damage_gets_one_backup_from_a_node_that_sees_the_repository_and_stays_v
     assert!(nodes.at(3).is_backup_due());
     nodes.at(2).check_failed("it sees another", true);
     assert_eq!(nodes.chosen(), [3]);
-    nodes.at(2).confirmed();
+    nodes.at(2).record_confirmation();
     nodes.backed_up(3, 100, 100 * HOUR_MS + 1_000);
     assert!(!nodes.at(3).is_backup_due() && !nodes.at(2).is_backup_due());
 
@@ -237,7 +238,7 @@ async fn the_lag_is_the_wait_of_the_oldest_entry_that_is_not_archived() {
         let lag = (status.archive_lag_entries, status.archive_lag_ms);
         (lag, problems.len())
     };
-    nodes.at(1).archived(101, None);
+    nodes.at(1).record_archive_end(101, None);
     nodes.exchange();
     advance(Duration::from_secs(100)).await;
     assert_eq!(lag(&nodes), ((0, 0), 0), "the cluster is idle");
@@ -246,7 +247,7 @@ async fn the_lag_is_the_wait_of_the_oldest_entry_that_is_not_archived() {
         advance(Duration::from_secs(20)).await;
     }
     assert_eq!(lag(&nodes), ((20, 40_000), 1));
-    nodes.at(1).archived(111, None);
+    nodes.at(1).record_archive_end(111, None);
     nodes.exchange();
     assert_eq!(lag(&nodes), ((10, 20_000), 0));
 }
@@ -254,8 +255,8 @@ async fn the_lag_is_the_wait_of_the_oldest_entry_that_is_not_archived() {
 #[tokio::test(start_paused = true)]
 async fn a_follower_archives_what_the_leader_lacks() {
     let mut nodes = Nodes::new();
-    let standing_in = |nodes: &Nodes| [2, 3].map(|id| nodes.at(id).stands_in());
-    nodes.at(1).archived(50, None);
+    let standing_in = |nodes: &Nodes| [2, 3].map(|id| nodes.at(id).is_stand_in_archiver());
+    nodes.at(1).record_archive_end(50, None);
     nodes.exchange();
     assert_eq!(standing_in(&nodes), [false, false]);
     nodes.change(&[1], |seen| seen.log_first_index = 80);
@@ -284,7 +285,7 @@ async fn nodes_with_another_repository_or_none_are_not_believed() {
         nodes.at(1).receive(node_id, &answer);
     }
     assert_eq!(nodes.at(1).show().0.archived_index, None);
-    assert!(nodes.at(1).is_chosen());
+    assert!(nodes.at(1).is_chosen_for_backup());
 }
 
 #[tokio::test(start_paused = true)]

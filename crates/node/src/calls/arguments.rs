@@ -20,7 +20,7 @@ pub(crate) fn limit_of(given: u32) -> usize {
 }
 
 /// Converts a request's `limit` to the size of a page of expensive items, applying `PAGE_DEFAULT` and `PAGE_MAX`.
-pub(crate) fn page_of(given: u32) -> usize {
+pub(crate) fn page_size_of(given: u32) -> usize {
     bounded(given, PAGE_DEFAULT, PAGE_MAX)
 }
 

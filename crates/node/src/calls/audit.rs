@@ -46,7 +46,7 @@ impl Actor {
     /// Writes an audit row through the leader, for a call that any node serves even without a leader. A failure is only
     /// logged.
     pub(crate) async fn record_if_possible(&self, context: &Context, action: &str, detail: String) {
-        let record = self.records(action, "", detail);
+        let record = self.audit_command(action, "", detail);
         if let Err(status) = context.forwarder().forward(vec![record]).await {
             let error = status.message();
             tracing::warn!(action, error, "the audit row may not have been written");
@@ -55,7 +55,7 @@ impl Actor {
 
     /// Builds a command that writes an audit row and changes nothing else. A non-empty `interface` needs feature level
     /// 3.
-    pub(crate) fn records(&self, action: &str, interface: &str, detail: String) -> Command {
+    pub(crate) fn audit_command(&self, action: &str, interface: &str, detail: String) -> Command {
         Command::RecordAction(RecordAction {
             actor: self.actor.clone(),
             why: self.why.clone(),
@@ -66,7 +66,7 @@ impl Actor {
     }
 
     /// Wraps `command` in an `Operate` command, which writes an audit row for this actor if the state changes.
-    pub(crate) fn asks_for(&self, command: Command) -> Command {
+    pub(crate) fn with_audit(&self, command: Command) -> Command {
         Command::Operate(Operate {
             actor: self.actor.clone(),
             why: self.why.clone(),

@@ -1,7 +1,7 @@
 //! Proposes a state change on behalf of a call, and converts the outcome to a reply or a failure.
 
 use super::audit::Actor;
-use crate::calls::leadership::{failed, lead};
+use crate::calls::leadership::{proposal_failure, require_leadership};
 use crate::context::Context;
 use crate::resources::admission::AdmissionPermit;
 use ordo_core::{Command, Reply};
@@ -11,7 +11,7 @@ use ordo_wire::v1::Reason;
 use std::time::Duration;
 
 /// How long a call waits for its proposed change to be committed and applied.
-const CHANGED_WITHIN: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Proposes one command and waits for its reply. A refusal becomes an error. If `actor` is given, the change writes an
 /// audit row. `permits` reserve the capacity that the command needs.
@@ -21,26 +21,26 @@ pub(crate) async fn propose(
     command: Command,
     permits: Vec<AdmissionPermit>,
 ) -> Result<Reply, Failure> {
-    lead(context).await?;
+    require_leadership(context).await?;
     let operation = operation_of(&command);
     let command = match actor {
-        Some(actor) => actor.asks_for(command),
+        Some(actor) => actor.with_audit(command),
         None => command,
     };
     let proposed = context.proposer.propose_with(command, permits);
-    let proposed = tokio::time::timeout(CHANGED_WITHIN, proposed).await;
+    let proposed = tokio::time::timeout(CHANGE_TIMEOUT, proposed).await;
     let reply = proposed.map_err(|_| {
         let text = format!(
             "no quorum agreed within {} s; the change may still be made",
-            CHANGED_WITHIN.as_secs()
+            CHANGE_TIMEOUT.as_secs()
         );
         Failure::new(Reason::OutcomeUnknown, text)
     })?;
-    match reply.map_err(|error| failed(context, error))? {
+    match reply.map_err(|error| proposal_failure(context, error))? {
         Reply::Refused(refusal) => Err(Failure::from(&refusal)),
         reply => {
             if let Some((action, messages)) = operation {
-                context.metrics.operated(action, messages);
+                context.metrics.count_operator_action(action, messages);
             }
             Ok(reply)
         }

@@ -9,14 +9,14 @@ use ordo_wire::v1::Reason;
 use std::time::Duration;
 
 /// How long a call waits for a newly elected leader to apply the first entry of its term and open to clients.
-const OPENS_WITHIN: Duration = Duration::from_secs(1);
+const LEADER_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Checks that this node is the leader, waiting briefly if it was just elected. Returns the current run, and the first
 /// run of this period of leadership.
-pub(crate) async fn lead(context: &Context) -> Result<(RunId, RunId), Failure> {
+pub(crate) async fn require_leadership(context: &Context) -> Result<(RunId, RunId), Failure> {
     let mut leadership = context.proposer.leadership();
     let settled = leadership.wait_for(|leadership| *leadership != LeadershipStatus::Opening);
-    let settled = tokio::time::timeout(OPENS_WITHIN, settled).await;
+    let settled = tokio::time::timeout(LEADER_OPEN_TIMEOUT, settled).await;
     match settled {
         Ok(Ok(leadership)) => {
             let runs = leadership.run().zip(leadership.first_run());
@@ -41,7 +41,7 @@ pub(crate) fn not_leader(context: &Context) -> Failure {
 }
 
 /// Converts a proposal's error to the failure of a call.
-pub(crate) fn failed(context: &Context, error: ProposeError) -> Failure {
+pub(crate) fn proposal_failure(context: &Context, error: ProposeError) -> Failure {
     match error {
         ProposeError::NotLeader {
             leader: Some(leader),

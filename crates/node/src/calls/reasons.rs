@@ -4,7 +4,7 @@
 //! Redaction is the last step for every unary response, so problems and dead letters have already been grouped by their
 //! full texts. A reply's code, a receiver's address and the texts that Ordo itself wrote are kept.
 
-use super::scope::Scope;
+use super::scope::InterfaceScope;
 use crate::access::Caller;
 use ordo_core::{GIVEN_UP, GIVEN_UP_AFTER_SENDING, split_note};
 use ordo_wire::phrases::gateway;
@@ -50,15 +50,15 @@ enum NextWord {
 
 /// Redacts the reasons in the response to one request. The field has the interfaces whose reasons the caller may see;
 /// `None` if nothing is redacted.
-pub(crate) struct Reasons(Option<Scope>);
+pub(crate) struct ReasonRedactor(Option<InterfaceScope>);
 
 /// A part of a response that contains reason texts, which may have to be redacted.
 trait HasReasons {
     /// Redacts the reason texts, unless they belong to an interface in `shown`.
-    fn hide(&mut self, shown: &Scope);
+    fn hide(&mut self, shown: &InterfaceScope);
 }
 
-impl Reasons {
+impl ReasonRedactor {
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         let caller = request.extensions().get::<Caller>();
         caller.map_or(Self(None), Self::of_caller)
@@ -66,14 +66,14 @@ impl Reasons {
 
     pub(crate) fn of_caller(caller: &Caller) -> Self {
         let hides = caller.needs_reader_for_reasons();
-        Self(hides.then(|| Scope::readable_by(caller)))
+        Self(hides.then(|| InterfaceScope::readable_by(caller)))
     }
 
     /// Returns `reason`, redacted unless the caller may see the reasons of `interface`. This is for responses that do
     /// not name their interface.
-    pub(crate) fn shown(&self, interface: &str, reason: &str) -> String {
+    pub(crate) fn redact_for(&self, interface: &str, reason: &str) -> String {
         match &self.0 {
-            Some(shown) if !shown.contains(interface) => hidden(reason),
+            Some(shown) if !shown.contains(interface) => redact_reason(reason),
             _ => reason.to_owned(),
         }
     }
@@ -83,7 +83,7 @@ impl Reasons {
 /// under which the reasons are.
 macro_rules! responses {
     ($($response:ident { $($field:ident)+ })*) => {
-        impl Reasons {
+        impl ReasonRedactor {
             /// Redacts the reasons that the caller may not see. Responses of other types than the listed ones stay
             /// unchanged.
             pub(crate) fn hide(&self, response: &mut dyn Any) {
@@ -139,7 +139,7 @@ responses! {
 macro_rules! parts {
     ($($part:ident $(if $name:ident)? { $($field:ident)+ })*) => {$(
         impl HasReasons for v1::$part {
-            fn hide(&mut self, shown: &Scope) {
+            fn hide(&mut self, shown: &InterfaceScope) {
                 $(if shown.contains(&self.$name) {
                     return;
                 })?
@@ -161,7 +161,7 @@ parts! {
 }
 
 impl HasReasons for v1::MessageEvent {
-    fn hide(&mut self, shown: &Scope) {
+    fn hide(&mut self, shown: &InterfaceScope) {
         use MessageEventKind::{
             Accepted, Corrected, Edited, GivenUp, Lost, Noted, Redriven, RejectedLate, Reprocessed,
             Resent, TimedOut,
@@ -176,23 +176,23 @@ impl HasReasons for v1::MessageEvent {
 }
 
 impl HasReasons for v1::DeadLetter {
-    fn hide(&mut self, shown: &Scope) {
-        if !shown.contains(&self.interface) && is_reported(self.cause()) {
+    fn hide(&mut self, shown: &InterfaceScope) {
+        if !shown.contains(&self.interface) && has_external_reason(self.cause()) {
             self.reason.hide(shown);
         }
     }
 }
 
 impl HasReasons for v1::DeadLetterGroup {
-    fn hide(&mut self, shown: &Scope) {
-        if !shown.contains(&self.example_interface) && is_reported(self.cause()) {
+    fn hide(&mut self, shown: &InterfaceScope) {
+        if !shown.contains(&self.example_interface) && has_external_reason(self.cause()) {
             self.reason.hide(shown);
         }
     }
 }
 
 impl HasReasons for v1::Held {
-    fn hide(&mut self, shown: &Scope) {
+    fn hide(&mut self, shown: &InterfaceScope) {
         if !shown.contains(&self.interface)
             && self.ahead.is_none()
             && self.receiver_behind.is_none()
@@ -204,10 +204,10 @@ impl HasReasons for v1::Held {
 }
 
 impl HasReasons for v1::Problem {
-    fn hide(&mut self, shown: &Scope) {
+    fn hide(&mut self, shown: &InterfaceScope) {
         use ProblemKind::{OperatorHold, Quarantined, RejectedLate, RestoreHold, SenderRefused};
         match self.kind() {
-            _ if shown.contains(&self.common_prefix) || !is_reported(self.cause()) => {}
+            _ if shown.contains(&self.common_prefix) || !has_external_reason(self.cause()) => {}
             OperatorHold
             | Quarantined
             | RestoreHold
@@ -221,25 +221,25 @@ impl HasReasons for v1::Problem {
 }
 
 impl HasReasons for String {
-    fn hide(&mut self, _: &Scope) {
-        *self = hidden(self);
+    fn hide(&mut self, _: &InterfaceScope) {
+        *self = redact_reason(self);
     }
 }
 
 impl<T: HasReasons> HasReasons for Vec<T> {
-    fn hide(&mut self, shown: &Scope) {
+    fn hide(&mut self, shown: &InterfaceScope) {
         self.iter_mut().for_each(|item| item.hide(shown));
     }
 }
 
 impl<T: HasReasons> HasReasons for Option<T> {
-    fn hide(&mut self, shown: &Scope) {
+    fn hide(&mut self, shown: &InterfaceScope) {
         self.iter_mut().for_each(|item| item.hide(shown));
     }
 }
 
 /// Returns true if a worker or receiver wrote the reason for this cause, and false if Ordo wrote it.
-const fn is_reported(cause: DeadLetterCause) -> bool {
+const fn has_external_reason(cause: DeadLetterCause) -> bool {
     use DeadLetterCause::{DeliveryLosses, HeldKey, Losses};
     !matches!(cause, Losses | DeliveryLosses | HeldKey)
 }
@@ -254,7 +254,7 @@ fn hide_note(code: &str, note: &mut String) {
 
 /// Redacts a reason. Keeps the gateway's own phrases at the start, the receiver's address and the reply code, and
 /// replaces the rest with a placeholder.
-pub(crate) fn hidden(reason: &str) -> String {
+pub(crate) fn redact_reason(reason: &str) -> String {
     if ["", GIVEN_UP, GIVEN_UP_AFTER_SENDING].contains(&reason) {
         return reason.to_owned();
     }
@@ -360,7 +360,7 @@ mod tests {
                 "[::1]:2575: the receiver answered 503 ",
             ),
         ] {
-            assert_eq!(hidden(reason), format!("{left}{HIDDEN}"));
+            assert_eq!(redact_reason(reason), format!("{left}{HIDDEN}"));
         }
         let refused = format!(
             "no connection to 10.0.0.1:2575: {}",
@@ -373,7 +373,7 @@ mod tests {
             "no connection to [::1]:2575: DNS does not answer",
             "lis:2575: no acknowledgement within 1.5s",
         ] {
-            assert_eq!(hidden(own), own);
+            assert_eq!(redact_reason(own), own);
         }
     }
 }

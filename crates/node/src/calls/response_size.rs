@@ -35,9 +35,9 @@ pub(crate) struct ResponseSize {
 
 /// Result of adding a message to a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Written {
+pub(crate) enum FrameWriteResult {
     /// The message was added to the frame.
-    Yes,
+    Added,
     /// The message's body is too large to share this frame, and must wait for the next one.
     NextFrame,
     /// The message's body is no longer in the store.
@@ -84,7 +84,7 @@ impl ResponseSize {
     /// Adds the leading items that fit, and returns their number. An empty response always takes its first item,
     /// however large. Once an item does not fit, the response counts as full, so that later items cannot overtake that
     /// one.
-    pub(crate) fn count<'a, T: Message + 'a>(
+    pub(crate) fn add_while_fits<'a, T: Message + 'a>(
         &mut self,
         items: impl IntoIterator<Item = &'a T>,
     ) -> usize {
@@ -98,14 +98,14 @@ impl ResponseSize {
 
     /// Removes the leading items that fit from `waiting`, and returns them.
     pub(crate) fn take<T: Message>(&mut self, waiting: &mut Vec<T>) -> Vec<T> {
-        let rest = waiting.split_off(self.count(waiting.iter()));
+        let rest = waiting.split_off(self.add_while_fits(waiting.iter()));
         std::mem::replace(waiting, rest)
     }
 
     /// Drops the trailing items that do not fit. Returns true if any were dropped.
     pub(crate) fn truncate<T: Message>(&mut self, items: &mut Vec<T>) -> bool {
         let before = items.len();
-        let count = self.count(items.iter());
+        let count = self.add_while_fits(items.iter());
         items.truncate(count);
         count < before
     }
@@ -126,7 +126,7 @@ pub(crate) fn shorten_history(events: &mut Vec<v1::MessageEvent>, other_bytes: u
         return;
     };
     size.add(first);
-    let omitted = later.len() - size.count(later.iter().rev());
+    let omitted = later.len() - size.add_while_fits(later.iter().rev());
     if omitted > 0 {
         let notice = v1::MessageEvent {
             at_ms: later[0].at_ms,

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 /// A set of interfaces, stored as sorted name prefixes of which none starts with another.
 #[derive(Clone)]
-pub(crate) struct Scope(Arc<[String]>);
+pub(crate) struct InterfaceScope(Arc<[String]>);
 
-impl Scope {
+impl InterfaceScope {
     /// Returns the scope of all interfaces whose names start with `prefix`.
     pub(crate) fn with_prefix(prefix: &str) -> Self {
         Self(Arc::new([prefix.to_owned()]))

@@ -11,8 +11,8 @@ use ordo_wire::v1::Reason;
 
 /// Prefetches into memory the message bodies that a stream is about to send. A later read on an async thread then does
 /// not wait for the disk, which would block all other tasks on that thread.
-pub(crate) async fn read_ahead(context: &Context, bodies: &[BodyLocation]) {
-    if let Some(took) = context.store.warm(bodies, FRAME_BYTES).await {
+pub(crate) async fn prefetch_bodies(context: &Context, bodies: &[BodyLocation]) {
+    if let Some(took) = context.store.prefetch_bodies(bodies, FRAME_BYTES).await {
         context
             .metrics
             .body_read_seconds

@@ -8,7 +8,7 @@ use ordo_core::limits::CLOCK_TOLERANCE_MS;
 
 /// The difference between another node's wall clock and this node's.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Offset {
+pub(super) struct ClockOffset {
     /// A lower bound for the difference: the part that the round-trip time cannot explain.
     pub(super) certain_ms: u64,
     /// The best estimate of the difference, which assumes that the other node read its clock halfway through the round
@@ -17,7 +17,7 @@ pub(super) struct Offset {
     is_ahead: bool,
 }
 
-impl Offset {
+impl ClockOffset {
     /// Computes the offset from the other node's time and this node's times before and after the poll. Returns `None`
     /// if the other node sent no time.
     pub(super) fn measure(other_ms: u64, [before_ms, after_ms]: [u64; 2]) -> Option<Self> {
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     fn sentence(other_ms: u64, asked_ms: [u64; 2]) -> Option<String> {
-        Offset::measure(other_ms, asked_ms)?.sentence(1, 2)
+        ClockOffset::measure(other_ms, asked_ms)?.sentence(1, 2)
     }
 
     #[test]
@@ -86,7 +86,7 @@ mod tests {
         let text = "the clock of node 2 is 24 h ahead of that of node 1";
         let seen_by_1 = sentence(86_410_003, [10_000, 10_040]);
         assert_eq!(seen_by_1.as_deref(), Some(text));
-        let seen_by_2 = Offset::measure(10_030, [86_410_000, 86_410_031]);
+        let seen_by_2 = ClockOffset::measure(10_030, [86_410_000, 86_410_031]);
         assert_eq!(seen_by_2.and_then(|it| it.sentence(2, 1)), seen_by_1);
         let text = "the clock of node 1 is 3 s ahead of that of node 2";
         assert_eq!(sentence(7_000, [10_000, 10_002]).as_deref(), Some(text));

@@ -38,7 +38,7 @@ pub(crate) struct LiveLeader {
 /// Identifies a client that reports an unreachable leader. All processes with the same address and identity count as
 /// one client.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Client {
+pub(crate) struct ReportingClient {
     pub(crate) address: Option<IpAddr>,
     pub(crate) identity: Option<Arc<str>>,
 }
@@ -46,27 +46,27 @@ pub(crate) struct Client {
 /// The clients' reports that the current leader is unreachable. Every method takes the current leader, and discards the
 /// reports about any other.
 #[derive(Default)]
-pub(crate) struct CutOffClients(Mutex<Reports>);
+pub(crate) struct CutOffClients(Mutex<UnreachableLeaderReports>);
 
 #[derive(Default)]
-struct Reports {
+struct UnreachableLeaderReports {
     leader: Option<LiveLeader>,
     /// The times of each client's first and last report that the leader is unreachable.
-    times: BTreeMap<Client, (Instant, Instant)>,
+    times: BTreeMap<ReportingClient, (Instant, Instant)>,
 }
 
 impl CutOffClients {
-    pub(crate) fn report(&self, leader: Option<LiveLeader>, client: Client) {
+    pub(crate) fn report(&self, leader: Option<LiveLeader>, client: ReportingClient) {
         let now = Instant::now();
-        let times = &mut self.about(leader).times;
+        let times = &mut self.lock_for(leader).times;
         times.entry(client).or_insert((now, now)).1 = now;
         if times.len() > KEPT_MAX {
             times.pop_last();
         }
     }
 
-    pub(crate) fn list(&self, leader: Option<LiveLeader>) -> Vec<Client> {
-        let reports = self.about(leader);
+    pub(crate) fn list(&self, leader: Option<LiveLeader>) -> Vec<ReportingClient> {
+        let reports = self.lock_for(leader);
         let lasting = (reports.times.iter()).filter(|(_, (first, last))| {
             *last - *first >= CUT_OFF_AFTER && last.elapsed() < SHOWN_FOR
         });
@@ -76,7 +76,10 @@ impl CutOffClients {
     pub(crate) fn problems(&self, leader: Option<LiveLeader>) -> Vec<ClusterProblem> {
         let clients = self.list(leader);
         let node_id = leader.map_or(0, |leader| leader.node_id);
-        let named = clients.iter().take(NAMED_MAX).map(Client::describe);
+        let named = clients
+            .iter()
+            .take(NAMED_MAX)
+            .map(ReportingClient::describe);
         let more =
             (clients.len() > NAMED_MAX).then(|| "other clients, which are not listed,".to_owned());
         let problem = |who| {
@@ -86,7 +89,7 @@ impl CutOffClients {
     }
 
     /// Locks the reports, and first discards those that have expired or concern another leader than `leader`.
-    fn about(&self, leader: Option<LiveLeader>) -> MutexGuard<'_, Reports> {
+    fn lock_for(&self, leader: Option<LiveLeader>) -> MutexGuard<'_, UnreachableLeaderReports> {
         let mut reports = self.0.lock();
         let is_same = std::mem::replace(&mut reports.leader, leader) == leader && leader.is_some();
         let now = Instant::now();
@@ -97,7 +100,7 @@ impl CutOffClients {
     }
 }
 
-impl Client {
+impl ReportingClient {
     fn describe(&self) -> String {
         let who = match &self.identity {
             Some(identity) => format!("client {}", quoted(identity)),
@@ -119,8 +122,8 @@ mod tests {
         Some(LiveLeader { node_id: 2, term })
     }
 
-    fn client(n: u32) -> Client {
-        Client {
+    fn client(n: u32) -> ReportingClient {
+        ReportingClient {
             address: Some(IpAddr::V4(n.into())),
             identity: Some("cert:lab\n".into()),
         }

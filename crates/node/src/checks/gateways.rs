@@ -31,17 +31,17 @@ const LISTED_MAX: usize = 20;
 /// The gateways' warnings in the current Raft term. Every method takes the term in which this node leads, and discards
 /// the warnings of any other term.
 #[derive(Default)]
-pub(crate) struct GatewayWarnings(Mutex<Term>);
+pub(crate) struct GatewayWarnings(Mutex<TermWarnings>);
 
 #[derive(Default)]
-struct Term {
+struct TermWarnings {
     number: Option<u64>,
     by_identity: BTreeMap<Option<Arc<str>>, WarningsBySubject>,
 }
 
-type WarningsBySubject = BTreeMap<(u64, Kind), Warning>;
+type WarningsBySubject = BTreeMap<(u64, Kind), StoredGatewayWarning>;
 
-struct Warning {
+struct StoredGatewayWarning {
     text: String,
     /// When the warning expires: the time of the last occurrence plus a duration that depends on the kind.
     expires_at: Instant,
@@ -49,7 +49,7 @@ struct Warning {
     passed_at: Option<Instant>,
 }
 
-impl Warning {
+impl StoredGatewayWarning {
     /// Returns the time at which the sender got through, if that was after the warning's last occurrence and so ended
     /// the warning.
     fn ended_at(&self) -> Option<Instant> {
@@ -61,7 +61,7 @@ impl Warning {
 impl GatewayWarnings {
     /// Merges a gateway's report into the warnings of its identity. The response lists the senders whose warnings have
     /// ended, and those whose warnings would end if they got through.
-    pub(crate) fn take(
+    pub(crate) fn merge_report(
         &self,
         term: Option<u64>,
         identity: Option<&Arc<str>>,
@@ -70,7 +70,7 @@ impl GatewayWarnings {
     ) -> Result<ReportGatewayResponse, Failure> {
         check(&report)?;
         let now = Instant::now();
-        let mut term = self.of(term);
+        let mut term = self.lock_for(term);
         let warnings = term.by_identity.entry(identity.cloned()).or_default();
         let gateway = address.map_or_else(String::new, |at| format!(" at {}", at.to_canonical()));
         for reported in report.warnings {
@@ -83,7 +83,7 @@ impl GatewayWarnings {
             let known = warnings.get(&key);
             if known.is_none_or(|known| known.expires_at <= expires_at) {
                 let text = reported.text.replace(char::is_control, " ");
-                let warning = Warning {
+                let warning = StoredGatewayWarning {
                     text: format!("gateway{gateway}: {text}"),
                     expires_at,
                     passed_at: known.and_then(|known| known.passed_at),
@@ -125,8 +125,13 @@ impl GatewayWarnings {
 
     /// Moves the warnings of a gateway's former identity to its current one, so that the gateway's reports can still
     /// end them.
-    pub(crate) fn pass_on(&self, term: Option<u64>, former: &Arc<str>, current: Option<&Arc<str>>) {
-        let by_identity = &mut self.of(term).by_identity;
+    pub(crate) fn transfer_warnings(
+        &self,
+        term: Option<u64>,
+        former: &Arc<str>,
+        current: Option<&Arc<str>>,
+    ) {
+        let by_identity = &mut self.lock_for(term).by_identity;
         for (key, warning) in by_identity
             .remove(&Some(Arc::clone(former)))
             .unwrap_or_default()
@@ -138,7 +143,7 @@ impl GatewayWarnings {
 
     /// Returns the most recent open warnings of each kind as status problems.
     pub(crate) fn problems(&self, term: Option<u64>) -> Vec<ClusterProblem> {
-        let term = self.of(term);
+        let term = self.lock_for(term);
         let mut problems = Vec::new();
         for kind in KINDS {
             let all = term.by_identity.values().flatten();
@@ -161,7 +166,7 @@ impl GatewayWarnings {
     }
 
     /// Locks the warnings, and first discards those that have expired or belong to another term than `number`.
-    fn of(&self, number: Option<u64>) -> MutexGuard<'_, Term> {
+    fn lock_for(&self, number: Option<u64>) -> MutexGuard<'_, TermWarnings> {
         let mut term = self.0.lock();
         let is_same = std::mem::replace(&mut term.number, number) == number && number.is_some();
         let now = Instant::now();
@@ -214,7 +219,7 @@ mod tests {
     ) -> Result<ReportGatewayResponse, Failure> {
         let address = Some([10, 0, 0, 1].into());
         let report = ReportGatewayRequest { warnings, passes };
-        gateways.take(TERM, Some(&identity.into()), address, report)
+        gateways.merge_report(TERM, Some(&identity.into()), address, report)
     }
 
     fn kinds(gateways: &GatewayWarnings) -> Vec<Kind> {

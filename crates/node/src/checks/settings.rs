@@ -19,7 +19,7 @@ const NONE: &str = "none";
 
 /// The runtime facts that, together with the configuration, determine a node's effective settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Circumstances {
+pub(crate) struct SettingsContext {
     /// The node ids of the cluster's members.
     pub(crate) members: Vec<u64>,
     /// The bootstrap admins from the configuration, as (identity, token hash). `None` once they no longer have any
@@ -31,7 +31,10 @@ pub(crate) struct Circumstances {
 }
 
 /// Collects a running node's settings for comparison with other nodes. Does blocking file I/O.
-pub(crate) fn of(config: &Config, circumstances: &Circumstances) -> Vec<SharedSetting> {
+pub(crate) fn shared_settings(
+    config: &Config,
+    circumstances: &SettingsContext,
+) -> Vec<SharedSetting> {
     let limits = &config.limits;
     let raft = &config.raft;
     let access = &config.access;
@@ -66,7 +69,7 @@ pub(crate) fn of(config: &Config, circumstances: &Circumstances) -> Vec<SharedSe
         let name = optional(access.admin_certificate_name.as_ref());
         all.push(setting("access.admin_certificate_name", name));
         all.push(match admins.iter().find_map(|(_, hash)| *hash) {
-            Some(hash) => summarized("access.admin_token_file", "a token", &hash.0),
+            Some(hash) => hashed_setting("access.admin_token_file", "a token", &hash.0),
             None => setting("access.admin_token_file", NONE),
         });
     }
@@ -122,12 +125,12 @@ pub(super) fn differences(nodes: BTreeMap<u64, &[SharedSetting]>) -> Vec<String>
 
 pub(super) fn setting(key: &str, value: impl Display) -> SharedSetting {
     let text = value.to_string();
-    summarized(key, &text, text.as_bytes())
+    hashed_setting(key, &text, text.as_bytes())
 }
 
 /// Builds a setting that is displayed as `shown` and compared by `meaning`. Only a hash of `meaning` is sent to other
 /// nodes.
-fn summarized(key: &str, shown: &str, meaning: &[u8]) -> SharedSetting {
+fn hashed_setting(key: &str, shown: &str, meaning: &[u8]) -> SharedSetting {
     let mut shown = shown.escape_debug().to_string();
     if let Some((end, _)) = shown.char_indices().nth(SHOWN_CHARS_MAX) {
         shown.replace_range(end.., "…");
@@ -165,7 +168,7 @@ fn authorities(key: &str, path: &Path) -> Option<SharedSetting> {
     };
     let meaning = set(all.iter().map(|certificate| &certificate.fingerprint));
     let shown = set(all.iter().map(name));
-    Some(summarized(key, &shown, meaning.as_bytes()))
+    Some(hashed_setting(key, &shown, meaning.as_bytes()))
 }
 
 fn add_oidc(oidc: Option<&OidcConfig>, all: &mut Vec<SharedSetting>) {
@@ -191,7 +194,7 @@ fn add_oidc(oidc: Option<&OidcConfig>, all: &mut Vec<SharedSetting>) {
             .filter_map(|key| serde_json::to_string(key).ok());
         let ids = keys.jwks().map(|key| optional(key.common.key_id.as_ref()));
         let key = "access.oidc.jwks_file";
-        all.push(summarized(key, &set(ids), set(json).as_bytes()));
+        all.push(hashed_setting(key, &set(ids), set(json).as_bytes()));
     }
 }
 
@@ -232,7 +235,11 @@ pub(crate) fn repository(backup: &BackupConfig) -> SharedSetting {
     )
 }
 
-fn add_backup(backup: &BackupConfig, circumstances: &Circumstances, all: &mut Vec<SharedSetting>) {
+fn add_backup(
+    backup: &BackupConfig,
+    circumstances: &SettingsContext,
+    all: &mut Vec<SharedSetting>,
+) {
     all.push(repository(backup));
     if matches!(backup.to, Location::S3 { .. }) {
         let endpoint = backup.s3.endpoint.as_deref();

@@ -1,6 +1,6 @@
 //! Checks that a running node could restart, by repeating the startup steps that have no side effects.
 
-use crate::config::{Config, ConfigErrors, Problem};
+use crate::config::{Config, ConfigErrors, InvalidSetting};
 use crate::identity;
 use ordo_storage::Member;
 use ordo_tls::Mode;
@@ -17,7 +17,7 @@ const QUOTED_BYTES_MAX: usize = 16;
 const REASON_CHARS_MAX: usize = 500;
 
 /// The facts about a running node against which its configuration on disk is checked.
-pub(crate) struct Running<'a> {
+pub(crate) struct RestartCheck<'a> {
     pub(crate) config: &'a Config,
     pub(crate) storage_id: Uuid,
     /// This node's entry in the cluster membership; `None` if it is not a member.
@@ -28,7 +28,7 @@ pub(crate) struct Running<'a> {
 
 /// The result of checking whether a running node could restart.
 #[derive(Debug, Default)]
-pub(crate) struct Checked {
+pub(crate) struct RestartCheckResult {
     /// Why the node could not restart; `None` if a restart would work. Viewers see this text, which therefore quotes
     /// nothing that may be a secret.
     pub(crate) problem: Option<String>,
@@ -38,18 +38,18 @@ pub(crate) struct Checked {
     pub(crate) next: Option<Config>,
 }
 
-impl Running<'_> {
+impl RestartCheck<'_> {
     /// Reloads the configuration with the same environment and flags, and checks that the node could restart with the
     /// result. Does blocking file I/O.
-    pub(crate) fn check(&self) -> Checked {
+    pub(crate) fn check(&self) -> RestartCheckResult {
         let Some(source) = &self.config.source else {
-            return Checked::default();
+            return RestartCheckResult::default();
         };
         let next = match source.file.as_deref() {
             // A pipe can be read only once, so assume that the configuration is unchanged.
             _ if source.is_pipe => Ok(self.config.clone()),
             Some(path) if path.exists() && !path.is_file() => {
-                Err(ConfigErrors(vec![Problem::new(
+                Err(ConfigErrors(vec![InvalidSetting::new(
                     "the configuration file",
                     "not a file",
                     "a TOML file",
@@ -59,17 +59,20 @@ impl Running<'_> {
         };
         let (reasons, next) = match next {
             Ok(next) => (self.reasons(&next), Some(next)),
-            Err(errors) => (errors.0.iter().map(unquoted).collect(), None),
+            Err(errors) => (
+                errors.0.iter().map(describe_without_secrets).collect(),
+                None,
+            ),
         };
-        Checked {
-            problem: (!reasons.is_empty()).then(|| Self::sentence(self.config, reasons)),
+        RestartCheckResult {
+            problem: (!reasons.is_empty()).then(|| Self::problem_text(self.config, reasons)),
             files: next.as_ref().map(Config::files).unwrap_or_default(),
             next,
         }
     }
 
     /// Builds the problem text that says why the node could not restart, from at most `REASONS_MAX` of the `reasons`.
-    pub(crate) fn sentence(config: &Config, mut reasons: Vec<String>) -> String {
+    pub(crate) fn problem_text(config: &Config, mut reasons: Vec<String>) -> String {
         let file = config
             .source
             .as_ref()
@@ -100,7 +103,7 @@ impl Running<'_> {
                 if is_known {
                     format!("{} is {}", problem.key, problem.value)
                 } else {
-                    unquoted(problem)
+                    describe_without_secrets(problem)
                 }
             }));
         }
@@ -182,8 +185,8 @@ fn serves(listener: SocketAddr, address: &str) -> bool {
 }
 
 /// Describes a configuration problem without quoting any long value, which might be a secret.
-fn unquoted(problem: &Problem) -> String {
-    let Problem { key, value, .. } = problem;
+fn describe_without_secrets(problem: &InvalidSetting) -> String {
+    let InvalidSetting { key, value, .. } = problem;
     // The first line of a syntax error has the position. The other lines quote the file, and are dropped.
     let first_line = value.lines().next().unwrap_or_default();
     if key == "the configuration file" || value == "not a key of the configuration" {
@@ -202,7 +205,7 @@ mod tests {
 
     use super::*;
     use crate::config::Overrides;
-    use crate::identity::Identity;
+    use crate::identity::NodeIdentity;
     use std::fs;
 
     const SECRET: &str = "s3cr3t-0123456789-0123456789-0123456789";
@@ -220,13 +223,13 @@ mod tests {
         fs::write(&token, SECRET).unwrap();
         fs::write(&file, &good).unwrap();
         let config = Config::load(Some(&file), &Overrides::default()).unwrap();
-        let identity = Identity::open(&config, || Uuid::from_u128(1)).unwrap();
+        let identity = NodeIdentity::open(&config, || Uuid::from_u128(1)).unwrap();
         let member = Member {
             storage_id: identity.storage_id(),
             peer: "node-1:7401".to_owned(),
             public: "node-1:7400".to_owned(),
         };
-        let running = Running {
+        let running = RestartCheck {
             config: &config,
             storage_id: member.storage_id,
             member: Some(&member),

@@ -1,6 +1,6 @@
 //! The `[access]` section of a node's configuration.
 
-use super::{OidcConfig, Problem, TlsConfig};
+use super::{InvalidSetting, OidcConfig, TlsConfig};
 use ordo_server::config::{Table, is_token};
 use ordo_tls::Mode;
 use ordo_wire::token::Secret;
@@ -99,17 +99,17 @@ impl AccessConfig {
         }
     }
 
-    pub(super) fn check(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check(&self, problems: &mut Vec<InvalidSetting>) {
         let has_admin = self.admin_token_file.is_some() || self.admin_certificate_name.is_some();
         if self.mode != AccessMode::Off && !has_admin {
             let allowed = "\"off\", unless access.admin_token_file or access.admin_certificate_name names the first admin";
             let found = format!("{:?}", self.mode.as_str());
-            problems.push(Problem::new("access.mode", found, allowed));
+            problems.push(InvalidSetting::new("access.mode", found, allowed));
         }
     }
 
     /// Reads the first admin's token, if there is one.
-    pub(crate) fn admin_token(&self) -> Result<Option<Secret>, Problem> {
+    pub(crate) fn admin_token(&self) -> Result<Option<Secret>, InvalidSetting> {
         let Some(path) = &self.admin_token_file else {
             return Ok(None);
         };
@@ -119,16 +119,16 @@ impl AccessConfig {
             } else {
                 format!("unusable: {error}")
             };
-            Problem::new("access.admin_token_file", found, TOKEN_FILE)
+            InvalidSetting::new("access.admin_token_file", found, TOKEN_FILE)
         })
     }
 
     /// Checks that the first admin can authenticate.
-    pub(super) fn check_admin(&self, tls: &TlsConfig, problems: &mut Vec<Problem>) {
+    pub(super) fn check_admin(&self, tls: &TlsConfig, problems: &mut Vec<InvalidSetting>) {
         problems.extend(self.admin_token().err());
         let asks = tls.public.mode != Mode::Off && tls.public.client_certificate != Mode::Off;
         if let (Some(name), false) = (&self.admin_certificate_name, asks) {
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "access.admin_certificate_name",
                 format!("{name:?}, but the public port does not ask for client certificates"),
                 "a name together with TLS on that port, a ca, and tls.public.client_certificate other than \"off\"",

@@ -1,7 +1,7 @@
 //! The `[backup]` section of a node's configuration: scheduled backups and the log archive.
 
-use super::{MIB, Problem};
-use ordo_backup::{Location, Recipients, Repository, Retention, S3Settings};
+use super::{InvalidSetting, MIB};
+use ordo_backup::{BackupRetention, Location, Recipients, Repository, S3Settings};
 use ordo_server::config::Table;
 use std::path::{Path, PathBuf};
 
@@ -36,7 +36,7 @@ pub struct BackupConfig {
     /// Whether a node without encryption keys may write unencrypted data to an encrypted repository.
     pub unencrypted: bool,
     /// Which backups are kept when the repository is pruned. If no rule is set, nothing is pruned.
-    pub retention: Retention,
+    pub retention: BackupRetention,
 }
 
 impl BackupConfig {
@@ -54,7 +54,7 @@ impl BackupConfig {
             recipients: Vec::new(),
             recipients_file: None,
             unencrypted: false,
-            retention: Retention::default(),
+            retention: BackupRetention::default(),
         }
     }
 
@@ -75,7 +75,7 @@ impl BackupConfig {
         let recipients_file = table.path("recipients_file", "a file with public keys");
         let unencrypted = table.get("unencrypted", "true or false").unwrap_or(false);
         let keep = table.number("keep", 1..=100_000);
-        let retention = Retention {
+        let retention = BackupRetention {
             keep: keep.and_then(|keep| u32::try_from(keep).ok()),
             keep_for_ms: table.duration("keep_for_ms", 1_000..=100 * YEAR_MS),
         };
@@ -99,17 +99,21 @@ impl BackupConfig {
     }
 
     /// Checks that the backup settings are consistent with each other and with `data_dir`.
-    pub(super) fn check(&self, data_dir: &Path, problems: &mut Vec<Problem>) {
+    pub(super) fn check(&self, data_dir: &Path, problems: &mut Vec<InvalidSetting>) {
         if let Err(error) = self.s3.check(&self.to) {
             let allowed = "settings for the bucket in backup.to";
-            problems.push(Problem::new("backup.s3", invalid(&error), allowed));
+            problems.push(InvalidSetting::new("backup.s3", invalid(&error), allowed));
         }
         let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         if let Location::Directory(path) = &self.to
             && absolute(path).starts_with(absolute(data_dir))
         {
             let allowed = "a directory outside data_dir, on another disk";
-            problems.push(Problem::new("backup.to", format!("{path:?}"), allowed));
+            problems.push(InvalidSetting::new(
+                "backup.to",
+                format!("{path:?}"),
+                allowed,
+            ));
         }
         if self.archive_bytes > self.unarchived_bytes / 2 {
             let allowed = format!(
@@ -117,16 +121,20 @@ impl BackupConfig {
                 self.unarchived_bytes
             );
             let found = self.archive_bytes.to_string();
-            problems.push(Problem::new("backup.archive_bytes", found, allowed));
+            problems.push(InvalidSetting::new("backup.archive_bytes", found, allowed));
         }
         if self.recipients_file.is_some() && !self.recipients.is_empty() {
             let found = "set together with backup.recipients";
             let allowed = "one of the two";
-            problems.push(Problem::new("backup.recipients_file", found, allowed));
+            problems.push(InvalidSetting::new(
+                "backup.recipients_file",
+                found,
+                allowed,
+            ));
         }
         if self.unencrypted && self.has_keys() {
             let allowed = "false with backup.recipients or backup.recipients_file";
-            problems.push(Problem::new("backup.unencrypted", "true", allowed));
+            problems.push(InvalidSetting::new("backup.unencrypted", "true", allowed));
         }
     }
 
@@ -142,11 +150,11 @@ impl BackupConfig {
 
     /// Checks that the encryption keys, credentials and CAs can be read. The repository itself is not accessed, because
     /// a node starts even if the repository is unreachable.
-    pub(super) fn check_files(&self, problems: &mut Vec<Problem>) {
+    pub(super) fn check_files(&self, problems: &mut Vec<InvalidSetting>) {
         if let Err(error) = self.load_recipients() {
             let allowed = "a file with public keys from `ordo backup keygen`, one on each line";
             let key = "backup.recipients_file";
-            problems.push(Problem::new(key, invalid(&error), allowed));
+            problems.push(InvalidSetting::new(key, invalid(&error), allowed));
         }
         if let Err(error) = Repository::open(&self.to, &self.s3) {
             let (key, allowed) = match self.to {
@@ -156,7 +164,7 @@ impl BackupConfig {
                     "credentials in credentials_file or in the AWS_ variables, and a readable ca if one is set",
                 ),
             };
-            problems.push(Problem::new(key, invalid(&error), allowed));
+            problems.push(InvalidSetting::new(key, invalid(&error), allowed));
         }
     }
 

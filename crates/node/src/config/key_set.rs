@@ -17,7 +17,7 @@ pub(crate) struct KeySet(Vec<(Jwk, DecodingKey)>);
 
 /// The result of verifying a token's signature against a key set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SignatureVerdict {
     Valid,
     Invalid,
     /// No key in the set matches the token. The provider may have used a key that is newer than the set.
@@ -59,13 +59,13 @@ impl KeySet {
 
     /// Verifies a token's signature. The caller must have checked that the algorithm is allowed. Keys embedded in the
     /// token are ignored.
-    pub(crate) fn verify(&self, token: &[u8], header: &Header) -> Verdict {
+    pub(crate) fn verify(&self, token: &[u8], header: &Header) -> SignatureVerdict {
         // Validate only the signature. `OidcTokenClaims::check` and the gate check the claims, using the node's own
         // clock.
         let mut signature_only = Validation::new(header.alg);
         signature_only.required_spec_claims.clear();
         (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
-        let mut verdict = Verdict::UnknownKey;
+        let mut verdict = SignatureVerdict::UnknownKey;
         for (jwk, key) in &self.0 {
             let is_named = header.kid.is_some() && header.kid == jwk.common.key_id;
             let fits = key.family() == header.alg.family()
@@ -75,9 +75,9 @@ impl KeySet {
                 continue;
             }
             match jsonwebtoken::decode::<IgnoredAny>(token, key, &signature_only) {
-                Ok(_) => return Verdict::Valid,
+                Ok(_) => return SignatureVerdict::Valid,
                 Err(error) if !is_named && *error.kind() == ErrorKind::InvalidSignature => {}
-                Err(_) => verdict = Verdict::Invalid,
+                Err(_) => verdict = SignatureVerdict::Invalid,
             }
         }
         verdict

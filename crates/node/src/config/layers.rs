@@ -4,7 +4,7 @@ use super::Overrides;
 use ordo_server::config::{Dict, Layer, Value};
 
 /// The top-level configuration keys, which belong to no section.
-const TOP: [&str; 7] = [
+const TOP_LEVEL_KEYS: [&str; 7] = [
     "node_id",
     "data_dir",
     "public",
@@ -33,7 +33,7 @@ pub(super) fn environment(env: impl Iterator<Item = (String, String)>) -> Layer 
             }
             // Unknown top-level names are ignored, because other programs and Ordo's own scripts also use `ORDO_`
             // variables.
-            None if TOP.contains(&key.as_str()) => {
+            None if TOP_LEVEL_KEYS.contains(&key.as_str()) => {
                 // A directory may be named "1", so never parse `data_dir` as a number or another type.
                 let value = if key == "data_dir" {
                     Value::from(text.as_str())
@@ -70,18 +70,18 @@ pub(super) fn flags(overrides: &Overrides) -> Layer {
 
 #[cfg(test)]
 mod tests {
-    use super::{Layer, TOP};
-    use crate::config::{Limits, read};
+    use super::{Layer, TOP_LEVEL_KEYS};
+    use crate::config::{NodeLimits, read};
     use ordo_server::config::Reader;
 
     #[test]
     fn the_names_the_environment_knows_are_those_that_are_read() {
         let reader = Reader::new([Layer::text("other = 1").expect("it is TOML")]);
-        assert_eq!(read::config(reader.root(), &Limits::default()), None);
+        assert_eq!(read::config(reader.root(), &NodeLimits::default()), None);
         let unknown = reader.into_problems().pop().expect("`other` is unknown");
         assert_eq!(
             unknown.allowed,
-            TOP.join(", ") + ", limits, raft, storage, status, tls, access, backup"
+            TOP_LEVEL_KEYS.join(", ") + ", limits, raft, storage, status, tls, access, backup"
         );
     }
 }

@@ -17,9 +17,9 @@ mod tls;
 
 pub use access::{AccessConfig, AccessMode};
 pub use backup::BackupConfig;
-pub(crate) use key_set::{KeySet, Verdict};
+pub(crate) use key_set::{KeySet, SignatureVerdict};
 pub use oidc::OidcConfig;
-pub use ordo_server::config::{ConfigErrors, Problem};
+pub use ordo_server::config::{ConfigErrors, InvalidSetting};
 pub(crate) use temporary::is_private_tmp;
 pub(crate) use tls::TlsFiles;
 pub use tls::{Port, TlsConfig};
@@ -53,7 +53,7 @@ pub struct Config {
     /// The cluster's initial members, including this node. `ordo cluster init` uses this list.
     pub peers: Vec<PeerConfig>,
     /// Limits on memory, disk and connections.
-    pub limits: Limits,
+    pub limits: NodeLimits,
     /// Consensus timing and log compaction.
     pub raft: RaftTiming,
     /// How long dropped message contents may remain on disk.
@@ -68,12 +68,12 @@ pub struct Config {
     pub backup: Option<BackupConfig>,
     /// Where this configuration was loaded from. Set by [`Config::load`], so that a running node can reload the
     /// configuration and check that it could restart.
-    pub source: Option<Source>,
+    pub source: Option<NodeConfigSource>,
 }
 
 /// The file and the flags from which a configuration was loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Source {
+pub struct NodeConfigSource {
     pub(crate) file: Option<PathBuf>,
     /// True if the configuration came from a pipe or another special file, which may not be readable a second time.
     pub(crate) is_pipe: bool,
@@ -94,7 +94,7 @@ pub struct PeerConfig {
 
 /// Limits on the connections, memory, disk space and threads that a node uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct NodeLimits {
     /// Maximum number of concurrent client connections. The effective limit is lower if there are not enough file
     /// descriptors. In total, the node serves up to twice as many calls and streams.
     ///
@@ -177,10 +177,10 @@ impl Default for StatusConfig {
 impl StorageConfig {
     /// Checks that `erase_within_ms` leaves time for archiving. Only the leader archives the log, so a follower must be
     /// able to wait for the leader's next upload before it erases entries.
-    fn check(&self, backup: &BackupConfig, problems: &mut Vec<Problem>) {
+    fn check(&self, backup: &BackupConfig, problems: &mut Vec<InvalidSetting>) {
         let interval = backup.archive_interval_ms;
         if let Some(ms) = self.erase_within_ms.filter(|ms| *ms < 4 * interval) {
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "storage.erase_within_ms",
                 ms.to_string(),
                 format!("at least 4 times backup.archive_interval_ms ({interval})"),
@@ -195,7 +195,7 @@ const fn dead_letters_for(memory_bytes: u64) -> u64 {
     memory_bytes / 256
 }
 
-impl Default for Limits {
+impl Default for NodeLimits {
     fn default() -> Self {
         Self {
             connections: 10_000,
@@ -210,7 +210,7 @@ impl Default for Limits {
     }
 }
 
-impl Limits {
+impl NodeLimits {
     /// Returns true if the limit on dead letters equals the default that is derived from `memory_bytes`.
     pub(crate) const fn has_default_dead_letters(&self) -> bool {
         self.dead_letters == dead_letters_for(self.memory_bytes)
@@ -285,11 +285,11 @@ impl Config {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         #[cfg(target_os = "linux")]
-        let limits = Limits::for_memory(host_memory::bytes());
+        let limits = NodeLimits::for_memory(host_memory::bytes());
         #[cfg(not(target_os = "linux"))]
-        let limits = Limits::for_memory(None);
+        let limits = NodeLimits::for_memory(None);
         let mut config = Self::load_over(&limits, file, env, overrides)?;
-        config.source = Some(Source {
+        config.source = Some(NodeConfigSource {
             file: file.map(Path::to_owned),
             is_pipe: file.is_some_and(|path| !path.is_file()),
             overrides: overrides.clone(),
@@ -306,11 +306,11 @@ impl Config {
         env: impl Iterator<Item = (String, String)>,
         overrides: &Overrides,
     ) -> Result<Self, ConfigErrors> {
-        Self::load_over(&Limits::default(), file, env, overrides)
+        Self::load_over(&NodeLimits::default(), file, env, overrides)
     }
 
     fn load_over(
-        default_limits: &Limits,
+        default_limits: &NodeLimits,
         file: Option<&Path>,
         env: impl Iterator<Item = (String, String)>,
         overrides: &Overrides,
@@ -338,7 +338,7 @@ impl Config {
             http: free,
             allow_plaintext: false,
             peers: Vec::new(),
-            limits: Limits::default(),
+            limits: NodeLimits::default(),
             raft: RaftTiming::default(),
             storage: StorageConfig::default(),
             status: StatusConfig::default(),
@@ -437,7 +437,7 @@ impl Config {
         let private_data = Some(&*self.data_dir).filter(|path| is_private_tmp(path));
         for (key, path) in [
             ("data_dir", private_data),
-            ("backup.to", self.temporary_backups()),
+            ("backup.to", self.temporary_backup_dir()),
         ] {
             warnings.extend(path.map(|path| format!(
                 "{key} is {path:?}, a temporary directory that the system empties; choose one outside /tmp and /var/tmp"
@@ -466,7 +466,7 @@ impl Config {
         !self.address(port).ip().is_loopback() && self.tls.of(port).mode != Mode::Required
     }
 
-    fn check_addresses(&self, problems: &mut Vec<Problem>) {
+    fn check_addresses(&self, problems: &mut Vec<InvalidSetting>) {
         for port in Port::ALL {
             if self.exposes_plaintext(port) && !self.allow_plaintext {
                 let key = port.name();
@@ -474,7 +474,11 @@ impl Config {
                     "a loopback address, or allow_plaintext = true on a trusted network, or any address with a \
                      certificate and tls.{key}.mode = \"required\""
                 );
-                problems.push(Problem::new(key, self.address(port).to_string(), allowed));
+                problems.push(InvalidSetting::new(
+                    key,
+                    self.address(port).to_string(),
+                    allowed,
+                ));
             }
         }
         let listeners = Port::ALL.map(|port| (port.name(), self.address(port)));
@@ -482,23 +486,23 @@ impl Config {
             let taken = listeners[..i].iter().any(|(_, other)| other == address);
             if address.port() != 0 && taken {
                 let allowed = "an address that no other listener uses";
-                problems.push(Problem::new(*key, address.to_string(), allowed));
+                problems.push(InvalidSetting::new(*key, address.to_string(), allowed));
             }
         }
     }
 
-    fn check_peers(&self, problems: &mut Vec<Problem>) {
+    fn check_peers(&self, problems: &mut Vec<InvalidSetting>) {
         let mut seen = (BTreeSet::new(), BTreeSet::new());
         for (i, peer) in self.peers.iter().enumerate() {
             if !seen.0.insert(peer.node_id) {
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     format!("peers[{i}].node_id"),
                     format!("{}, a duplicate", peer.node_id),
                     "distinct numbers",
                 ));
             }
             if !seen.1.insert(peer.peer.as_str()) {
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     format!("peers[{i}].peer"),
                     format!("{:?}, a duplicate", peer.peer),
                     "distinct addresses",
@@ -510,7 +514,7 @@ impl Config {
                 "a list that includes this node (node_id = {})",
                 self.node_id
             );
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "peers",
                 format!("nodes {:?}", seen.0),
                 allowed,
@@ -537,19 +541,19 @@ impl Config {
 }
 
 impl RaftTiming {
-    fn check(&self, problems: &mut Vec<Problem>) {
+    fn check(&self, problems: &mut Vec<InvalidSetting>) {
         let min = self.election_ms_min;
         let max = self.election_ms_max;
         if min < 3 * self.heartbeat_ms {
             let allowed = format!("at least 3 times raft.heartbeat_ms ({})", self.heartbeat_ms);
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "raft.election_ms_min",
                 min.to_string(),
                 allowed,
             ));
         }
         if (1..1_000).contains(&self.compare_interval_ms) {
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "raft.compare_interval_ms",
                 self.compare_interval_ms.to_string(),
                 "at least 1000, or 0 to turn comparisons off",
@@ -557,7 +561,7 @@ impl RaftTiming {
         }
         if max <= min {
             let allowed = format!("more than raft.election_ms_min ({min})");
-            problems.push(Problem::new(
+            problems.push(InvalidSetting::new(
                 "raft.election_ms_max",
                 max.to_string(),
                 allowed,

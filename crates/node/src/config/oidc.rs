@@ -1,6 +1,6 @@
 //! The `[access.oidc]` section of a node's configuration.
 
-use super::{KeySet, Problem};
+use super::{InvalidSetting, KeySet};
 use jsonwebtoken::{Algorithm, AlgorithmFamily};
 use ordo_server::config::Table;
 use ordo_server::oidc::{CA_ALLOWED, ISSUER_ALLOWED, ProviderClient, is_issuer};
@@ -40,9 +40,9 @@ enum Audience {
 
 impl OidcConfig {
     /// Reads the file that `jwks_file` names.
-    pub(crate) fn read_keys(path: &Path) -> Result<KeySet, Problem> {
+    pub(crate) fn read_keys(path: &Path) -> Result<KeySet, InvalidSetting> {
         KeySet::read(path).map_err(|why| {
-            Problem::new(
+            InvalidSetting::new(
                 "access.oidc.jwks_file",
                 format!("unusable: {why}"),
                 JWKS_ALLOWED,
@@ -51,11 +51,11 @@ impl OidcConfig {
     }
 
     /// Creates a client for the provider, which need not be running.
-    pub(crate) fn provider(&self) -> Result<ProviderClient, Problem> {
+    pub(crate) fn provider(&self) -> Result<ProviderClient, InvalidSetting> {
         ProviderClient::new("access.oidc", &self.issuer, self.ca.as_deref())
     }
 
-    pub(super) fn check_files(&self) -> Option<Problem> {
+    pub(super) fn check_files(&self) -> Option<InvalidSetting> {
         match &self.jwks_file {
             Some(path) => Self::read_keys(path).err(),
             None => self.provider().err(),

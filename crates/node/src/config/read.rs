@@ -1,7 +1,7 @@
 //! Reads the keys of a node's configuration, and checks their ranges.
 
 use super::{
-    AccessConfig, BackupConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming,
+    AccessConfig, BackupConfig, Config, MEMORY_BYTES_MIN, MIB, NodeLimits, PeerConfig, RaftTiming,
     StatusConfig, StorageConfig, TlsConfig, dead_letters_for,
 };
 use ordo_server::config::{Table, render};
@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 /// Reads all configuration keys. An invalid value is recorded as a problem in the reader, and replaced with its
 /// default. Returns `None` if a required value is missing or invalid.
-pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Config> {
+pub(super) fn config(mut root: Table<'_>, default_limits: &NodeLimits) -> Option<Config> {
     let node_id = root.required_if("node_id", "a number (at least 1)", |id: &u64| *id >= 1);
     let data_dir = root.required_if("data_dir", "a directory", |path: &String| !path.is_empty());
     let public = address(&mut root, "public", 7400);
@@ -106,7 +106,7 @@ fn peers(root: &mut Table<'_>) -> (Vec<PeerConfig>, BTreeMap<u64, String>) {
     (peers, names)
 }
 
-fn limits(mut table: Table<'_>, default: &Limits) -> Limits {
+fn limits(mut table: Table<'_>, default: &NodeLimits) -> NodeLimits {
     let connections = table.number("connections", 1..=1_000_000);
     let streams = table.number("streams_per_connection", 1..=100_000);
     let memory_bytes = table.size("memory_bytes", MEMORY_BYTES_MIN..=u64::MAX);
@@ -118,7 +118,7 @@ fn limits(mut table: Table<'_>, default: &Limits) -> Limits {
     table.finish();
     let narrow = |number: u64| u32::try_from(number).expect("at most 1,000,000");
     let memory_bytes = memory_bytes.unwrap_or(default.memory_bytes);
-    Limits {
+    NodeLimits {
         connections: connections.map_or(default.connections, narrow),
         streams_per_connection: streams.map_or(default.streams_per_connection, narrow),
         memory_bytes,

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 impl Config {
     /// Returns the backup directory if its path is under `/tmp` or `/var/tmp` while the data directory is not. The
     /// backup directory is not accessed, because a network share may hang.
-    pub(super) fn temporary_backups(&self) -> Option<&Path> {
-        self.lasting_backups().filter(|path| is_temporary(path))
+    pub(super) fn temporary_backup_dir(&self) -> Option<&Path> {
+        self.durable_backup_dir().filter(|path| is_temporary(path))
     }
 
     /// Returns the backup directory if its backups are meant to be durable. `None` for an S3 repository, and if the
     /// data directory is itself temporary, as in a demo.
-    pub(crate) fn lasting_backups(&self) -> Option<&Path> {
+    pub(crate) fn durable_backup_dir(&self) -> Option<&Path> {
         match &self.backup.as_ref()?.to {
             Location::Directory(path) if !is_temporary(&existing_part(&self.data_dir)) => {
                 Some(path)

@@ -47,14 +47,14 @@ fn a_file_is_read_and_the_rest_are_defaults() {
     assert_eq!(config.data_dir, PathBuf::from("data/node1"));
     assert_eq!(config.peers.len(), 1);
     assert_eq!(config.raft, super::RaftTiming::default());
-    assert_eq!(config.limits, super::Limits::default());
+    assert_eq!(config.limits, super::NodeLimits::default());
     assert_eq!(config.public_address(), "127.0.0.1:7400");
 }
 
 #[test]
 fn the_default_memory_limit_follows_the_memory_that_there_is() {
     let mib = |available: Option<u64>| {
-        super::Limits::for_memory(available.map(|mib| mib << 20)).memory_bytes >> 20
+        super::NodeLimits::for_memory(available.map(|mib| mib << 20)).memory_bytes >> 20
     };
     let limits = [None, Some(64_000), Some(2_048), Some(512), Some(10)].map(mib);
     assert_eq!(limits, [3_072, 3_072, 1_536, 384, 64]);

@@ -1,7 +1,7 @@
 //! The `[tls]` section of a node's configuration with its per-port subsections, and the loading of the files that they
 //! name.
 
-use super::{PeerConfig, Problem};
+use super::{InvalidSetting, PeerConfig};
 use ordo_server::config::{Table, TlsKey, TlsTable, file_problem};
 use ordo_tls::{
     Acceptor, Connector, LoadError, Mode, NODE_NAME_DEFAULT, Protocol, Reload, Settings, is_host,
@@ -148,7 +148,7 @@ impl TlsConfig {
     }
 
     /// Checks that no two members share a certificate name, because either could then impersonate the other.
-    pub(super) fn check(&self, peers: &[PeerConfig], problems: &mut Vec<Problem>) {
+    pub(super) fn check(&self, peers: &[PeerConfig], problems: &mut Vec<InvalidSetting>) {
         for (i, peer) in peers.iter().enumerate() {
             let Some(name) = self.certificate_names.get(&peer.node_id) else {
                 continue;
@@ -157,7 +157,7 @@ impl TlsConfig {
             if let Some(other) =
                 others.find(|other| self.name_of(other.node_id).eq_ignore_ascii_case(name))
             {
-                problems.push(Problem::new(
+                problems.push(InvalidSetting::new(
                     format!("peers[{i}].certificate_name"),
                     format!("{name:?}, as for node {}", other.node_id),
                     "distinct names",
@@ -180,7 +180,7 @@ impl TlsConfig {
         &self,
         node_id: u64,
         peers: &[PeerConfig],
-        problems: &mut Vec<Problem>,
+        problems: &mut Vec<InvalidSetting>,
     ) -> TlsFiles {
         let mut files = TlsFiles::default();
         for port in Port::ALL {

@@ -29,7 +29,7 @@ impl Context {
         }
         self.peers.divergence.check(self.config.node_id)?;
         self.peers.liveness.check()?;
-        let is_apart = self.resources.is_apart(&self.raft);
+        let is_apart = self.resources.is_out_of_touch(&self.raft);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.membership_config.nodes().next().is_none() {
@@ -86,7 +86,7 @@ impl Context {
     }
 
     /// Waits until this node has caught up for the first time since its start, and records that.
-    pub(crate) async fn notice_catching_up(&self) {
+    pub(crate) async fn wait_until_caught_up(&self) {
         let mut metrics = self.raft.metrics();
         let mut goal: Option<(u64, Instant)> = None;
         loop {

@@ -2,7 +2,7 @@
 
 use super::Context;
 use crate::leader::LeaderView;
-use crate::overview::{Casualties, Survey};
+use crate::overview::{Casualties, InterfaceSurvey};
 use ordo_core::Interface;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,9 @@ const SLICE: Duration = Duration::from_millis(1);
 
 /// The start time of one step of a long query, with which the step checks its time budget.
 #[derive(Clone, Copy)]
-pub(crate) struct Slice(Instant);
+pub(crate) struct TimeSlice(Instant);
 
-impl Slice {
+impl TimeSlice {
     /// Returns true if the step has used up its time budget and should return.
     pub(crate) fn is_over(self) -> bool {
         self.0.elapsed() >= SLICE
@@ -28,11 +28,11 @@ impl Context {
     pub(crate) async fn in_slices<T: Send + 'static>(
         &self,
         mut work: T,
-        mut step: impl FnMut(&mut T, &LeaderView<'_>, Slice) -> bool + Send + 'static,
+        mut step: impl FnMut(&mut T, &LeaderView<'_>, TimeSlice) -> bool + Send + 'static,
     ) -> Option<T> {
         loop {
             let one = move |view: LeaderView<'_>| {
-                let is_done = step(&mut work, &view, Slice(Instant::now()));
+                let is_done = step(&mut work, &view, TimeSlice(Instant::now()));
                 (work, step, is_done)
             };
             let is_done;
@@ -50,7 +50,7 @@ impl Context {
         mut visit: impl FnMut(&mut T, &Interface, &LeaderView<'_>) + Send + 'static,
     ) -> Option<T> {
         let mut after: Arc<str> = Arc::from("");
-        let step = move |work: &mut T, view: &LeaderView<'_>, slice: Slice| {
+        let step = move |work: &mut T, view: &LeaderView<'_>, slice: TimeSlice| {
             let from = Arc::clone(&after);
             for interface in view.state.interfaces_by_name(&from) {
                 visit(work, interface, view);
@@ -67,7 +67,7 @@ impl Context {
     /// Collects, in time slices, the messages that failed during the outages which the circuit breakers have detected.
     pub(crate) async fn casualties(&self) -> Option<Casualties> {
         let casualties = self.ask(|view| Casualties::begin(&view)).await?;
-        let step = |casualties: &mut Casualties, view: &LeaderView<'_>, slice: Slice| {
+        let step = |casualties: &mut Casualties, view: &LeaderView<'_>, slice: TimeSlice| {
             while casualties.read_next(view) {
                 if slice.is_over() {
                     return false;
@@ -80,7 +80,7 @@ impl Context {
 
     /// Returns a recent survey of all interfaces that reflects every operator action applied so far. Reuses the cached
     /// survey if it is still valid. `None` if this node is not the leader.
-    pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
+    pub(crate) async fn survey(&self) -> Option<Arc<InterfaceSurvey>> {
         let count_decisions = |view: LeaderView<'_>| view.leads().then(|| view.decision_count());
         let decision_count = self.ask(count_decisions).await??;
         // Take the time before waiting for the lock, so that callers queued behind a slow survey accept its result as
@@ -96,10 +96,10 @@ impl Context {
         let allowed = self.admission.dead_letter_cap.allowed();
         let standstills = self.overview.standstills.borrow().clone();
         let mut survey = self
-            .ask(move |view| Survey::new(&view, allowed, standstills))
+            .ask(move |view| InterfaceSurvey::new(&view, allowed, standstills))
             .await?;
         survey.casualties = self.casualties().await?;
-        let survey = self.visit_interfaces(survey, Survey::add).await?;
+        let survey = self.visit_interfaces(survey, InterfaceSurvey::add).await?;
         // Check that this node still leads. Without the leader loops, every stage would appear to have no workers.
         self.ask(count_decisions).await??;
         let outdated = last.take();

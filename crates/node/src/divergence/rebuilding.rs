@@ -2,7 +2,7 @@
 //! leader, whose side is in `membership/rebuild.rs`.
 
 use crate::identity::markers::{Marker, RebuildRecord};
-use crate::identity::{Identity, IdentityError};
+use crate::identity::{IdentityError, NodeIdentity};
 use ordo_storage::Membership;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
 use parking_lot::{Mutex, MutexGuard};
@@ -10,15 +10,15 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Tracks the rebuild of this node, if one is in progress.
-pub(crate) struct Rebuilding {
-    identity: Arc<Identity>,
+pub(crate) struct LocalRebuild {
+    identity: Arc<NodeIdentity>,
     record: Mutex<Option<RebuildRecord>>,
     /// Canceled when the node must restart to continue its rebuild. The restart deletes the node's data.
     pub(crate) restart: CancellationToken,
 }
 
-impl Rebuilding {
-    pub(crate) fn new(identity: Arc<Identity>) -> Self {
+impl LocalRebuild {
+    pub(crate) fn new(identity: Arc<NodeIdentity>) -> Self {
         Self {
             identity,
             record: Mutex::default(),

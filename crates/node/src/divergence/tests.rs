@@ -1,6 +1,6 @@
 use super::Divergence;
 use crate::config::Config;
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use ordo_storage::{Member, Membership, StateHash};
 use std::sync::Arc;
 use tempfile::TempDir;
@@ -29,7 +29,7 @@ impl Replicas {
         let directory = tempfile::tempdir().unwrap();
         let node = |node_id: u64| {
             let config = Config::local(node_id, directory.path().join(node_id.to_string()));
-            let identity = Identity::open(&config, || Uuid::from_u128(node_id.into())).unwrap();
+            let identity = NodeIdentity::open(&config, || Uuid::from_u128(node_id.into())).unwrap();
             identity.adopt(Uuid::max()).unwrap();
             Divergence::new(Arc::new(identity))
         };
@@ -45,13 +45,17 @@ impl Replicas {
         for (node, hash) in self.nodes.iter().zip(hashes).filter(|(_, hash)| **hash > 0) {
             // In the high half, which has a field of its own in reports.
             let hash = hash << 64;
-            node.hashed(StateHash { index, hash });
+            node.record_own_hash(StateHash { index, hash });
         }
         for _round in 0..2 {
             for node in &self.nodes {
                 for other in self.nodes.iter().filter(|it| !std::ptr::eq(*it, node)) {
                     let identity = &other.identity;
-                    node.learn(identity.node_id(), identity.storage_id(), other.report());
+                    node.record_peer_report(
+                        identity.node_id(),
+                        identity.storage_id(),
+                        other.report(),
+                    );
                 }
                 node.compare(&self.membership);
             }

@@ -97,7 +97,7 @@ pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
     }
     tracing::warn!("this node drops its data to be rebuilt");
     for name in ["snapshots", "state", "log"] {
-        empty(&directory.join(name))?;
+        clear_directory(&directory.join(name))?;
     }
     Diverged::remove(directory)?;
     // IDENTITY is removed last, so that a start after a crash repeats the deletion and no old data gets a new identity.
@@ -107,7 +107,7 @@ pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
 
 /// Removes the contents of a directory but not the directory itself, which may be a mount point or a link to another
 /// disk.
-fn empty(directory: &Path) -> Result<(), IdentityError> {
+fn clear_directory(directory: &Path) -> Result<(), IdentityError> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(IdentityError::io("read", directory))?,
@@ -129,14 +129,14 @@ fn read_text(path: &Path) -> Result<Option<String>, IdentityError> {
 mod tests {
 
     use super::*;
-    use crate::identity::Identity;
+    use crate::identity::NodeIdentity;
 
     #[test]
     fn data_is_dropped_only_under_the_identity_that_the_record_names_and_also_after_a_crash() {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::local(1, directory.path().to_owned());
         let id = Uuid::from_u128;
-        let identity = Identity::open(&config, || id(1)).unwrap();
+        let identity = NodeIdentity::open(&config, || id(1)).unwrap();
         identity.adopt(id(9)).unwrap();
         drop(identity);
         // The log is missing, as after a crash in the middle of dropping.
@@ -162,7 +162,7 @@ mod tests {
             assert_eq!(RebuildRecord::read(directory.path()).unwrap(), Some(record));
         }
         drop_data_if_due(&config).unwrap();
-        let identity = Identity::open(&config, || id(2)).unwrap();
+        let identity = NodeIdentity::open(&config, || id(2)).unwrap();
         assert_eq!(
             (identity.storage_id(), identity.cluster_id()),
             (id(2), None)

@@ -1,10 +1,10 @@
-use super::{Identity, IdentityError};
+use super::{IdentityError, NodeIdentity};
 use crate::config::Config;
 use std::path::Path;
 use uuid::Uuid;
 
-fn open(directory: &Path, node_id: u64) -> Result<Identity, IdentityError> {
-    Identity::open(&Config::local(node_id, directory.to_owned()), || {
+fn open(directory: &Path, node_id: u64) -> Result<NodeIdentity, IdentityError> {
+    NodeIdentity::open(&Config::local(node_id, directory.to_owned()), || {
         Uuid::from_u128(7)
     })
 }
@@ -26,7 +26,7 @@ fn a_directory_keeps_its_identity_and_its_cluster() {
     drop(first);
     std::fs::create_dir(directory.path().join("log")).unwrap();
     std::fs::write(directory.path().join("log/1"), "x").unwrap();
-    let again = Identity::open(&Config::local(1, directory.path().to_owned()), || {
+    let again = NodeIdentity::open(&Config::local(1, directory.path().to_owned()), || {
         unreachable!("it has one")
     })
     .unwrap();

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// Returns the stages after the message's current one that `worker` may run in the same assignment. `queues` maps each
 /// stage name to a ready queue's index.
-pub(super) fn following<'a>(
+pub(super) fn offered_stages<'a>(
     interface: &'a Interface,
     slot: &Slot,
     worker: &Worker,

@@ -8,7 +8,7 @@ use super::offers::has_deliveries;
 use super::workers::Worker;
 use crate::ids::{DestinationKey, MessageRef, SessionId};
 use crate::resources::admission::Admission;
-use ordo_core::{DestinationNumber, Holder, Interface};
+use ordo_core::{DestinationNumber, GrantHolder, Interface};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -48,7 +48,7 @@ impl LeaderView<'_> {
                     prefix: Arc::clone(&worker.prefix),
                     credits: worker.credits,
                     in_flight: worker.holds.len(),
-                    is_unresponsive: worker.silent.load(Ordering::Relaxed),
+                    is_unresponsive: worker.unresponsive.load(Ordering::Relaxed),
                     is_draining: worker.draining,
                 }
             })
@@ -68,7 +68,7 @@ impl LeaderView<'_> {
             let pools = dispatcher.queues[queue].pools.serving(interface);
             let sessions = pools.flat_map(|(_, pool)| &pool.workers);
             let workers = sessions.filter_map(move |session| dispatcher.workers.get(session));
-            workers.filter(|worker| worker.is_there())
+            workers.filter(|worker| worker.is_available())
         })
     }
 
@@ -83,7 +83,7 @@ impl LeaderView<'_> {
     /// Returns true if the message is currently assigned to a worker.
     pub(crate) fn is_assigned(&self, message: MessageRef) -> bool {
         self.loops
-            .is_some_and(|(dispatcher, _)| dispatcher.held.contains_key(&message))
+            .is_some_and(|(dispatcher, _)| dispatcher.assignments.contains_key(&message))
     }
 
     /// Returns the subscriptions to a destination, including the subscriptions to a covering prefix.
@@ -112,7 +112,7 @@ impl LeaderView<'_> {
                     }),
             );
         }
-        let Some(line) = releaser.prefixes.line_for(interface, number) else {
+        let Some(line) = releaser.prefixes.queue_for(interface, number) else {
             return all;
         };
         let is_vacant = interface
@@ -136,7 +136,7 @@ impl LeaderView<'_> {
         &'a self,
         interface: &'a Interface,
         number: DestinationNumber,
-    ) -> Option<&'a Holder> {
+    ) -> Option<&'a GrantHolder> {
         let destination = interface.destination(number)?;
         if destination.holder.is_some() || has_deliveries(interface, destination) {
             return destination.holder.as_ref();
@@ -179,7 +179,7 @@ impl LeaderView<'_> {
                 "the leader refuses subscriptions at its limit; subscribe to a prefix instead of each interface",
             );
         }
-        let line = self.loops?.1.prefixes.line_for(interface, number)?;
+        let line = self.loops?.1.prefixes.queue_for(interface, number)?;
         if line.blocker.is_some() {
             Some(
                 "its gateway stands by until the gateways from before version 0.7 under its prefix are stopped",

@@ -13,14 +13,14 @@ pub(crate) struct Deadlines<T, K> {
     due: BTreeSet<(T, K)>,
     /// The deadline of each key. Clients choose some of the keys, so the hasher is randomly seeded. The map is never
     /// iterated, so its order cannot affect behavior.
-    of: HashMap<K, T>,
+    by_key: HashMap<K, T>,
 }
 
 impl<T, K> Default for Deadlines<T, K> {
     fn default() -> Self {
         Self {
             due: BTreeSet::new(),
-            of: HashMap::default(),
+            by_key: HashMap::default(),
         }
     }
 }
@@ -28,7 +28,7 @@ impl<T, K> Default for Deadlines<T, K> {
 impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
     /// Sets a key's deadline, replacing any previous one.
     pub(crate) fn set(&mut self, key: K, at: T) {
-        if let Some(before) = self.of.insert(key.clone(), at) {
+        if let Some(before) = self.by_key.insert(key.clone(), at) {
             self.due.remove(&(before, key.clone()));
         }
         self.due.insert((at, key));
@@ -36,14 +36,14 @@ impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
 
     /// Removes a key's deadline.
     pub(crate) fn clear(&mut self, key: K) {
-        if let Some(before) = self.of.remove(&key) {
+        if let Some(before) = self.by_key.remove(&key) {
             self.due.remove(&(before, key));
         }
     }
 
     /// Sets a key's deadline unless it has an earlier one.
     pub(crate) fn set_earlier(&mut self, key: K, at: T) {
-        if self.of.get(&key).is_none_or(|current| at < *current) {
+        if self.by_key.get(&key).is_none_or(|current| at < *current) {
             self.set(key, at);
         }
     }
@@ -55,14 +55,14 @@ impl<T: Ord + Copy, K: Ord + Clone + Hash> Deadlines<T, K> {
 
     /// Returns a key's deadline, if one is set.
     pub(crate) fn get(&self, key: &K) -> Option<T> {
-        self.of.get(key).copied()
+        self.by_key.get(key).copied()
     }
 
     /// Removes and returns one key whose deadline has passed.
     pub(crate) fn pop_due(&mut self, now: T) -> Option<K> {
         self.next().filter(|at| *at <= now)?;
         let (_, key) = self.due.pop_first()?;
-        self.of.remove(&key);
+        self.by_key.remove(&key);
         Some(key)
     }
 

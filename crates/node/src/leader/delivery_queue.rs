@@ -9,8 +9,8 @@
 //! `repeats` = 1. That mark is not replicated and counts toward no limit. A relay has only the head in flight, so its
 //! deliveries need no such mark.
 
-use super::frames::{Content, DeliverPush, Delivery, LastSeen, SubscribeEvent};
-use super::relays::Relay;
+use super::frames::{DeliverPush, Delivery, DeliveryContent, LastSeen, SubscribeEvent};
+use super::relays::RelayExchange;
 use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 const PUSH_MAX: usize = 256;
 
 /// Capacity to which a destination's list of unacknowledged deliveries shrinks when it becomes empty.
-const IDLE: usize = 4;
+const IDLE_CAPACITY: usize = 4;
 
 /// Shown to waiting consumers in place of the holder's name while the interface is quarantined.
 const QUARANTINED: &str = "nobody: the interface is quarantined";
@@ -45,12 +45,12 @@ pub(crate) struct DeliveryQueue {
     /// The subscribed consumers in order of arrival, including the holder of the grant.
     pub(super) subscribers: VecDeque<Subscriber>,
     /// The progress of sending under the current epoch; `None` while no subscriber is being sent to.
-    pub(super) active: Option<Active>,
+    pub(super) active: Option<EpochProgress>,
     /// The last sequence that may have been sent under earlier epochs.
     pub(super) sent_before: Sequence,
     /// A head for which the consumer has answered every delivery so far. The state's count of repeats is then exact, so
     /// the next delivery is not marked as a possible repeat.
-    answered: Option<Sequence>,
+    answered_head: Option<Sequence>,
     /// The most recent epoch in which sending stopped, and the last sequence that may have been sent in that epoch.
     pub(super) last_sent: (Epoch, Sequence),
     /// The head that a relay may have begun to pass to its receiver, with the destination's `suspended_until` at that
@@ -62,16 +62,16 @@ pub(crate) struct DeliveryQueue {
     /// When the holder of the grant was last seen. Used only while the holder has no subscription in this queue.
     pub(super) absent_since: Instant,
     /// The holder that returned the grant voluntarily, if any. The grant then ends without waiting for a reconnect.
-    pub(super) given_back: Option<ConsumerId>,
+    pub(super) given_back_by: Option<ConsumerId>,
     /// True while a proposal of a `Grant` or `GrantEnd` is in flight.
     pub(super) proposing: bool,
     /// True while this queue is in `Releaser::changed`, the list of queues that may have something to send.
     pub(super) is_changed: bool,
     /// The destination's totals of (delivered, skipped) messages when they were last added to the metrics.
-    pub(super) counted: (u64, u64),
+    pub(super) last_counts: (u64, u64),
     /// The destination's turn at the last wakeup from the receiver's wait queue (see `probes.rs`). The destination does
     /// not wait again in that turn.
-    pub(super) woken_in: Option<Turn>,
+    pub(super) woken_in_turn: Option<Turn>,
     /// When the destination was last in use, which starts the idle timeout; `None` if there has been nothing to
     /// deliver.
     pub(super) used_at: Option<Instant>,
@@ -109,7 +109,7 @@ pub(super) enum GrantPhase {
 
 /// The progress of sending to the grant's holder under one epoch.
 #[derive(Debug)]
-pub(super) struct Active {
+pub(super) struct EpochProgress {
     pub(super) subscription: SubscriptionKey,
     pub(super) epoch: Epoch,
     /// The highest sequence that was sent, or passed over because it is for other destinations.
@@ -123,10 +123,10 @@ pub(super) struct Active {
     /// While set, only the head is sent, as a probe. Cleared when the checkpoint moves beyond this sequence.
     probe: Option<Sequence>,
     /// The destination's [`last_try`] when this epoch began.
-    began_after: Option<(Sequence, usize, WallTime)>,
+    initial_last_try: Option<(Sequence, usize, WallTime)>,
     /// The value taken from `DeliveryQueue::answered_head` when that head was sent again under this epoch.
     answered_before: Option<Sequence>,
-    pub(super) relay: Option<Box<Relay>>,
+    pub(super) relay: Option<Box<RelayExchange>>,
 }
 
 impl DeliveryQueue {
@@ -143,40 +143,40 @@ impl DeliveryQueue {
             subscribers: VecDeque::new(),
             active: None,
             sent_before,
-            answered: None,
+            answered_head: None,
             last_sent: Default::default(),
             granted_to: None,
             unanswered: None,
             absent_since: now,
-            given_back: None,
+            given_back_by: None,
             proposing: false,
             is_changed: false,
-            counted,
-            woken_in: None,
+            last_counts: counted,
+            woken_in_turn: None,
             used_at: None,
         }
     }
 
-    pub(super) fn of_consumer(&self, consumer: ConsumerId) -> Option<usize> {
+    pub(super) fn index_of_consumer(&self, consumer: ConsumerId) -> Option<usize> {
         self.subscribers
             .iter()
             .position(|subscriber| subscriber.consumer == consumer)
     }
 
-    pub(super) fn at(&self, key: SubscriptionKey) -> Option<usize> {
+    pub(super) fn index_of(&self, key: SubscriptionKey) -> Option<usize> {
         self.subscribers
             .iter()
             .position(|subscriber| subscriber.key == key)
     }
 
     /// Returns the subscriber that currently gets the deliveries.
-    pub(super) fn served(&self) -> Option<&Subscriber> {
+    pub(super) fn active_subscriber(&self) -> Option<&Subscriber> {
         self.subscribers
-            .get(self.at(self.active.as_ref()?.subscription)?)
+            .get(self.index_of(self.active.as_ref()?.subscription)?)
     }
 
     /// Adds a subscriber behind all others.
-    pub(super) fn line_up(&mut self, subscriber: Subscriber) {
+    pub(super) fn add_subscriber(&mut self, subscriber: Subscriber) {
         if self.subscribers.is_empty() {
             // Most destinations have one subscriber, but the first push would allocate space for four.
             self.subscribers.reserve_exact(1);
@@ -202,15 +202,15 @@ impl DeliveryQueue {
     }
 
     /// Prefetches the queue into the CPU cache by reading a few of its fields. The returned value has no meaning.
-    pub(super) fn read_ahead(&self) -> u64 {
+    pub(super) fn prefetch(&self) -> u64 {
         let sent = self.active.as_ref().map_or(0, |active| active.sent.0);
         let first = self.subscribers.front();
         let credits = first.map_or(0, |subscriber| subscriber.credits);
-        sent ^ self.counted.0 ^ u64::from(credits)
+        sent ^ self.last_counts.0 ^ u64::from(credits)
     }
 
     /// Returns true if sending continues under the same grant and epoch, so that at most the checkpoint has moved.
-    pub(super) fn goes_on(&self, interface: &Interface, destination: &Destination) -> bool {
+    pub(super) fn has_same_grant(&self, interface: &Interface, destination: &Destination) -> bool {
         let active = self.active.as_ref();
         active.is_some_and(|active| active.epoch == destination.epoch)
             && destination.holder.is_some()
@@ -219,14 +219,14 @@ impl DeliveryQueue {
     }
 
     /// Adds to `acknowledged` the numbers of messages delivered and skipped since the previous call.
-    pub(super) fn count(
+    pub(super) fn count_acknowledged(
         &mut self,
         destination: &Destination,
         acknowledged: &mut (u64, u64),
         now: Instant,
     ) {
         let counted = (destination.delivered, destination.skipped);
-        let before = std::mem::replace(&mut self.counted, counted);
+        let before = std::mem::replace(&mut self.last_counts, counted);
         if counted != before {
             self.used_at = Some(now);
         }
@@ -244,7 +244,7 @@ impl DeliveryQueue {
     }
 
     /// Adds this queue to `changed`, the queues that may have something to send, unless already listed.
-    pub(super) fn list(&mut self, changed: &mut Vec<DestinationKey>) {
+    pub(super) fn mark_changed(&mut self, changed: &mut Vec<DestinationKey>) {
         if !self.is_changed {
             self.is_changed = true;
             changed.push(self.key);
@@ -256,11 +256,11 @@ impl DeliveryQueue {
     ///
     /// For example, 5 to 8 are sent under epoch 3, and the consumer acknowledges 5 and reconnects. Under epoch 4
     /// sending restarts at 6, and `sent_before` records that everything up to 8 may have been sent.
-    pub(super) fn follow(&mut self, interface: &Interface, destination: &Destination) {
+    pub(super) fn sync_grant(&mut self, interface: &Interface, destination: &Destination) {
         self.note_answer(destination);
         let holder = destination.holder.as_ref().map(|holder| holder.consumer);
         let granted = holder
-            .and_then(|consumer| self.of_consumer(consumer))
+            .and_then(|consumer| self.index_of_consumer(consumer))
             .and_then(|at| self.subscribers.get(at))
             .filter(|subscriber| matches!(subscriber.phase, GrantPhase::Granted { above } if destination.epoch > above));
         let Some(subscriber) = granted else {
@@ -294,7 +294,7 @@ impl DeliveryQueue {
         }
         self.granted_to = Some(Arc::clone(&subscriber.last_seen));
         self.stop();
-        self.active = Some(Active {
+        self.active = Some(EpochProgress {
             subscription,
             epoch: destination.epoch,
             sent: destination.checkpoint,
@@ -302,7 +302,7 @@ impl DeliveryQueue {
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
             probe: tried.then_some(destination.checkpoint),
-            began_after: last_try(destination),
+            initial_last_try: last_try(destination),
             answered_before: None,
             relay,
         });
@@ -325,9 +325,9 @@ impl DeliveryQueue {
         let gap = destination.extension.gap;
         let is_behind = gap.is_some_and(|gap| gap.phase == GapPhase::Missing);
         let is_answered =
-            last_try(destination).is_some_and(|last| Some(last) != active.began_after);
+            last_try(destination).is_some_and(|last| Some(last) != active.initial_last_try);
         if active.epoch != destination.epoch && is_answered && was_certain && !is_behind {
-            self.answered = Some(head);
+            self.answered_head = Some(head);
         }
     }
 
@@ -340,7 +340,7 @@ impl DeliveryQueue {
     }
 
     /// Stops sending because the interface is quarantined. Every subscriber waits until the quarantine is lifted.
-    pub(super) fn quarantined(&mut self) {
+    pub(super) fn stop_for_quarantine(&mut self) {
         self.stop();
         for subscriber in &mut self.subscribers {
             subscriber.phase = GrantPhase::Waiting;
@@ -428,8 +428,8 @@ impl DeliveryQueue {
                 slot,
                 active.last_message,
             );
-            if self.answered == Some(sequence) {
-                active.answered_before = self.answered.take();
+            if self.answered_head == Some(sequence) {
+                active.answered_before = self.answered_head.take();
             } else if sequence <= self.sent_before && !subscriber.is_relay {
                 delivery.repeats = delivery.repeats.max(1);
             }
@@ -458,7 +458,7 @@ impl DeliveryQueue {
     }
 }
 
-impl Active {
+impl EpochProgress {
     fn acknowledge(&mut self, checkpoint: Sequence) {
         while let Some(&(sequence, bytes)) = self.unacknowledged.front() {
             if sequence > checkpoint {
@@ -469,7 +469,7 @@ impl Active {
         }
         if self.unacknowledged.is_empty() {
             // Free the capacity that a burst has left behind, because most destinations are idle most of the time.
-            self.unacknowledged.shrink_to(IDLE);
+            self.unacknowledged.shrink_to(IDLE_CAPACITY);
         }
         self.sent = self.sent.max(checkpoint);
         if self.probe.is_some_and(|probe| checkpoint > probe) {
@@ -580,7 +580,7 @@ fn delivery(
         let dead_letter = interface
             .dead_letters_of(sequence)
             .any(|dead_letter| dead_letter.at().destination.is_none_or(|d| d == number));
-        Content::Skip {
+        DeliveryContent::Skip {
             reason,
             dead_letter,
         }
@@ -598,7 +598,7 @@ fn delivery(
     // A released slot is never pending, so a slot without a skip reason is a message that is ready.
     let content = match skip_reason(slot.status_for(number)) {
         Some(reason) => skip(reason),
-        None => Content::Message {
+        None => DeliveryContent::Message {
             body: contents.body,
             header_rows: contents.header_rows,
             accepted_at: slot.accepted_at,
@@ -617,7 +617,7 @@ fn delivery(
         } else {
             last_sent.max(destination.last_acknowledged)
         },
-        resent: destination.resent().map(Box::new),
+        resent: destination.resent_gap().map(Box::new),
         message_id: slot.message_id,
         content,
     }
@@ -659,10 +659,10 @@ mod tests {
             idle_after: None,
         };
         let mut queue = DeliveryQueue::new(key, "", (0, 0), Sequence::ZERO, Instant::now());
-        queue.line_up(Subscriber::new(event));
+        queue.add_subscriber(Subscriber::new(event));
         assert_eq!(queue.subscribers.capacity(), 1);
 
-        let mut active = Active {
+        let mut active = EpochProgress {
             subscription,
             epoch: Epoch(1),
             sent: Sequence(1_000),
@@ -670,13 +670,13 @@ mod tests {
             unacknowledged: (1..=1_000).map(|n| (Sequence(n), 0)).collect(),
             unacknowledged_bytes: 0,
             probe: None,
-            began_after: None,
+            initial_last_try: None,
             answered_before: None,
             relay: None,
         };
         active.acknowledge(Sequence(999));
         assert_eq!(active.unacknowledged, [(Sequence(1_000), 0)]);
         active.acknowledge(Sequence(1_000));
-        assert!(active.unacknowledged.capacity() <= IDLE);
+        assert!(active.unacknowledged.capacity() <= IDLE_CAPACITY);
     }
 }

@@ -2,7 +2,7 @@
 //! wakes the destination.
 
 use super::now::Now;
-use super::probes::Waiting;
+use super::probes::WaitQueueEntry;
 use super::releaser::{Releaser, find};
 use crate::ids::DestinationKey;
 use ordo_core::limits::PROBE_MS;
@@ -12,20 +12,20 @@ impl Releaser {
     /// Returns true if a destination must wait for its receiver and has not been woken yet. Updates the receiver's wait
     /// queue accordingly.
     #[inline]
-    pub(super) fn waits(
+    pub(super) fn destination_waits(
         &mut self,
         key: DestinationKey,
         found: Option<(&Interface, &Destination)>,
     ) -> bool {
         let waiting = found.and_then(|(interface, destination)| {
             let waiter = interface.destination_waiter(destination)?;
-            (self.queues.get(&key)?.woken_in != Some(waiter.turn)).then_some(Waiting {
+            (self.queues.get(&key)?.woken_in_turn != Some(waiter.turn)).then_some(WaitQueueEntry {
                 waiter,
                 not_before: destination.suspended_until,
                 probe_ms_max: PROBE_MS,
             })
         });
-        self.probes.follow(key, waiting)
+        self.probes.track(key, waiting)
     }
 
     /// Allows the destinations that their wait queues have woken to send again. A destination that cannot send right
@@ -39,7 +39,7 @@ impl Releaser {
         };
         for key in self.probes.take_woken(now.cluster, can_be_tried) {
             if let Some(queue) = self.queues.get_mut(&key) {
-                queue.woken_in = find(state, key).map(|(_, destination)| destination.turn);
+                queue.woken_in_turn = find(state, key).map(|(_, destination)| destination.turn);
                 self.note_change(key);
             }
         }

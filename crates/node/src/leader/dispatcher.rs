@@ -13,12 +13,12 @@ use super::losses::RecentLosses;
 use super::memory::release_memory;
 use super::now::Now;
 use super::probes::Probes;
-use super::ready_queues::{Check, Cursor, ReadyQueues};
+use super::ready_queues::{AssignContext, IsolatedCursor, ReadyQueues};
 use super::retries::Retries;
 use super::round_robin::RoundRobin;
 use super::stage_timers::StageTimers;
 use super::stage_waiters::StageWaiter;
-use super::workers::{Held, Worker};
+use super::workers::{AssignmentRecord, Worker};
 use crate::fixed_map::FixedMap;
 use crate::ids::{MessageRef, SessionId};
 use ordo_core::{
@@ -42,7 +42,7 @@ const ASSIGNED_AT_ONCE: usize = 4_096;
 
 /// The loss of an assignment, waiting to be proposed as a `Loss` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Lost {
+pub(crate) struct PendingLoss {
     pub(crate) message: MessageRef,
     pub(crate) stage: StageNumber,
     pub(crate) turn: Turn,
@@ -64,21 +64,21 @@ pub(crate) struct Dispatcher {
     pub(super) stages: BTreeMap<String, usize>,
     pub(super) queues: Vec<ReadyQueues>,
     /// Indexes in `queues` that no stage uses any more, and that can be reused.
-    vacant: Vec<usize>,
+    vacant_queues: Vec<usize>,
     /// The last known configuration of each interface that is not quarantined.
     configs: FixedMap<InterfaceId, Arc<InterfaceConfig>>,
     /// For each stage name, the number of interfaces in `configs` that have such a stage.
-    named: BTreeMap<String, usize>,
+    stage_name_counts: BTreeMap<String, usize>,
     pub(super) workers: BTreeMap<SessionId, Worker>,
     pub(super) sessions: BTreeMap<WorkerId, SessionId>,
     /// The worker pools, as (queue index, interface prefix), that may have both a worker with capacity and a ready
     /// message. Other pools need not be examined.
-    woken: RoundRobin<(usize, Arc<str>)>,
+    woken_pools: RoundRobin<(usize, Arc<str>)>,
     /// Pending searches for isolated messages that may now find a worker. The key is (queue index, interface prefix),
     /// and the value is the position at which the search resumes.
-    pub(super) touched: BTreeMap<(usize, Arc<str>), (Cursor, Sequence)>,
+    pub(super) isolated_searches: BTreeMap<(usize, Arc<str>), (IsolatedCursor, Sequence)>,
     /// The current assignment of each message that a worker holds.
-    pub(super) held: FixedMap<MessageRef, Held>,
+    pub(super) assignments: FixedMap<MessageRef, AssignmentRecord>,
     /// Messages that must not be assigned before a certain time.
     pub(super) delayed: BTreeSet<(ClusterTime, MessageRef)>,
     pub(super) stage_timers: StageTimers,
@@ -93,7 +93,7 @@ pub(crate) struct Dispatcher {
     dirty: Vec<SessionId>,
     /// Workers that are being drained so that an isolated message can run alone, each with the reservation's deadline.
     pub(super) reserved: Vec<(SessionId, ClusterTime)>,
-    pub(super) losses: Vec<Lost>,
+    pub(super) losses: Vec<PendingLoss>,
     pub(super) recent_losses: RecentLosses,
     /// Number of items examined so far. Tests use this count to check that the cost is proportional to the work done.
     pub(super) steps: u64,
@@ -105,14 +105,14 @@ impl Dispatcher {
         let mut dispatcher = Self {
             stages: BTreeMap::new(),
             queues: Vec::new(),
-            vacant: Vec::new(),
+            vacant_queues: Vec::new(),
             configs: FixedMap::default(),
-            named: BTreeMap::new(),
+            stage_name_counts: BTreeMap::new(),
             workers: BTreeMap::new(),
             sessions: BTreeMap::new(),
-            woken: RoundRobin::default(),
-            touched: BTreeMap::new(),
-            held: FixedMap::default(),
+            woken_pools: RoundRobin::default(),
+            isolated_searches: BTreeMap::new(),
+            assignments: FixedMap::default(),
             delayed: BTreeSet::new(),
             stage_timers: StageTimers::default(),
             probes: Probes::default(),
@@ -126,7 +126,7 @@ impl Dispatcher {
             steps: 0,
         };
         for interface in state.interfaces() {
-            dispatcher.configured(state, interface.id, now);
+            dispatcher.sync_interface(state, interface.id, now);
         }
         dispatcher
     }
@@ -134,7 +134,7 @@ impl Dispatcher {
     /// Updates the dispatcher after an interface was created, reconfigured, quarantined or deleted. Queued messages
     /// stay in place. An interface's messages are scanned only when the interface is first seen, or after a quarantine
     /// ends.
-    pub(crate) fn configured(&mut self, state: &State, id: InterfaceId, now: Now) {
+    pub(crate) fn sync_interface(&mut self, state: &State, id: InterfaceId, now: Now) {
         let interface = state.interface(id);
         let Some(interface) = interface.filter(|interface| interface.quarantined().is_none())
         else {
@@ -144,10 +144,13 @@ impl Dispatcher {
         let config = Arc::clone(&interface.config);
         for (_, stage) in config.all_stages() {
             self.steps += 1;
-            *self.named.entry(stage.name.clone()).or_default() += 1;
+            *self
+                .stage_name_counts
+                .entry(stage.name.clone())
+                .or_default() += 1;
         }
         match self.configs.insert(id, config) {
-            Some(before) => self.reconfigured(state, interface, &before, now),
+            Some(before) => self.apply_config_change(state, interface, &before, now),
             None => self.scan(state, interface, now),
         }
     }
@@ -160,25 +163,25 @@ impl Dispatcher {
         };
         for (number, stage) in config.all_stages() {
             self.stage_timers.forget((id, number));
-            self.unname(&stage.name);
+            self.release_stage_name(&stage.name);
             if let Some(queue) = self.stages.get(&stage.name).copied() {
                 self.queues[queue].drop_queue(id);
-                self.vacate(queue);
+                self.free_queue_if_unused(queue);
             }
         }
     }
 
     /// Decrements the count of interfaces that have a stage with this name.
-    fn unname(&mut self, stage: &str) {
-        if let Some(count) = self.named.get_mut(stage) {
+    fn release_stage_name(&mut self, stage: &str) {
+        if let Some(count) = self.stage_name_counts.get_mut(stage) {
             *count -= 1;
             if *count == 0 {
-                self.named.remove(stage);
+                self.stage_name_counts.remove(stage);
             }
         }
     }
 
-    fn reconfigured(
+    fn apply_config_change(
         &mut self,
         state: &State,
         interface: &Interface,
@@ -186,12 +189,12 @@ impl Dispatcher {
         now: Now,
     ) {
         for (_, stage) in before.all_stages() {
-            self.unname(&stage.name);
+            self.release_stage_name(&stage.name);
             if interface.config.stage_number(&stage.name).is_none()
                 && let Some(queue) = self.stages.get(&stage.name).copied()
             {
                 self.queues[queue].drop_queue(interface.id);
-                self.vacate(queue);
+                self.free_queue_if_unused(queue);
             }
         }
         for (number, _) in interface.config.all_stages() {
@@ -203,7 +206,7 @@ impl Dispatcher {
     /// Queues every PENDING message of an interface. A new leader may find millions, so messages that need no special
     /// handling are queued in bulk.
     fn scan(&mut self, state: &State, interface: &Interface, now: Now) {
-        let mut ready = vec![Vec::new(); interface.config.by_number().len()];
+        let mut ready = vec![Vec::new(); interface.config.stages_by_number().len()];
         // Everything up to the watermark is final.
         for sequence in interface.watermark.0 + 1..=interface.last_sequence.0 {
             let sequence = Sequence(sequence);
@@ -217,20 +220,20 @@ impl Dispatcher {
                     && slot.losses == 0
                     && slot.last_waiter().is_none()
                     && slot.not_before <= now.cluster
-                    && !self.held.contains_key(&message)
-                    && !StageTimers::concern(interface, slot)
+                    && !self.assignments.contains_key(&message)
+                    && !StageTimers::needs_timer(interface, slot)
             };
             let stage = slot.filter(is_ready).map(|slot| slot.stage);
             match stage.and_then(|stage| ready.get_mut(usize::from(stage.0))) {
                 Some(ready) => ready.push(sequence),
-                None => self.work(state, message, now),
+                None => self.queue_message(state, message, now),
             }
         }
-        for (stage, ready) in interface.config.by_number().iter().zip(ready) {
+        for (stage, ready) in interface.config.stages_by_number().iter().zip(ready) {
             if !ready.is_empty() {
-                let queue = self.queue_of(&stage.name);
+                let queue = self.queue_index(&stage.name);
                 if self.queues[queue].push_all(interface, ready) {
-                    self.wake(queue, &interface.name);
+                    self.wake_pools(queue, &interface.name);
                 }
             }
         }
@@ -238,20 +241,20 @@ impl Dispatcher {
 
     /// Prefetches the assignment records of these messages into the CPU cache, before the caller handles them one by
     /// one. [`State::read_ahead`] does the same for interfaces.
-    pub(crate) fn read_ahead(&self, messages: impl Iterator<Item = MessageRef>) {
-        let held = messages.filter_map(|message| self.held.get(&message));
+    pub(crate) fn prefetch(&self, messages: impl Iterator<Item = MessageRef>) {
+        let held = messages.filter_map(|message| self.assignments.get(&message));
         black_box(held.fold(0, |read, held| read ^ held.turn.0));
     }
 
     /// Queues a PENDING message that is not assigned in the current turn. An assignment from an earlier turn is freed
     /// first. After a loss, the message goes to a different worker if there is one, provided that this leader remembers
     /// the previous worker.
-    pub(crate) fn work(&mut self, state: &State, message: MessageRef, now: Now) {
+    pub(crate) fn queue_message(&mut self, state: &State, message: MessageRef, now: Now) {
         let Some(interface) = state.interface(message.interface) else {
             return;
         };
         if interface.quarantined().is_some() {
-            self.free(message);
+            self.free_assignment(message);
             return;
         }
         let Some(slot) = interface
@@ -261,14 +264,14 @@ impl Dispatcher {
             return;
         };
         let mut lost_by = None;
-        match self.held.get(&message) {
+        match self.assignments.get(&message) {
             Some(held) if held.turn == slot.turn => return,
             Some(held) => {
                 lost_by = held.losing.then_some(held.worker);
                 if slot.attempts > 0 || slot.current_waiter().is_some() {
                     self.retries.note_failure(message, held.worker);
                 }
-                self.free(message);
+                self.free_assignment(message);
             }
             None => {}
         }
@@ -293,28 +296,28 @@ impl Dispatcher {
             self.delayed.insert((slot.not_before, message));
             return;
         }
-        let queue = self.queue_of(interface.stage_name(slot.stage));
+        let queue = self.queue_index(interface.stage_name(slot.stage));
         if slot.losses > 0 {
             self.queues[queue].push_isolated(interface, message.sequence, lost_by);
-            self.touch(queue, &interface.name);
+            self.schedule_isolated_search(queue, &interface.name);
         } else if self.queues[queue].push(interface, message.sequence) {
-            self.wake(queue, &interface.name);
+            self.wake_pools(queue, &interface.name);
         }
     }
 
     /// Schedules the worker pools that serve an interface for the next dispatch, because the interface has a ready
     /// message in this queue.
-    pub(super) fn wake(&mut self, queue: usize, interface: &str) {
+    pub(super) fn wake_pools(&mut self, queue: usize, interface: &str) {
         for (prefix, pool) in self.queues[queue].pools.serving(interface) {
             self.steps += 1;
             if !pool.free.is_empty() {
-                self.woken.push_back((queue, Arc::clone(prefix)));
+                self.woken_pools.push_back((queue, Arc::clone(prefix)));
             }
         }
     }
 
     /// Adds a worker that has capacity to the free list of each pool that the worker belongs to, unless already listed.
-    pub(super) fn has_capacity(&mut self, session: SessionId) {
+    pub(super) fn list_as_free(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
         };
@@ -327,18 +330,19 @@ impl Dispatcher {
             self.steps += 1;
             if let Some(pool) = self.queues[*queue].pools.get_mut(&worker.prefix) {
                 pool.free.push_back(session);
-                self.woken.push_back((*queue, Arc::clone(&worker.prefix)));
+                self.woken_pools
+                    .push_back((*queue, Arc::clone(&worker.prefix)));
             }
         }
     }
 
     /// Returns the index of a stage's ready queue, and creates the queue if needed.
-    pub(super) fn queue_of(&mut self, stage: &str) -> usize {
+    pub(super) fn queue_index(&mut self, stage: &str) -> usize {
         if let Some(queue) = self.stages.get(stage) {
             return *queue;
         }
         let ready = ReadyQueues::new(stage.into());
-        let queue = if let Some(vacant) = self.vacant.pop() {
+        let queue = if let Some(vacant) = self.vacant_queues.pop() {
             self.queues[vacant] = ready;
             vacant
         } else {
@@ -351,38 +355,43 @@ impl Dispatcher {
 
     /// Removes a worker from the pools of these queues. Workers can name arbitrary stages, so a queue that is left
     /// unused is freed too.
-    pub(super) fn unserve(&mut self, session: SessionId, queues: Vec<usize>, prefix: &Arc<str>) {
+    pub(super) fn leave_pools(
+        &mut self,
+        session: SessionId,
+        queues: Vec<usize>,
+        prefix: &Arc<str>,
+    ) {
         for queue in queues {
             self.queues[queue].pools.leave(prefix, session);
             if self.queues[queue].has_isolated(prefix) {
                 // Isolated messages that were waiting for this worker may now go to another.
-                self.touch(queue, prefix);
+                self.schedule_isolated_search(queue, prefix);
             }
-            self.vacate(queue);
+            self.free_queue_if_unused(queue);
         }
     }
 
     /// Frees a queue that has neither messages nor workers.
-    fn vacate(&mut self, queue: usize) {
+    fn free_queue_if_unused(&mut self, queue: usize) {
         let ready = &self.queues[queue];
         if ready.pools.workers() == 0 && ready.is_empty() {
             let was_there = self.stages.remove(&*ready.name).is_some();
-            self.vacant.extend(was_there.then_some(queue));
+            self.vacant_queues.extend(was_there.then_some(queue));
         }
     }
 
     /// Returns the names in `stages` that are not a stage of any interface.
-    pub(super) fn unknown(&self, stages: &[String]) -> Vec<String> {
-        let is_unknown = |stage: &&String| !self.named.contains_key(*stage);
+    pub(super) fn unknown_stages(&self, stages: &[String]) -> Vec<String> {
+        let is_unknown = |stage: &&String| !self.stage_name_counts.contains_key(*stage);
         stages.iter().filter(is_unknown).cloned().collect()
     }
 
     /// Ends a message's assignment, if it has one, and returns the capacity to the worker. The message is not requeued.
-    pub(super) fn free(&mut self, message: MessageRef) {
-        let Some(held) = self.held.remove(&message) else {
+    pub(super) fn free_assignment(&mut self, message: MessageRef) {
+        let Some(held) = self.assignments.remove(&message) else {
             return;
         };
-        release_memory(&mut self.held);
+        release_memory(&mut self.assignments);
         let Some(worker) = self.workers.get_mut(&held.session) else {
             return;
         };
@@ -390,9 +399,9 @@ impl Dispatcher {
         let is_empty = worker.holds.is_empty();
         worker.isolated &= !is_empty;
         worker.slow &= !is_empty;
-        self.has_capacity(held.session);
+        self.list_as_free(held.session);
         if is_empty {
-            self.became_candidate(held.session);
+            self.note_availability_change(held.session);
         }
     }
 
@@ -419,11 +428,12 @@ impl Dispatcher {
                 format!("worker {} went away", worker.name)
             };
             let held = self.held_by(session).into_iter();
-            let waits = held
-                .filter_map(|(message, _)| self.lose(state, message, reason.clone(), false, now));
+            let waits = held.filter_map(|(message, _)| {
+                self.record_loss(state, message, reason.clone(), false, now)
+            });
             match waits.min() {
                 Some(until) => self.deadlines.set(session, until),
-                None => self.forget(session),
+                None => self.forget_worker(session),
             }
         }
     }
@@ -438,9 +448,10 @@ impl Dispatcher {
         while let Some((at, mut messages)) = worker.holds.pop_due(now.cluster) {
             messages.sort_unstable();
             self.steps += messages.len() as u64;
-            let is_held = |held: &&mut Held| held.session == session && held.listed_at == at;
+            let is_held =
+                |held: &&mut AssignmentRecord| held.session == session && held.listed_at == at;
             for message in messages {
-                let Some(held) = self.held.get_mut(&message).filter(is_held) else {
+                let Some(held) = self.assignments.get_mut(&message).filter(is_held) else {
                     continue;
                 };
                 held.listed_at = held.lease_until;
@@ -452,7 +463,7 @@ impl Dispatcher {
             }
         }
         let name = Arc::clone(&worker.name);
-        let silent = Arc::clone(&worker.silent);
+        let silent = Arc::clone(&worker.unresponsive);
         for (message, held) in ended {
             if held.losing {
                 continue;
@@ -468,24 +479,24 @@ impl Dispatcher {
             if current_turn(state, message) == Some(held.turn) {
                 silent.store(true, Ordering::Relaxed);
             }
-            if let Some(until) = self.lose(state, message, reason, true, now)
-                && let Some(held) = self.held.get_mut(&message)
+            if let Some(until) = self.record_loss(state, message, reason, true, now)
+                && let Some(held) = self.assignments.get_mut(&message)
                 && let Some(worker) = self.workers.get_mut(&session)
             {
                 worker.relist(message, held, until);
             }
         }
-        self.look_at_leases(session);
+        self.schedule_lease_check(session);
     }
 
     /// Takes the losses that are to be proposed.
-    pub(crate) fn take_losses(&mut self) -> Vec<Lost> {
+    pub(crate) fn take_losses(&mut self) -> Vec<PendingLoss> {
         std::mem::take(&mut self.losses)
     }
 
     /// Frees the assignments whose proposed losses were applied or have failed, and requeues their messages. After a
     /// failed proposal, a message is simply ready again.
-    pub(crate) fn lost(
+    pub(crate) fn finish_losses(
         &mut self,
         state: &State,
         losses: &[(MessageRef, StageNumber, Turn)],
@@ -493,12 +504,12 @@ impl Dispatcher {
     ) {
         for (message, _, turn) in losses {
             if self
-                .held
+                .assignments
                 .get(message)
                 .is_some_and(|held| held.turn == *turn)
             {
-                self.free(*message);
-                self.work(state, *message, now);
+                self.free_assignment(*message);
+                self.queue_message(state, *message, now);
             }
         }
     }
@@ -509,7 +520,7 @@ impl Dispatcher {
         let opens = (now.instant < self.opens_at).then_some(self.opens_at);
         let delayed = self.delayed.first().map(|(at, _)| *at);
         let reserved = self.reserved.iter().map(|(_, until)| *until);
-        let more = !self.touched.is_empty() || !self.woken.is_empty();
+        let more = !self.isolated_searches.is_empty() || !self.woken_pools.is_empty();
         let more = (opens.is_none() && more).then_some(now.cluster);
         let stages = if opens.is_none() {
             [
@@ -538,19 +549,19 @@ impl Dispatcher {
             && (at <= now.cluster || current_turn(state, message).is_none())
         {
             self.delayed.remove(&(at, message));
-            self.work(state, message, now);
+            self.queue_message(state, message, now);
         }
         if now.instant < self.opens_at {
             return;
         }
         self.wake_waiters(state, now);
-        self.look_at_stages(state, now);
+        self.check_stage_timers(state, now);
         self.end_reservations(now);
         self.assign_isolated(state, now, true);
         // A worker may be reserved for an isolated message that has just gone to another worker.
         self.end_reservations(now);
         self.fill_all(state, now);
-        if !self.woken.is_empty() {
+        if !self.woken_pools.is_empty() {
             // The round hit its limit. Workers that are not filled yet would wrongly look idle to the second pass over
             // isolated messages.
             return;
@@ -565,12 +576,12 @@ impl Dispatcher {
     /// messages, and leaves the rest to the next round.
     fn fill_all(&mut self, state: &State, now: Now) {
         self.assign_retries(state, now);
-        let most = self.held.len() + ASSIGNED_AT_ONCE;
-        while self.held.len() < most
-            && let Some((queue, prefix)) = self.woken.pop_front()
+        let most = self.assignments.len() + ASSIGNED_AT_ONCE;
+        while self.assignments.len() < most
+            && let Some((queue, prefix)) = self.woken_pools.pop_front()
         {
             if self.fill(state, queue, &prefix, now) {
-                self.woken.push_back((queue, prefix));
+                self.woken_pools.push_back((queue, prefix));
             }
         }
         self.assign_retries(state, now);
@@ -585,10 +596,10 @@ impl Dispatcher {
         else {
             return false;
         };
-        let check = Check {
+        let check = AssignContext {
             state,
             now: now.cluster,
-            held: &self.held,
+            held: &self.assignments,
         };
         let share = ready.share(BATCH_MAX as usize).max(batch).min(capacity);
         let mut taken = ready.take(&check, prefix, share);
@@ -630,15 +641,15 @@ impl Dispatcher {
             self.dirty.push(session);
             worker
                 .frame
-                .reserve(worker.frame_before.max(messages.len()));
+                .reserve(worker.last_frame_len.max(messages.len()));
         }
         for message in messages.iter().copied() {
-            let Some((interface, slot, stage)) = staged(state, message) else {
+            let Some((interface, slot, stage)) = locate_message(state, message) else {
                 continue;
             };
             worker.isolated = slot.losses > 0;
             worker.was_isolated = worker.isolated;
-            let following = chains::following(interface, slot, worker, &self.stages);
+            let following = chains::offered_stages(interface, slot, worker, &self.stages);
             let lease_ms = chains::lease_ms(interface, stage, following);
             worker.frame.push(Assignment {
                 message,
@@ -656,15 +667,15 @@ impl Dispatcher {
                 details: slot.details.clone(),
                 chain: self.queues[queue].chain_of(interface, following),
             });
-            let mut held = Held::new(session, worker.id, slot, stage, now);
+            let mut held = AssignmentRecord::new(session, worker.id, slot, stage, now);
             held.chain = !following.is_empty();
             held.renew(now.cluster, lease_ms);
             held.listed_at = held.lease_until;
             worker.holds.add(held.listed_at, message);
-            self.held.insert(message, held);
-            self.stage_timers.assigned(message, slot);
+            self.assignments.insert(message, held);
+            self.stage_timers.remove_deadline(message, slot);
         }
-        self.look_at_leases(session);
+        self.schedule_lease_check(session);
     }
 
     /// Sends each worker the assignments that were collected in this round.
@@ -674,7 +685,7 @@ impl Dispatcher {
                 continue;
             };
             let frame = std::mem::take(&mut worker.frame);
-            worker.frame_before = frame.len();
+            worker.last_frame_len = frame.len();
             if let Some(push) = worker.push.as_ref()
                 && !frame.is_empty()
             {
@@ -686,13 +697,15 @@ impl Dispatcher {
 
     /// Returns true while a backoff, deferral, suspension or probe waits for a cluster time. The leader must then keep
     /// recording cluster time in the log, so that its successor does not repeat the wait.
-    pub(crate) fn is_waiting(&self) -> bool {
-        !self.delayed.is_empty() || self.stage_timers.is_waiting() || self.probes.next().is_some()
+    pub(crate) fn needs_cluster_time(&self) -> bool {
+        !self.delayed.is_empty()
+            || self.stage_timers.needs_cluster_time()
+            || self.probes.next().is_some()
     }
 }
 
 /// Looks up a message's interface and slot, and the configuration of the message's current stage.
-pub(super) fn staged(
+pub(super) fn locate_message(
     state: &State,
     message: MessageRef,
 ) -> Option<(&Interface, &Slot, &StageConfig)> {

@@ -4,12 +4,12 @@
 //! applied index, and needs no lock.
 
 use super::frames::{
-    ClaimEvent, Freed, HeldAssignment, StoredPosition, SubscribeEvent, WorkerHello,
+    ClaimEvent, FreedAssignment, HeldAssignment, StoredPosition, SubscribeEvent, WorkerHello,
 };
 use super::leader_view::LeaderView;
 use super::outcome_waits::{OutcomeWait, WaitKey};
 use crate::ids::{SessionId, SubscriptionKey};
-use crate::proposer::{Proposed, Tag};
+use crate::proposer::{ProposalResult, ProposalTag};
 use std::fmt;
 
 /// An event for the leader's loops.
@@ -26,9 +26,9 @@ pub enum Event {
     /// A proposal by the leader loops has completed or failed.
     Proposed {
         /// Identifies what was proposed.
-        tag: Tag,
+        tag: ProposalTag,
         /// The replies to the proposal's commands, or the error.
-        result: Proposed,
+        result: ProposalResult,
     },
     /// A worker opened a stream.
     WorkerJoined(WorkerHello),
@@ -68,7 +68,7 @@ pub enum Event {
         /// The worker's stream.
         session: SessionId,
         /// The assignments that have ended.
-        freed: Vec<Freed>,
+        freed: Vec<FreedAssignment>,
     },
     /// A worker's stream ended.
     WorkerLeft {
@@ -105,11 +105,11 @@ pub enum Event {
     /// The wait that `BeginWait` started has timed out, or the producer has disconnected.
     EndWait(WaitKey),
     /// A query, answered at one applied index.
-    Ask(Question),
+    Ask(LeaderQuery),
 }
 
 /// A query that reads the state and the leader's work in flight, on the machine thread.
-pub type Question = Box<dyn FnOnce(LeaderView<'_>) + Send>;
+pub type LeaderQuery = Box<dyn FnOnce(LeaderView<'_>) + Send>;
 
 impl fmt::Debug for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

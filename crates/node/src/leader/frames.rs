@@ -6,8 +6,8 @@
 
 use crate::ids::{MessageRef, SessionId, SubscriptionKey};
 use ordo_core::{
-    BodyId, ConsumerId, DestinationNumber, Details, Epoch, Incarnation, InterfaceId, MessageId,
-    MessageKey, PrefixKey, Sequence, Turn, WallTime,
+    BodyId, ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, MessageDetails,
+    MessageId, MessageKey, PrefixKey, Sequence, Turn, WallTime,
 };
 use ordo_wire::v1::{Reason, ReceiverHabits, SkipReason};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub struct RunningStage {
 
 /// An assignment that its worker no longer holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Freed {
+pub struct FreedAssignment {
     /// The message that was assigned.
     pub message: MessageRef,
     /// The message's turn at the time of the assignment.
@@ -125,7 +125,7 @@ pub struct Assignment {
     /// The stage's generation. A worker's `unavailable` report counts only under the current generation.
     pub stage_generation: u32,
     /// The message's rarely used fields, such as its key and defer state.
-    pub details: Option<Box<Details>>,
+    pub details: Option<Box<MessageDetails>>,
     /// The stages that the worker may run after this one without waiting for a commit, if there are any.
     pub chain: Option<Arc<Vec<ChainedStage>>>,
 }
@@ -329,16 +329,16 @@ pub struct Delivery {
     /// receiver whose stored position is lower has lost messages.
     pub last_acknowledged: Sequence,
     /// The range of messages that the receiver had lost, while their copies are being delivered.
-    pub resent: Option<Box<ordo_core::Gap>>,
+    pub resent: Option<Box<ordo_core::ReceiverGap>>,
     /// The message's id.
     pub message_id: MessageId,
     /// The message or its skip marker.
-    pub content: Content,
+    pub content: DeliveryContent,
 }
 
 /// Content of a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum DeliveryContent {
     /// A message. The stream reads the payload and headers just before sending.
     Message {
         /// Identifies the message's payload and headers in the store.

@@ -2,22 +2,22 @@
 
 use super::delivery_queue::{DeliveryQueue, GrantPhase, head_of};
 use super::now::Now;
-use super::releaser::{RETRY, Releaser, find};
+use super::releaser::{RETRY_DELAY, Releaser, find};
 use crate::ids::DestinationKey;
-use crate::proposer::Tag;
-use ordo_core::{Command, Destination, FeatureLevel, Grant, GrantEnd, Holder, State};
+use crate::proposer::ProposalTag;
+use ordo_core::{Command, Destination, FeatureLevel, Grant, GrantEnd, GrantHolder, State};
 use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::v1::Reason;
 
 impl Releaser {
     /// Reconciles a delivery queue with the replicated state. As needed, this starts or stops sending, proposes a grant
     /// or the end of one, closes the queue, and offers the destination to the prefix's owner.
-    pub(super) fn settle(&mut self, state: &State, key: DestinationKey, now: Now) {
-        self.settle_queue(state, key, now);
-        self.follow_vacancy(key, find(state, key), now);
+    pub(super) fn reconcile(&mut self, state: &State, key: DestinationKey, now: Now) {
+        self.reconcile_queue(state, key, now);
+        self.track_vacancy(key, find(state, key), now);
     }
 
-    fn settle_queue(&mut self, state: &State, key: DestinationKey, now: Now) {
+    fn reconcile_queue(&mut self, state: &State, key: DestinationKey, now: Now) {
         let Some((interface, destination)) = find(state, key) else {
             self.close(state, key);
             return;
@@ -30,17 +30,17 @@ impl Releaser {
             return;
         }
         if interface.quarantined().is_some() {
-            queue.quarantined();
+            queue.stop_for_quarantine();
             self.deadlines.clear(key);
             return;
         }
-        queue.count(destination, &mut self.acknowledged, now.instant);
-        let before = queue.served().map(|holder| holder.key);
-        let is_new_epoch = !queue.goes_on(interface, destination);
-        queue.follow(interface, destination);
+        queue.count_acknowledged(destination, &mut self.acknowledged, now.instant);
+        let before = queue.active_subscriber().map(|holder| holder.key);
+        let is_new_epoch = !queue.has_same_grant(interface, destination);
+        queue.sync_grant(interface, destination);
         queue.update_relay(state.level(), interface, destination, now.cluster);
-        queue.list(&mut self.changed);
-        if queue.served().map(|holder| holder.key) != before {
+        queue.mark_changed(&mut self.changed);
+        if queue.active_subscriber().map(|holder| holder.key) != before {
             self.check_new_holder(state, key, now);
         }
         if is_new_epoch {
@@ -64,7 +64,7 @@ impl Releaser {
             && let Some(queue) = self.queues.get(&key).filter(idle)
         {
             if queue.sent_before > destination.checkpoint {
-                self.sent.insert(key, queue.sent_before);
+                self.sent_without_queue.insert(key, queue.sent_before);
             }
             self.close(state, key);
         }
@@ -104,23 +104,23 @@ impl Releaser {
         };
         let Some(holder) = &destination.holder else {
             if !queue.proposing {
-                queue.given_back = None;
+                queue.given_back_by = None;
             }
             queue.unanswered = None;
             self.deadlines.clear(key);
             return;
         };
-        let here = queue.of_consumer(holder.consumer);
+        let here = queue.index_of_consumer(holder.consumer);
         let last = here
             .and_then(|at| queue.subscribers.get(at))
             .map_or(queue.absent_since, |subscriber| subscriber.last_seen.at());
-        let left = queue.given_back == Some(holder.consumer) && here.is_none();
+        let left = queue.given_back_by == Some(holder.consumer) && here.is_none();
         let silent_at = last + SILENCE_MAX;
         if !left && silent_at > now.instant {
             self.deadlines.set_earlier(key, silent_at);
             return;
         }
-        self.deadlines.set(key, now.instant + RETRY);
+        self.deadlines.set(key, now.instant + RETRY_DELAY);
         if queue.proposing {
             return;
         }
@@ -148,7 +148,7 @@ impl Releaser {
             epoch: destination.epoch,
         };
         self.proposals
-            .push((vec![Command::GrantEnd(end)], Tag::GrantEnd(key)));
+            .push((vec![Command::GrantEnd(end)], ProposalTag::GrantEnd(key)));
     }
 }
 
@@ -160,9 +160,9 @@ impl DeliveryQueue {
         &mut self,
         level: FeatureLevel,
         destination: &Destination,
-        entitled: Option<&Holder>,
-    ) -> Option<(Vec<Command>, Tag)> {
-        let next = entitled.map_or(Some(0), |holder| self.of_consumer(holder.consumer))?;
+        entitled: Option<&GrantHolder>,
+    ) -> Option<(Vec<Command>, ProposalTag)> {
+        let next = entitled.map_or(Some(0), |holder| self.index_of_consumer(holder.consumer))?;
         let subscriber = self.subscribers.get_mut(next)?;
         if self.proposing || subscriber.phase != GrantPhase::Waiting && destination.holder.is_some()
         {
@@ -187,11 +187,11 @@ impl DeliveryQueue {
         };
         Some((
             vec![Command::Grant(grant)],
-            Tag::Grant(self.key, subscriber.key),
+            ProposalTag::Grant(self.key, subscriber.key),
         ))
     }
 
-    fn tell_waiting(&mut self, holder: &Holder) {
+    fn tell_waiting(&mut self, holder: &GrantHolder) {
         for subscriber in &mut self.subscribers {
             if subscriber.phase == GrantPhase::Waiting && subscriber.consumer != holder.consumer {
                 subscriber.tell_waiting(&holder.name);

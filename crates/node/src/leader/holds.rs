@@ -5,46 +5,46 @@
 //! times sorted, so that a tick visits only the holds that are due, however many interfaces are held.
 
 use super::deadlines::Deadlines;
-use crate::proposer::{Period, Proposed, Tag};
+use crate::proposer::{ProposalResult, ProposalTag, TimedHold};
 use ordo_core::{
-    ClusterTime, Command, Decision, ExpireOrder, Interface, InterfaceId, Reply, Resolve, Sequence,
-    State, Turn, Wait,
+    ClusterTime, Command, Decision, ExpireOrder, Interface, InterfaceId, ReleaseWait, Reply,
+    Resolve, Sequence, State, Turn,
 };
 use std::collections::BTreeSet;
 
 /// Maximum number of holds whose expiry proposals are in flight, since reports and answers queue behind those
 /// proposals.
-const PLACES_AT_ONCE: usize = 64;
+const HOLDS_AT_ONCE: usize = 64;
 /// Maximum number of held messages that one proposal gives up on.
-const AT_ONCE: usize = 512;
+const MESSAGES_AT_ONCE: usize = 512;
 /// Maximum number of slots that are scanned for one proposal.
-const LOOKED_AT: u64 = 4_096;
+const SCANNED_MAX: u64 = 4_096;
 /// Backoff before rechecking a hold that could not be ended, in milliseconds.
-const AGAIN_MS: u64 = 1_000;
+const RETRY_MS: u64 = 1_000;
 
 /// Identifies a hold with a time limit, or an open multipart order, by its interface and its kind.
-type Place = (InterfaceId, Period);
+type TimedHoldKey = (InterfaceId, TimedHold);
 
 /// The timers of all failure holds that have a time limit, and of open multipart orders.
 #[derive(Debug, Default)]
-pub(super) struct Holds {
-    ends: Deadlines<ClusterTime, Place>,
+pub(super) struct HoldTimers {
+    ends: Deadlines<ClusterTime, TimedHoldKey>,
     /// The holds whose expiry proposal is in flight.
-    proposed: BTreeSet<Place>,
+    proposed: BTreeSet<TimedHoldKey>,
 }
 
-impl Holds {
+impl HoldTimers {
     /// Sets or clears a hold's timer according to the state.
-    pub(super) fn follow(&mut self, state: &State, place: Place) {
+    pub(super) fn track(&mut self, state: &State, place: TimedHoldKey) {
         // While a proposal is in flight, `handle_result` will set the timer.
         if !self.proposed.contains(&place) {
-            self.look_from(state, place, ClusterTime(0));
+            self.schedule_check(state, place, ClusterTime(0));
         }
     }
 
     /// Schedules a check for when the hold expires, but not before `earliest`. Clears the timer if the hold has no
     /// deadline.
-    fn look_from(&mut self, state: &State, place: Place, earliest: ClusterTime) {
+    fn schedule_check(&mut self, state: &State, place: TimedHoldKey, earliest: ClusterTime) {
         match end_of(state, place) {
             Some(end) => self.ends.set(place, end.max(earliest)),
             None => self.ends.clear(place),
@@ -52,71 +52,78 @@ impl Holds {
     }
 
     /// Returns the proposals that end the expired holds.
-    pub(super) fn tick(&mut self, state: &State, now: ClusterTime) -> Vec<(Vec<Command>, Tag)> {
+    pub(super) fn tick(
+        &mut self,
+        state: &State,
+        now: ClusterTime,
+    ) -> Vec<(Vec<Command>, ProposalTag)> {
         let mut proposals = Vec::new();
-        while self.proposed.len() < PLACES_AT_ONCE
+        while self.proposed.len() < HOLDS_AT_ONCE
             && let Some(place) = self.ends.pop_due(now)
         {
-            let commands = time_up(state, place, now);
+            let commands = expiry_commands(state, place, now);
             if commands.is_empty() {
-                self.look_from(state, place, now.after_ms(AGAIN_MS));
+                self.schedule_check(state, place, now.after_ms(RETRY_MS));
                 continue;
             }
             self.proposed.insert(place);
-            proposals.push((commands, Tag::TimeUp(place.0, place.1)));
+            proposals.push((commands, ProposalTag::TimeUp(place.0, place.1)));
         }
         proposals
     }
 
     /// Handles the result of a proposal to end a hold, and schedules the next check. Backs off if the proposal resolved
     /// nothing.
-    pub(super) fn replied(
+    pub(super) fn handle_result(
         &mut self,
         state: &State,
-        place: Place,
-        result: &Proposed,
+        place: TimedHoldKey,
+        result: &ProposalResult,
         now: ClusterTime,
     ) {
         self.proposed.remove(&place);
         let counted = |reply: &Reply| matches!(reply, Reply::Resolved { .. });
         let went_on = matches!(result, Ok(replies) if replies.iter().any(counted));
-        let earliest = if went_on { now } else { now.after_ms(AGAIN_MS) };
-        self.look_from(state, place, earliest);
+        let earliest = if went_on { now } else { now.after_ms(RETRY_MS) };
+        self.schedule_check(state, place, earliest);
     }
 
     /// Returns the time at which the next hold expires.
     pub(super) fn next(&self) -> Option<ClusterTime> {
         // At the limit of proposals in flight, the next result wakes the loops, so no timer is needed.
-        let is_full = self.proposed.len() >= PLACES_AT_ONCE;
+        let is_full = self.proposed.len() >= HOLDS_AT_ONCE;
         if is_full { None } else { self.ends.next() }
     }
 }
 
 /// Returns the time at which a hold expires. Returns `None` if there is no such hold, if only an operator can end it,
 /// or while the interface's clock is stopped.
-fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
+fn end_of(state: &State, (id, period): TimedHoldKey) -> Option<ClusterTime> {
     let interface = state.interface(id)?;
     let stands_still = match period {
-        Period::Order(_) => interface.is_ingest_held(),
-        Period::Message | Period::Delivery(_) => interface.clock.is_stopped(),
+        TimedHold::Order(_) => interface.is_ingest_held(),
+        TimedHold::Message | TimedHold::Delivery(_) => interface.clock.is_stopped(),
     };
     if interface.quarantined().is_some() || stands_still {
         return None;
     }
     let now = state.cluster_time();
     let until_ms = match period {
-        Period::Message => {
+        TimedHold::Message => {
             let head = interface.slot(interface.watermark.next())?;
             match interface.wait_of(head)? {
-                Wait::Until(until_ms) => until_ms,
-                Wait::Stage | Wait::Operator | Wait::DeadLetters | Wait::Repair => return None,
+                ReleaseWait::Until(until_ms) => until_ms,
+                ReleaseWait::Stage
+                | ReleaseWait::Operator
+                | ReleaseWait::DeadLetters
+                | ReleaseWait::Repair => return None,
             }
         }
-        Period::Delivery(number) => {
+        TimedHold::Delivery(number) => {
             let refused = interface.destination(number)?.refused?;
             interface.held_until_ms(number, refused)?
         }
-        Period::Order(order) => {
+        TimedHold::Order(order) => {
             let row = &interface.orders.get(&order)?.row;
             let held_ms = now.0 - interface.order_time(now).0;
             let expires = row.expires.after_ms(held_ms);
@@ -129,17 +136,17 @@ fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
 
 /// Returns the commands that end a hold. The list is empty if the hold has not expired, or if there is no room for the
 /// dead letters that would result.
-fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command> {
+fn expiry_commands(state: &State, (id, period): TimedHoldKey, now: ClusterTime) -> Vec<Command> {
     let Some(interface) = state.interface(id) else {
         return Vec::new();
     };
     let (destination, over) = match period {
-        Period::Order(order) => {
+        TimedHold::Order(order) => {
             let interface = id;
             return vec![Command::ExpireOrder(ExpireOrder { interface, order })];
         }
-        Period::Message => (None, overdue(interface, now)),
-        Period::Delivery(number) => {
+        TimedHold::Message => (None, overdue_messages(interface, now)),
+        TimedHold::Delivery(number) => {
             let destination = if interface.dead_letters_full() {
                 None
             } else {
@@ -166,17 +173,19 @@ fn time_up(state: &State, (id, period): Place, now: ClusterTime) -> Vec<Command>
 /// Returns the (sequence, turn) of each message at the front of the window whose hold has expired. Their commands are
 /// applied in order, so each message is the head when its command runs. Without this batching, a thousand messages that
 /// failed during a hold would need a thousand consecutive proposals.
-fn overdue(interface: &Interface, now: ClusterTime) -> Vec<(Sequence, Turn)> {
+fn overdue_messages(interface: &Interface, now: ClusterTime) -> Vec<(Sequence, Turn)> {
     let time_ms = interface.time_ms(now);
     let first = interface.watermark.next().0;
     let mut overdue = Vec::new();
-    for sequence in (first..first + LOOKED_AT).map(Sequence) {
+    for sequence in (first..first + SCANNED_MAX).map(Sequence) {
         let Some(slot) = interface.slot(sequence) else {
             break;
         };
         match interface.wait_of(slot) {
             None => {}
-            Some(Wait::Until(until_ms)) if until_ms <= time_ms && overdue.len() < AT_ONCE => {
+            Some(ReleaseWait::Until(until_ms))
+                if until_ms <= time_ms && overdue.len() < MESSAGES_AT_ONCE =>
+            {
                 overdue.push((sequence, slot.turn));
             }
             Some(_) => break,

@@ -4,10 +4,10 @@
 //! so they take at most half of the workers while other messages are ready, and each worker alternates between the two
 //! kinds. If no worker is idle, one is *reserved*: that worker gets no new work until idle.
 
-use super::dispatcher::{Dispatcher, staged};
+use super::dispatcher::{Dispatcher, locate_message};
 use super::frames::WorkerId;
 use super::now::Now;
-use super::ready_queues::{Check, Cursor, Isolated};
+use super::ready_queues::{AssignContext, IsolatedCursor, IsolatedMessage};
 use super::workers::Worker;
 use crate::ids::SessionId;
 use ordo_core::{ClusterTime, Sequence, State};
@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 /// Maximum number of interfaces for which one search may fail to find a worker. The search then resumes in the next
 /// round.
-const IN_VAIN: usize = 64;
+const FAILED_TRIES_MAX: usize = 64;
 
 /// The workers of one pool, as candidates for isolated messages.
-struct Candidates {
+struct PoolCandidates {
     /// Number of available workers that have credits, whether or not they are busy.
     count: usize,
     /// Number of workers in `count` that already hold an isolated message.
@@ -27,12 +27,12 @@ struct Candidates {
     /// True if one of the pool's workers is reserved for an isolated message.
     reserved: bool,
     /// The workers that hold no isolated message, best candidate first.
-    free: Vec<Candidate>,
+    free: Vec<CandidateWorker>,
 }
 
 /// A worker that holds no isolated message, and could be given one.
 #[derive(Clone, Copy)]
-struct Candidate {
+struct CandidateWorker {
     session: SessionId,
     worker: WorkerId,
     slow: bool,
@@ -40,7 +40,7 @@ struct Candidate {
     was_isolated: bool,
 }
 
-impl Candidate {
+impl CandidateWorker {
     /// Returns the sort key, lowest first. In order of priority, the key prefers a worker that is not slow, did not
     /// lose this message, holds the fewest assignments, and whose last assignment was not isolated.
     fn key(&self, lost_by: Option<WorkerId>) -> impl Ord + use<> {
@@ -49,9 +49,9 @@ impl Candidate {
     }
 }
 
-impl Candidates {
+impl PoolCandidates {
     fn add(&mut self, session: SessionId, worker: &Worker) {
-        if !worker.is_there() || worker.credits == 0 {
+        if !worker.is_available() || worker.credits == 0 {
             return;
         }
         self.count += 1;
@@ -60,7 +60,7 @@ impl Candidates {
             self.isolated += 1;
             return;
         }
-        self.free.push(Candidate {
+        self.free.push(CandidateWorker {
             session,
             worker: worker.id,
             slow: worker.slow,
@@ -71,7 +71,7 @@ impl Candidates {
 
     /// Returns the best worker for a message that the worker `lost_by` has lost. `free` is sorted by all other
     /// criteria, and at most one worker is `lost_by`, so the best is among the first two.
-    fn best(&self, lost_by: Option<WorkerId>) -> Option<Candidate> {
+    fn best(&self, lost_by: Option<WorkerId>) -> Option<CandidateWorker> {
         let first = self.free.iter().take(2);
         first
             .min_by_key(|candidate| candidate.key(lost_by))
@@ -80,7 +80,7 @@ impl Candidates {
 }
 
 /// The candidates computed so far in one pass, by (queue index, interface prefix).
-type Seen = BTreeMap<(usize, Arc<str>), Candidates>;
+type CandidateCache = BTreeMap<(usize, Arc<str>), PoolCandidates>;
 
 impl Dispatcher {
     /// Ends the worker reservations that have expired or are no longer needed. Returns true if any ended.
@@ -95,7 +95,7 @@ impl Dispatcher {
             let waits = |queue: &usize| self.queues[*queue].has_isolated(&worker.prefix);
             self.steps += worker.stages.len() as u64;
             if !is_over
-                && worker.is_there()
+                && worker.is_available()
                 && !worker.holds.is_empty()
                 && worker.stages.iter().any(waits)
             {
@@ -103,8 +103,8 @@ impl Dispatcher {
                 continue;
             }
             worker.reserved = false;
-            self.has_capacity(session);
-            self.became_candidate(session);
+            self.list_as_free(session);
+            self.note_availability_change(session);
         }
         self.reserved.len() < before
     }
@@ -113,8 +113,8 @@ impl Dispatcher {
     /// The first pass sets `others_first`, and leaves ordinary messages their share of the workers. The second pass
     /// uses any worker that is still idle.
     pub(super) fn assign_isolated(&mut self, state: &State, now: Now, others_first: bool) {
-        let mut seen = Seen::new();
-        let touched = std::mem::take(&mut self.touched);
+        let mut seen = CandidateCache::new();
+        let touched = std::mem::take(&mut self.isolated_searches);
         for ((queue, prefix), from) in touched {
             let at = (queue, &*prefix);
             let rest =
@@ -122,16 +122,16 @@ impl Dispatcher {
             // After the first pass, the second repeats the whole search. After the second, only a search that hit its
             // limit remains.
             if let Some(from) = if others_first { Some(from) } else { rest } {
-                self.touched.insert((queue, prefix), from);
+                self.isolated_searches.insert((queue, prefix), from);
             }
         }
     }
 
     /// Schedules a search for assignable isolated messages in this queue, over the interfaces whose names begin with
     /// `prefix`.
-    pub(super) fn touch(&mut self, queue: usize, prefix: &Arc<str>) {
-        let from_the_first = (Cursor::Start, Sequence::ZERO);
-        self.touched
+    pub(super) fn schedule_isolated_search(&mut self, queue: usize, prefix: &Arc<str>) {
+        let from_the_first = (IsolatedCursor::Start, Sequence::ZERO);
+        self.isolated_searches
             .insert((queue, Arc::clone(prefix)), from_the_first);
     }
 
@@ -141,27 +141,27 @@ impl Dispatcher {
         &mut self,
         state: &State,
         (queue, prefix): (usize, &str),
-        mut after: (Cursor, Sequence),
-        seen: &mut Seen,
+        mut after: (IsolatedCursor, Sequence),
+        seen: &mut CandidateCache,
         now: Now,
         others_first: bool,
-    ) -> Option<(Cursor, Sequence)> {
+    ) -> Option<(IsolatedCursor, Sequence)> {
         let mut in_vain = 0;
-        while in_vain < IN_VAIN {
-            let check = Check {
+        while in_vain < FAILED_TRIES_MAX {
+            let check = AssignContext {
                 state,
                 now: now.cluster,
-                held: &self.held,
+                held: &self.assignments,
             };
             let ready = &mut self.queues[queue];
             let isolated = ready.next_isolated(&check, prefix, &after, &mut self.steps)?;
             let name = Arc::clone(&isolated.interface);
             after = if self.assign_one(state, queue, &isolated, seen, now, others_first) {
-                (Cursor::At(name), isolated.message.sequence)
+                (IsolatedCursor::At(name), isolated.message.sequence)
             } else {
                 // Skip the interface's other messages, which would have the same workers to choose from.
                 in_vain += 1;
-                (Cursor::After(name), Sequence::ZERO)
+                (IsolatedCursor::After(name), Sequence::ZERO)
             };
         }
         Some(after)
@@ -173,18 +173,18 @@ impl Dispatcher {
         &mut self,
         state: &State,
         queue: usize,
-        isolated: &Isolated,
-        seen: &mut Seen,
+        isolated: &IsolatedMessage,
+        seen: &mut CandidateCache,
         now: Now,
         others_first: bool,
     ) -> bool {
-        let Some((_, _, stage)) = staged(state, isolated.message) else {
+        let Some((_, _, stage)) = locate_message(state, isolated.message) else {
             return false;
         };
         let mut count = 0;
         let mut busy = 0;
         let mut reserved = false;
-        let mut best: Option<Candidate> = None;
+        let mut best: Option<CandidateWorker> = None;
         let serving = self.queues[queue].pools.serving(&isolated.interface);
         for (prefix, pool) in serving {
             self.steps += 1;
@@ -227,8 +227,8 @@ impl Dispatcher {
         &self,
         queue: usize,
         session: SessionId,
-        seen: &'a mut Seen,
-    ) -> Option<&'a mut Candidates> {
+        seen: &'a mut CandidateCache,
+    ) -> Option<&'a mut PoolCandidates> {
         let prefix = Arc::clone(&self.workers.get(&session)?.prefix);
         seen.get_mut(&(queue, prefix))
     }
@@ -242,7 +242,7 @@ impl Dispatcher {
 
     /// Schedules a search for isolated messages in each of a worker's stages, because the worker's availability has
     /// changed. This worker, or another in its place, may now take such a message or be reserved for one.
-    pub(super) fn became_candidate(&mut self, session: SessionId) {
+    pub(super) fn note_availability_change(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get(&session) else {
             return;
         };
@@ -251,13 +251,16 @@ impl Dispatcher {
         let queues: Vec<usize> = worker.stages.iter().filter(waits).copied().collect();
         let prefix = Arc::clone(&worker.prefix);
         for queue in queues {
-            self.touch(queue, &prefix);
+            self.schedule_isolated_search(queue, &prefix);
         }
     }
 }
 
-fn candidates_of(workers: &BTreeMap<SessionId, Worker>, pool: &BTreeSet<SessionId>) -> Candidates {
-    let mut candidates = Candidates {
+fn candidates_of(
+    workers: &BTreeMap<SessionId, Worker>,
+    pool: &BTreeSet<SessionId>,
+) -> PoolCandidates {
+    let mut candidates = PoolCandidates {
         count: 0,
         isolated: 0,
         reserved: false,

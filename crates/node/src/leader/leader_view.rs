@@ -142,7 +142,7 @@ impl LeaderView<'_> {
     #[must_use]
     pub fn holder_of(&self, message: MessageRef) -> Option<Assignee> {
         let (dispatcher, _) = self.loops?;
-        let held = dispatcher.held.get(&message)?;
+        let held = dispatcher.assignments.get(&message)?;
         let worker = dispatcher.workers.get(&held.session)?;
         let worked_on = self.now.instant.saturating_duration_since(held.since);
         Some(Assignee {
@@ -175,8 +175,10 @@ impl LeaderView<'_> {
     /// Returns the interface id of every assigned message, with duplicates. Counting them by interface takes longer,
     /// and is left to another thread.
     #[must_use]
-    pub fn in_work(&self) -> Vec<InterfaceId> {
-        let held = self.loops.map(|(dispatcher, _)| dispatcher.held.keys());
+    pub fn assigned_interfaces(&self) -> Vec<InterfaceId> {
+        let held = self
+            .loops
+            .map(|(dispatcher, _)| dispatcher.assignments.keys());
         let held = held.into_iter().flatten();
         held.map(|message| message.interface).collect()
     }
@@ -244,7 +246,7 @@ impl LeaderView<'_> {
         let queue = self.loops?.1.queue_of(key)?;
         let receiver = &queue
             .subscribers
-            .get(queue.at(queue.active.as_ref()?.subscription)?)?
+            .get(queue.index_of(queue.active.as_ref()?.subscription)?)?
             .receiver;
         (!receiver.is_empty()).then_some(receiver)
     }
@@ -258,7 +260,7 @@ impl LeaderView<'_> {
 
     /// Returns the messages that await a reply with this id hash and addressing, and whose sender hash is in `senders`.
     /// The result may include messages that no longer await a reply.
-    pub(crate) fn awaiting(
+    pub(crate) fn messages_awaiting_reply(
         &self,
         id_hash: u64,
         is_addressed: bool,

@@ -13,13 +13,13 @@ use std::collections::btree_map::Entry;
 /// The messages that a worker holds, grouped by the time of their next lease check.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
-    by_time: BTreeMap<ClusterTime, Listed>,
+    by_time: BTreeMap<ClusterTime, LeaseBucket>,
     held: usize,
 }
 
 /// The messages whose leases are checked at the same time.
 #[derive(Debug, Default)]
-struct Listed {
+struct LeaseBucket {
     messages: Vec<MessageRef>,
     /// Number of entries in `messages` that the worker still holds.
     held: usize,
@@ -75,7 +75,7 @@ impl Leases {
     }
 
     /// Returns all listed messages, including duplicates and messages that are no longer held.
-    pub(crate) fn listed(&self) -> impl Iterator<Item = MessageRef> {
+    pub(crate) fn listed_messages(&self) -> impl Iterator<Item = MessageRef> {
         let lists = self.by_time.values();
         lists.flat_map(|listed| listed.messages.iter().copied())
     }

@@ -4,25 +4,25 @@
 //! never stale. Effects and events only record what changed. A *round* then assigns, sends and proposes. Rounds run
 //! when the thread is idle or after a few apply batches, so that under load one frame carries many messages.
 
-use super::dispatcher::{Dispatcher, Lost};
+use super::dispatcher::{Dispatcher, PendingLoss};
 use super::events::Event;
 use super::leader_view::LeaderView;
-use super::memory::READ_AHEAD;
+use super::memory::PREFETCH_BATCH;
 use super::now::Now;
-use super::outcome_waits::{OutcomeWaits, Progress};
+use super::outcome_waits::{OutcomeWaits, StageProgress};
 use super::quarantine_log::QuarantineLog;
 use super::releaser::Releaser;
 use crate::access::Gate;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::limits::QUORUM_RECHECK;
 use crate::metrics::Metrics;
-use crate::proposer::{LoopsLink, Proposed, Proposer, Tag};
+use crate::proposer::{LoopsLink, ProposalResult, ProposalTag, Proposer};
 use crate::resources::admission::Admission;
 use ordo_core::{
     ClusterTime, Command, DestinationNumber, Effect, InterfaceId, Loss, QuarantineInterface, State,
     Timings,
 };
-use ordo_storage::{ApplyBatch, MachineHandle, Observer, StateStore, View};
+use ordo_storage::{ApplyBatch, MachineHandle, Observer, StateStore, StateView};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Number of apply batches after which a round runs even though more entries wait to be applied.
-const BATCHES_HELD_BACK: u32 = 4;
+const BATCHES_PER_ROUND_MAX: u32 = 4;
 /// Maximum number of losses in one proposal.
 const LOSSES_AT_ONCE: usize = 512;
 
@@ -41,7 +41,7 @@ pub struct Loops {
     admission: Arc<Admission>,
     metrics: Arc<Metrics>,
     wake: watch::Sender<Option<Instant>>,
-    leading: Option<Leading>,
+    leading: Option<ActiveLoops>,
     /// Scratch list of the interfaces that the current apply batch changed. The list is a field only to reuse the
     /// allocation.
     touched: Vec<InterfaceId>,
@@ -50,7 +50,7 @@ pub struct Loops {
 }
 
 /// The part of the loops that exists only while this node is the leader.
-struct Leading {
+struct ActiveLoops {
     dispatcher: Dispatcher,
     releaser: Releaser,
     /// Number of apply batches since the last round.
@@ -97,8 +97,8 @@ impl Loops {
     }
 
     /// Passes the effects of applied entries on to dispatcher and releaser.
-    fn follow_effects(&mut self, state: &State, effects: &[Effect], now: Now) {
-        let Some(Leading {
+    fn handle_effects(&mut self, state: &State, effects: &[Effect], now: Now) {
+        let Some(ActiveLoops {
             dispatcher,
             releaser,
             ..
@@ -106,19 +106,19 @@ impl Loops {
         else {
             return;
         };
-        for effects in effects.chunks(READ_AHEAD) {
+        for effects in effects.chunks(PREFETCH_BATCH) {
             let looked_at = |effect: &Effect| {
                 let sequence = message_of(effect).map(|message| message.sequence);
                 (effect.interface(), sequence.unwrap_or_default())
             };
-            state.read_ahead(effects.iter().map(looked_at));
-            dispatcher.read_ahead(effects.iter().filter_map(message_of));
-            releaser.read_ahead(effects.iter().filter_map(destination_of));
+            state.prefetch(effects.iter().map(looked_at));
+            dispatcher.prefetch(effects.iter().filter_map(message_of));
+            releaser.prefetch(effects.iter().filter_map(destination_of));
             for effect in effects {
                 if let Effect::Interface { interface } = *effect {
-                    self.admission.follow(state, interface);
+                    self.admission.sync_interface(state, interface);
                 }
-                follow_effect(dispatcher, releaser, state, effect, now);
+                handle_effect(dispatcher, releaser, state, effect, now);
                 if self.touched.last() != Some(&effect.interface()) {
                     self.touched.push(effect.interface());
                 }
@@ -127,16 +127,16 @@ impl Loops {
         // Sorting the ids as integers is faster, and gives the same order.
         self.touched.sort_unstable_by_key(|id| id.0.as_u128());
         self.touched.dedup();
-        for touched in self.touched.chunks(READ_AHEAD) {
-            self.admission.count(state, touched);
+        for touched in self.touched.chunks(PREFETCH_BATCH) {
+            self.admission.update_counts(state, touched);
         }
-        self.waits.touch(self.touched.iter().copied());
+        self.waits.mark_due(self.touched.iter().copied());
         self.touched.clear();
     }
 
     /// Runs one round: assigns work, sends deliveries, proposes pending commands, and sets the timer for the next
     /// wakeup.
-    fn round(&mut self, view: View<'_>) {
+    fn run_round(&mut self, view: StateView<'_>) {
         if self.leading.is_none() {
             return;
         }
@@ -165,9 +165,9 @@ impl Loops {
         self.metrics.losses.inc_by(counted.count() as u64);
         self.metrics
             .assignments_outstanding
-            .set(i64::try_from(leading.dispatcher.held.len()).unwrap_or(i64::MAX));
+            .set(i64::try_from(leading.dispatcher.assignments.len()).unwrap_or(i64::MAX));
         for losses in losses.chunks(LOSSES_AT_ONCE) {
-            let tag = Tag::Losses(
+            let tag = ProposalTag::Losses(
                 losses
                     .iter()
                     .map(|lost| (lost.message, lost.stage, lost.turn))
@@ -177,14 +177,16 @@ impl Loops {
                 .propose_for_loops(losses.iter().map(command_of).collect(), tag);
         }
         if !about_stages.is_empty() {
-            self.proposer.propose_for_loops(about_stages, Tag::Stages);
+            self.proposer
+                .propose_for_loops(about_stages, ProposalTag::Stages);
         }
         for (commands, tag) in decided {
             self.proposer.propose_for_loops(commands, tag);
         }
-        self.proposer
-            .set_period_runs(leading.dispatcher.is_waiting() || leading.releaser.is_waiting());
-        let due = due(&leading.dispatcher, &leading.releaser, now, has_quorum);
+        self.proposer.set_needs_cluster_time(
+            leading.dispatcher.needs_cluster_time() || leading.releaser.needs_cluster_time(),
+        );
+        let due = next_wakeup(&leading.dispatcher, &leading.releaser, now, has_quorum);
         // Spurious wakeups are harmless. The timer task is notified only if the deadline has changed.
         self.wake
             .send_if_modified(|current| std::mem::replace(current, due) != due);
@@ -198,21 +200,21 @@ impl Loops {
             "deriving work and grants from the state"
         );
         self.admission.clear();
-        self.admission.dead_letter_cap.follow(state);
+        self.admission.dead_letter_cap.update(state);
         // Load all interfaces now. Otherwise the streams would query them one by one, which takes seconds with
         // thousands of interfaces.
         for interface in state.interfaces() {
-            self.admission.learn(interface);
+            self.admission.register(interface);
         }
         let dispatcher = Dispatcher::new(state, now);
         let releaser = Releaser::new(state, now);
-        self.leading = Some(Leading {
+        self.leading = Some(ActiveLoops {
             dispatcher,
             releaser,
             batches: 0,
             timings: state.timings().clone(),
         });
-        for (interface, invariant) in state.suspects() {
+        for (interface, invariant) in state.broken_at_load() {
             let command = Command::QuarantineInterface(QuarantineInterface {
                 interface: interface.id,
                 invariant: invariant.to_owned(),
@@ -222,7 +224,7 @@ impl Loops {
         }
     }
 
-    fn leader_view<'a>(&'a self, view: View<'a>) -> LeaderView<'a> {
+    fn leader_view<'a>(&'a self, view: StateView<'a>) -> LeaderView<'a> {
         let (wall_time, times) = self.proposer.wall_times();
         LeaderView {
             state: view.state,
@@ -241,7 +243,7 @@ impl Loops {
 
     fn with_waits(
         &mut self,
-        view: View<'_>,
+        view: StateView<'_>,
         change: impl FnOnce(&mut OutcomeWaits, &LeaderView<'_>),
     ) {
         let mut waits = std::mem::take(&mut self.waits);
@@ -249,21 +251,21 @@ impl Loops {
         self.waits = waits;
     }
 
-    fn follow(&mut self, store: &StateStore) {
+    fn step_down(&mut self, store: &StateStore) {
         // Stop caching message bodies, because only a leader sends payloads.
-        store.keep_bodies(false);
+        store.set_body_cache_enabled(false);
         // Dropping the loops drops their channel senders, which ends the client streams.
         self.leading = None;
         self.waits = OutcomeWaits::default();
         self.admission.clear();
-        self.proposer.set_period_runs(false);
+        self.proposer.set_needs_cluster_time(false);
         self.metrics.assignments_outstanding.set(0);
         self.wake.send_replace(None);
     }
 }
 
 /// Passes one effect on to the loop that it concerns.
-pub(super) fn follow_effect(
+pub(super) fn handle_effect(
     dispatcher: &mut Dispatcher,
     releaser: &mut Releaser,
     state: &State,
@@ -279,17 +281,17 @@ pub(super) fn follow_effect(
                 interface,
                 sequence,
             };
-            dispatcher.work(state, message, now);
+            dispatcher.queue_message(state, message, now);
         }
         Effect::Passed { dependency, .. } => {
-            dispatcher.probes.passed(dependency);
-            releaser.probes.passed(dependency);
+            dispatcher.probes.note_pass(dependency);
+            releaser.probes.note_pass(dependency);
         }
-        Effect::Order { interface, order } => releaser.order(state, interface, order),
+        Effect::Order { interface, order } => releaser.track_order(state, interface, order),
         Effect::Stage { interface, stage } => {
             dispatcher.stage_changed(state, interface, stage, now)
         }
-        Effect::Released { interface } => releaser.released(state, interface, now),
+        Effect::Released { interface } => releaser.handle_release(state, interface, now),
         Effect::Destination {
             interface,
             destination,
@@ -298,18 +300,18 @@ pub(super) fn follow_effect(
                 interface,
                 destination,
             };
-            releaser.destination(state, key, now);
+            releaser.sync_destination(state, key, now);
         }
         Effect::Interface { interface } => {
-            dispatcher.configured(state, interface, now);
-            releaser.interface(state, interface, now);
+            dispatcher.sync_interface(state, interface, now);
+            releaser.sync_interface(state, interface, now);
         }
     }
 }
 
 /// Returns when the loops must run next. Without a quorum lease nothing is sent and cluster time may stand still, so
 /// deadlines in cluster time would stay due. The loops then poll every `QUORUM_RECHECK` instead.
-pub(super) fn due(
+pub(super) fn next_wakeup(
     dispatcher: &Dispatcher,
     releaser: &Releaser,
     now: Now,
@@ -364,7 +366,7 @@ const fn destination_of(effect: &Effect) -> Option<DestinationKey> {
     })
 }
 
-pub(super) fn command_of(lost: &Lost) -> Command {
+pub(super) fn command_of(lost: &PendingLoss) -> Command {
     Command::Loss(Loss {
         interface: lost.message.interface,
         sequence: lost.message.sequence,
@@ -381,37 +383,39 @@ pub(super) fn command_of(lost: &Lost) -> Command {
 impl Observer for Loops {
     type Event = Event;
 
-    fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
+    fn applied(&mut self, view: StateView<'_>, batch: &ApplyBatch) {
         self.proposer.index_applied(view.applied_index);
         self.proposer.level_applied(view.state.level());
-        self.gate.follow(view.state.access());
-        self.gate.restores.follow(view.state);
+        self.gate.update_access(view.state.access());
+        self.gate.restores.update_from(view.state);
         self.quarantined
-            .follow(view.state, &batch.effects, &self.metrics);
+            .log_changes(view.state, &batch.effects, &self.metrics);
         if self.leading.is_none() {
             return;
         }
         let now = self.now(view.state);
-        self.follow_effects(view.state, &batch.effects, now);
+        self.handle_effects(view.state, &batch.effects, now);
         if let Some(leading) = &mut self.leading {
             let timings = view.state.timings();
-            self.metrics.timings.follow(&mut leading.timings, timings);
+            self.metrics
+                .timings
+                .add_new_timings(&mut leading.timings, timings);
             leading.batches += 1;
-            if leading.batches >= BATCHES_HELD_BACK {
-                self.round(view);
+            if leading.batches >= BATCHES_PER_ROUND_MAX {
+                self.run_round(view);
             }
         }
     }
 
-    fn event(&mut self, view: View<'_>, event: Event) {
+    fn event(&mut self, view: StateView<'_>, event: Event) {
         let state = view.state;
         let now = self.now(state);
         match (event, &mut self.leading) {
             (Event::Lead { term }, _) => {
-                view.store.keep_bodies(true);
+                view.store.set_body_cache_enabled(true);
                 self.lead(state, term);
             }
-            (Event::Follow, _) => self.follow(view.store),
+            (Event::Follow, _) => self.step_down(view.store),
             (Event::Ask(question), _) => question(self.leader_view(view)),
             // A stream's last events may arrive after this node has stepped down.
             (_, None) => {}
@@ -420,18 +424,19 @@ impl Observer for Loops {
                 leading.releaser.tick(state, now);
             }
             (Event::Proposed { tag, result }, Some(leading)) => match tag {
-                Tag::Losses(losses) => {
-                    leading.dispatcher.lost(state, &losses, now);
-                    self.waits.touch(losses.iter().map(|lost| lost.0.interface));
+                ProposalTag::Losses(losses) => {
+                    leading.dispatcher.finish_losses(state, &losses, now);
+                    self.waits
+                        .mark_due(losses.iter().map(|lost| lost.0.interface));
                 }
-                Tag::Stages => leading.dispatcher.stages_proposed(),
-                tag => leading.releaser.proposed(state, &tag, &result, now),
+                ProposalTag::Stages => leading.dispatcher.stages_proposed(),
+                tag => leading.releaser.handle_result(state, &tag, &result, now),
             },
             (Event::WorkerJoined(hello), Some(leading)) => {
                 leading.dispatcher.join(state, hello, now);
             }
             (Event::WorkerCredits { session, credits }, Some(leading)) => {
-                leading.dispatcher.credits(session, credits);
+                leading.dispatcher.set_credits(session, credits);
             }
             (Event::WorkerExtends { session, holds }, Some(leading)) => {
                 leading.dispatcher.extend(state, session, &holds, now);
@@ -440,30 +445,36 @@ impl Observer for Loops {
                 let until = now.cluster.after_ms(lease_ms);
                 leading.dispatcher.keep_leases(session, until);
             }
-            (Event::WorkerSpoke { session }, Some(leading)) => leading.dispatcher.spoke(session),
+            (Event::WorkerSpoke { session }, Some(leading)) => {
+                leading.dispatcher.mark_responsive(session)
+            }
             (Event::WorkerDrains { session }, Some(leading)) => {
                 leading.dispatcher.drain(session);
-                self.waits.touch_all();
+                self.waits.mark_all_due();
             }
             (Event::WorkerFreed { session, freed }, Some(leading)) => {
-                leading.dispatcher.freed(state, session, &freed, now);
+                leading
+                    .dispatcher
+                    .free_reported(state, session, &freed, now);
                 // A report that moves neither its message nor the watermark produces no `Effect`, so the outcome waits
                 // must be rechecked here.
                 self.waits
-                    .touch(freed.iter().map(|freed| freed.message.interface));
+                    .mark_due(freed.iter().map(|freed| freed.message.interface));
             }
             (Event::WorkerLeft { session, excused }, Some(leading)) => {
                 if excused {
                     leading.dispatcher.excuse(state, session);
                 }
                 leading.dispatcher.leave(state, session, now);
-                self.waits.touch_all();
+                self.waits.mark_all_due();
             }
             (Event::BeginWait(key, wait), Some(_)) => {
                 self.with_waits(view, |waits, view| waits.begin(view, key, *wait));
             }
             (Event::EndWait(key), Some(_)) => {
-                self.with_waits(view, |waits, view| waits.end(view, key, Progress::Pending));
+                self.with_waits(view, |waits, view| {
+                    waits.end(view, key, StageProgress::Pending)
+                });
             }
             (Event::Subscribe(subscribe), Some(leading)) => {
                 leading.releaser.subscribe(state, subscribe, now);
@@ -502,26 +513,26 @@ impl Observer for Loops {
         }
     }
 
-    fn installed(&mut self, view: View<'_>) {
+    fn installed(&mut self, view: StateView<'_>) {
         self.proposer.level_applied(view.state.level());
-        self.gate.follow(view.state.access());
-        self.gate.restores.follow(view.state);
-        self.quarantined.look(view.state, &self.metrics);
+        self.gate.update_access(view.state.access());
+        self.gate.restores.update_from(view.state);
+        self.quarantined.rescan(view.state, &self.metrics);
         // A leader never installs a snapshot. The sender is therefore the leader, and this node can step down without
         // waiting for `Event::Follow`.
-        self.follow(view.store);
+        self.step_down(view.store);
     }
 
-    fn loaded(&mut self, view: View<'_>) {
+    fn loaded(&mut self, view: StateView<'_>) {
         self.proposer.level_applied(view.state.level());
-        self.gate.follow(view.state.access());
-        self.gate.restores.follow(view.state);
-        self.follow(view.store);
-        self.quarantined.look(view.state, &self.metrics);
+        self.gate.update_access(view.state.access());
+        self.gate.restores.update_from(view.state);
+        self.step_down(view.store);
+        self.quarantined.rescan(view.state, &self.metrics);
     }
 
-    fn idle(&mut self, view: View<'_>) {
-        self.round(view);
+    fn idle(&mut self, view: StateView<'_>) {
+        self.run_round(view);
     }
 }
 
@@ -565,7 +576,7 @@ impl LoopsLink for MachineHandle<Event> {
         self.send(Event::Follow);
     }
 
-    fn proposed(&self, tag: Tag, result: Proposed) {
+    fn proposed(&self, tag: ProposalTag, result: ProposalResult) {
         self.send(Event::Proposed { tag, result });
     }
 }

@@ -10,10 +10,10 @@
 //! All of this is in the leader's memory. A new leader knows of no refunds, but still waits before a loss that would
 //! fail a message.
 
-use super::dispatcher::{Dispatcher, Lost, current_turn, staged};
+use super::dispatcher::{Dispatcher, PendingLoss, current_turn, locate_message};
 use super::frames::{HeldAssignment, WorkerId};
 use super::now::Now;
-use super::workers::Held;
+use super::workers::AssignmentRecord;
 use crate::ids::{MessageRef, SessionId};
 use crate::log_throttle::LogThrottle;
 use ordo_core::{ClusterTime, FeatureLevel, StageNumber, State, Turn};
@@ -44,11 +44,11 @@ pub(super) struct RecentLosses {
 }
 
 impl RecentLosses {
-    fn add(&mut self, message: MessageRef, held: &Held, is_charged: bool) {
+    fn add(&mut self, message: MessageRef, held: &AssignmentRecord, is_charged: bool) {
         if self.oldest_first.len() == REMEMBERED_MAX
             && let Some((worker, message, turn)) = self.oldest_first.pop_front()
         {
-            self.settle(worker, message, turn);
+            self.confirm_loss(worker, message, turn);
             self.refunds.remove(&(message, turn));
             if self.full_log.may_log() {
                 tracing::info!("only the last {REMEMBERED_MAX} losses can be refunded");
@@ -61,7 +61,7 @@ impl RecentLosses {
     }
 
     /// Removes a loss from the refund candidates, as when a late report proves that the assignment arrived.
-    pub(super) fn settle(&mut self, worker: WorkerId, message: MessageRef, turn: Turn) {
+    pub(super) fn confirm_loss(&mut self, worker: WorkerId, message: MessageRef, turn: Turn) {
         if let Some(of_worker) = self.in_doubt.get_mut(&worker) {
             of_worker.remove(&(message, turn));
             if of_worker.is_empty() {
@@ -71,7 +71,7 @@ impl RecentLosses {
     }
 
     /// Uses up a refund from an earlier turn. Returns false if the message has none in this stage.
-    fn take_refund(&mut self, message: MessageRef, held: &Held) -> bool {
+    fn take_refund(&mut self, message: MessageRef, held: &AssignmentRecord) -> bool {
         let mut earlier = self.refunds.range((message, Turn(0))..(message, held.turn));
         let found = earlier.find_map(|(key, stage)| (*stage == held.stage).then_some(*key));
         found.and_then(|key| self.refunds.remove(&key)).is_some()
@@ -81,7 +81,7 @@ impl RecentLosses {
 impl Dispatcher {
     /// Queues the loss of an assignment for proposal, and decides whether the loss is excused. If the loss would fail
     /// the message and must first wait for the worker to reconnect, returns the end of that wait instead.
-    pub(super) fn lose(
+    pub(super) fn record_loss(
         &mut self,
         state: &State,
         message: MessageRef,
@@ -89,15 +89,18 @@ impl Dispatcher {
         timed_out: bool,
         now: Now,
     ) -> Option<ClusterTime> {
-        let held = self.held.get_mut(&message).filter(|held| !held.losing)?;
+        let held = self
+            .assignments
+            .get_mut(&message)
+            .filter(|held| !held.losing)?;
         if current_turn(state, message) != Some(held.turn) {
-            self.free(message);
+            self.free_assignment(message);
             return None;
         }
         let worker = self.workers.get(&held.session)?;
         let is_in_doubt = held.extensions == 0 && !worker.excused;
         let can_excuse = state.level() >= FeatureLevel::EXCUSED_LOSSES;
-        let is_last = staged(state, message)
+        let is_last = locate_message(state, message)
             .is_some_and(|(_, slot, stage)| u32::from(slot.losses) + 1 >= stage.max_losses);
         let mut excused = worker.excused;
         let mut is_charged = !excused && !held.chain;
@@ -124,7 +127,7 @@ impl Dispatcher {
         if is_in_doubt {
             self.recent_losses.add(message, held, is_charged);
         }
-        self.losses.push(Lost {
+        self.losses.push(PendingLoss {
             message,
             stage: held.stage,
             turn: held.turn,
@@ -149,7 +152,7 @@ impl Dispatcher {
         state: &State,
         session: SessionId,
         holds: &[HeldAssignment],
-        left: &[(MessageRef, Held)],
+        left: &[(MessageRef, AssignmentRecord)],
         now: Now,
     ) {
         let Some(worker) = self.workers.get_mut(&session) else {

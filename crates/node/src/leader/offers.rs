@@ -23,9 +23,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Minimum interval before an offer is repeated to the same owner.
-const OFFER_AGAIN: Duration = Duration::from_secs(5);
+const OFFER_INTERVAL: Duration = Duration::from_secs(5);
 /// The idle timeout of a subscription that has had nothing to deliver.
-const VISIT: Duration = Duration::from_secs(1);
+const VISIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of visits (offers of destinations with nothing to deliver) in one pass over the vacant destinations.
 /// The limit leaves subscriptions available for destinations that have messages.
 const VISITS_MAX: usize = 20_000;
@@ -103,7 +103,7 @@ pub(super) fn has_deliveries(interface: &Interface, destination: &Destination) -
 
 impl Releaser {
     /// Records whether a destination lacks a holder, and sends an offer to the prefix's owner if a consumer is needed.
-    pub(super) fn follow_vacancy(
+    pub(super) fn track_vacancy(
         &mut self,
         key: DestinationKey,
         found: Option<(&Interface, &Destination)>,
@@ -127,12 +127,14 @@ impl Releaser {
         let Some(owner) = self.prefixes.server_of(interface, key.destination) else {
             return;
         };
-        if !is_needed || queue.is_some_and(|queue| queue.of_consumer(owner.consumer).is_some()) {
+        if !is_needed
+            || queue.is_some_and(|queue| queue.index_of_consumer(owner.consumer).is_some())
+        {
             return;
         }
         let is_visit = !has_deliveries(interface, destination);
         let is_due =
-            offered.is_none_or(|(to, at)| to != owner.key || at + OFFER_AGAIN <= now.instant);
+            offered.is_none_or(|(to, at)| to != owner.key || at + OFFER_INTERVAL <= now.instant);
         if is_due && (!is_visit || self.offers.visits < VISITS_MAX) {
             if is_visit {
                 self.offers.visits += 1;
@@ -145,7 +147,7 @@ impl Releaser {
                 name: Arc::clone(&interface.name),
             });
         }
-        self.offers.review_from(now.instant + OFFER_AGAIN);
+        self.offers.review_from(now.instant + OFFER_INTERVAL);
     }
 
     /// Excludes the named interface from a prefix subscription for as long as the subscription lasts, so that other
@@ -170,7 +172,7 @@ impl Releaser {
     pub(super) fn review_offers(&mut self, state: &State, now: Now) {
         for _ in 0..DUE_AT_ONCE {
             if let Some(key) = self.offers.next_to_review(now.instant) {
-                self.settle(state, key, now);
+                self.reconcile(state, key, now);
             } else if let Some(key) = self.offers.idle.pop_due(now.instant) {
                 self.dismiss_standbys(state, key);
                 self.end_idle(state, key, now);
@@ -213,7 +215,9 @@ impl Releaser {
             if destination.holder.is_some() || has_deliveries(interface, destination) {
                 queue.used_at.get_or_insert(now.instant);
             }
-            self.offers.idle.set_earlier(key, now.instant + VISIT);
+            self.offers
+                .idle
+                .set_earlier(key, now.instant + VISIT_TIMEOUT);
         }
     }
 
@@ -229,7 +233,10 @@ impl Releaser {
             || destination
                 .awaited()
                 .is_some_and(|awaited| awaited.waits_until() > Some(now.cluster))
-            || self.prefixes.line_for(interface, key.destination).is_none()
+            || self
+                .prefixes
+                .queue_for(interface, key.destination)
+                .is_none()
         {
             queue.used_at = Some(now.instant);
         }
@@ -240,7 +247,7 @@ impl Releaser {
                 _ if queue.proposing
                     || subscriber.stores_positions && self.offers.doubted.contains(&key) =>
                 {
-                    now.instant + VISIT
+                    now.instant + VISIT_TIMEOUT
                 }
                 (Some(after), Some(used_at)) => used_at + after,
                 (Some(_), None) => now.instant,

@@ -7,7 +7,7 @@
 
 use super::dispatcher::Dispatcher;
 use super::now::Now;
-use super::ready_queues::{Assignable, Check, assignable};
+use super::ready_queues::{AssignContext, AssignableRange, assignable};
 use super::stage_timers::{PROPOSALS_AT_ONCE, RETRY_MS, StageKey, deadline_ms};
 use crate::ids::MessageRef;
 use ordo_core::{
@@ -31,27 +31,27 @@ impl Dispatcher {
         let name = interface.stage_name(stage);
         if let Some(queue) = self.stages.get(name).copied() {
             self.steps += 1;
-            if assignable(interface, name) != Assignable::All {
-                self.queues[queue].park(id);
-            } else if self.queues[queue].unpark(id) {
-                self.wake(queue, &interface.name);
-                self.touch(queue, &interface.name);
+            if assignable(interface, name) != AssignableRange::All {
+                self.queues[queue].unlist_interface(id);
+            } else if self.queues[queue].relist_interface(id) {
+                self.wake_pools(queue, &interface.name);
+                self.schedule_isolated_search(queue, &interface.name);
             }
         }
         if let Some(sequence) = interface.probe(stage) {
-            self.stage_timers.probed.insert((id, stage), sequence);
+            self.stage_timers.last_probes.insert((id, stage), sequence);
             let message = MessageRef {
                 interface: id,
                 sequence,
             };
-            self.work(state, message, now);
+            self.queue_message(state, message, now);
         }
         self.stage_timers.due.set((id, stage), now.cluster);
     }
 
     /// Handles the stage timers that are due: collects commands to probe suspended stages, and to fail deferred
     /// messages that are past their deadlines.
-    pub(super) fn look_at_stages(&mut self, state: &State, now: Now) {
+    pub(super) fn check_stage_timers(&mut self, state: &State, now: Now) {
         while !self.stage_timers.is_full() {
             let Some(key) = self.stage_timers.due.pop_due(now.cluster) else {
                 return;
@@ -63,8 +63,8 @@ impl Dispatcher {
                 self.stage_timers.forget(key);
                 continue;
             };
-            let deadline = self.end_deadlines(interface, key, now);
-            let probe = self.try_stage(state, interface, key.1, now);
+            let deadline = self.expire_deadlines(interface, key, now);
+            let probe = self.propose_probe(state, interface, key.1, now);
             if let Some(next) = deadline.into_iter().chain(probe).min() {
                 self.stage_timers.due.set(key, next);
             }
@@ -73,7 +73,7 @@ impl Dispatcher {
 
     /// Proposes to fail the deferred messages of a stage whose deadlines have passed. Returns when to check the stage
     /// next.
-    fn end_deadlines(
+    fn expire_deadlines(
         &mut self,
         interface: &Interface,
         key: StageKey,
@@ -125,7 +125,7 @@ impl Dispatcher {
     /// Proposes a probe for a suspended stage whose pause is over, and returns when to check the stage next. Returns
     /// `None` if the interface's work is stopped, a probe is in flight, the stage waits for its dependency, or no
     /// message is ready.
-    fn try_stage(
+    fn propose_probe(
         &mut self,
         state: &State,
         interface: &Interface,
@@ -143,19 +143,19 @@ impl Dispatcher {
         if outage.until > now.cluster {
             return Some(outage.until);
         }
-        let check = Check {
+        let check = AssignContext {
             state,
             now: now.cluster,
-            held: &self.held,
+            held: &self.assignments,
         };
         let queue = self.stages.get(name)?;
         let last = self
             .stage_timers
-            .probed
+            .last_probes
             .get(&(interface.id, stage))
             .copied();
         let message = last.into_iter().chain([Sequence::ZERO]).find_map(|after| {
-            let head = self.queues[*queue].head(&check, interface, after);
+            let head = self.queues[*queue].probe_candidate(&check, interface, after);
             self.steps += head.steps;
             self.delayed.extend(head.delayed);
             head.messages.first().copied()

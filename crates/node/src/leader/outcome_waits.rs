@@ -7,7 +7,7 @@
 //! down, and their callers ask the next leader.
 
 use super::leader_view::LeaderView;
-use ordo_core::{GivenUp, Interface, InterfaceId, OnReject, Sequence, StageNumber, Status};
+use ordo_core::{GiveUpCause, Interface, InterfaceId, OnReject, Sequence, StageNumber, Status};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 
@@ -22,12 +22,12 @@ pub struct OutcomeWait {
     pub(crate) stage: String,
     pub(crate) sequences: Vec<Sequence>,
     /// Receives the progress of each message in `sequences` when the wait ends.
-    pub(crate) done: oneshot::Sender<Vec<Progress>>,
+    pub(crate) done: oneshot::Sender<Vec<StageProgress>>,
 }
 
 /// A message's progress relative to the stage that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum StageProgress {
     /// The message is in the awaited stage or an earlier one, and is not delayed.
     Pending,
     /// The message is pending, but is delayed by a pause, an outage, missing workers, a backoff or a deferral.
@@ -65,14 +65,14 @@ impl OutcomeWaits {
         self.awaited += wait.sequences.len();
         self.open.insert(key, (wait, 0));
         if self.awaited > AWAITED_MAX {
-            self.end(view, key, Progress::Busy);
+            self.end(view, key, StageProgress::Busy);
         } else {
             self.check(view, key);
         }
     }
 
     /// Ends a wait that is still open. Messages that are still pending are reported as `pending_as`.
-    pub(super) fn end(&mut self, view: &LeaderView<'_>, key: WaitKey, pending_as: Progress) {
+    pub(super) fn end(&mut self, view: &LeaderView<'_>, key: WaitKey, pending_as: StageProgress) {
         let Some((wait, settled)) = self.open.remove(&key) else {
             return;
         };
@@ -81,8 +81,8 @@ impl OutcomeWaits {
             match progress_of(view, key.0, &wait.stage, *sequence) {
                 // The message was delayed at an earlier check, and the delay has ended while the call waited for later
                 // messages.
-                Progress::Pending if at < settled => Progress::Delayed,
-                Progress::Pending => pending_as,
+                StageProgress::Pending if at < settled => StageProgress::Delayed,
+                StageProgress::Pending => pending_as,
                 progress => progress,
             }
         });
@@ -92,7 +92,7 @@ impl OutcomeWaits {
     }
 
     /// Marks the waits of these interfaces to be checked in the next round.
-    pub(super) fn touch(&mut self, interfaces: impl Iterator<Item = InterfaceId>) {
+    pub(super) fn mark_due(&mut self, interfaces: impl Iterator<Item = InterfaceId>) {
         if self.is_empty() {
             return;
         }
@@ -103,7 +103,7 @@ impl OutcomeWaits {
     }
 
     /// Marks every wait to be checked in the next round.
-    pub(super) fn touch_all(&mut self) {
+    pub(super) fn mark_all_due(&mut self) {
         self.due.extend(self.open.keys());
     }
 
@@ -118,12 +118,12 @@ impl OutcomeWaits {
             return;
         };
         let is_settled = |sequence: &&Sequence| {
-            progress_of(view, key.0, &wait.stage, **sequence) != Progress::Pending
+            progress_of(view, key.0, &wait.stage, **sequence) != StageProgress::Pending
         };
         let left = wait.sequences[*settled..].iter();
         *settled += left.take_while(is_settled).count();
         if *settled == wait.sequences.len() {
-            self.end(view, key, Progress::Pending);
+            self.end(view, key, StageProgress::Pending);
         }
     }
 }
@@ -133,24 +133,24 @@ fn progress_of(
     id: InterfaceId,
     stage: &str,
     sequence: Sequence,
-) -> Progress {
+) -> StageProgress {
     let interface = view.state.interface(id);
     let Some(interface) = interface.filter(|interface| sequence <= interface.last_sequence) else {
-        return Progress::Unknown;
+        return StageProgress::Unknown;
     };
     let Some(awaited) = final_stage(interface, stage) else {
-        return Progress::NotFinal;
+        return StageProgress::NotFinal;
     };
     let Some(slot) = interface.slot(sequence) else {
-        return Progress::InHistory;
+        return StageProgress::InHistory;
     };
-    if slot.status == Status::Parked || slot.given_up() == Some(GivenUp::Rejected) {
-        return Progress::InHistory;
+    if slot.status == Status::Parked || slot.given_up() == Some(GiveUpCause::Rejected) {
+        return StageProgress::InHistory;
     }
     let stages = interface.stages_left(slot);
     let last = stages.iter().position(|stage| *stage == awaited);
     let (Some(last), Status::Pending) = (last, slot.status) else {
-        return Progress::Done;
+        return StageProgress::Done;
     };
     let is_down = |stage: &StageNumber| {
         interface.outage(*stage).is_some()
@@ -161,9 +161,9 @@ fn progress_of(
         || interface.is_delayed(slot, view.cluster_time())
         || stages[..=last].iter().any(is_down)
     {
-        Progress::Delayed
+        StageProgress::Delayed
     } else {
-        Progress::Pending
+        StageProgress::Pending
     }
 }
 

@@ -15,7 +15,7 @@ use super::frames::{DeliverPush, StoredPosition};
 use super::now::Now;
 use super::releaser::{Releaser, find};
 use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
-use crate::proposer::Tag;
+use crate::proposer::ProposalTag;
 use bytes::Bytes;
 use ordo_core::{
     ClusterTime, Command, Destination, Epoch, FeatureLevel, Incarnation, PrefixKey,
@@ -30,15 +30,15 @@ use tokio::time::Instant;
 /// Maximum number of destinations that one round examines, and so of queries in one batch.
 const POSITION_QUERIES_MAX: usize = 500;
 /// Backoff after a position store could not be read, or a proposal has failed.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The target of a position query: the subscription to ask, and the destination to ask about.
-type Subject = (SubscriptionKey, DestinationKey);
+type PositionTarget = (SubscriptionKey, DestinationKey);
 
 /// The position checks in progress on all consumer streams.
 #[derive(Debug, Default)]
 pub(super) struct PositionChecks {
-    streams: BTreeMap<SessionId, Check>,
+    streams: BTreeMap<SessionId, StreamPositionCheck>,
     pub(super) due: Deadlines<Instant, SessionId>,
     /// The destinations whose position store could not be read, each with the stream that said so and the time of the
     /// first failure.
@@ -47,23 +47,23 @@ pub(super) struct PositionChecks {
 
 /// The progress of the position check on one consumer stream.
 #[derive(Debug, Default)]
-struct Check {
+struct StreamPositionCheck {
     /// True if another pass is to begin when the current one ends.
     wants_pass: bool,
     /// The prefixes that the current pass has not finished, as (subscription, prefix, interface name at which to
     /// resume).
     prefixes: Vec<(SubscriptionKey, PrefixKey, String)>,
     /// The destinations to query next.
-    waiting: BTreeSet<Subject>,
+    waiting: BTreeSet<PositionTarget>,
     /// The destinations whose position could not be read. They are queried again when nothing else is left.
-    unread: BTreeSet<Subject>,
+    unreadable: BTreeSet<PositionTarget>,
     /// The batch of queries that was sent and awaits its answer.
-    asked: Vec<Asked>,
+    in_flight: Vec<PendingPositionQuery>,
 }
 
 #[derive(Debug)]
-struct Asked {
-    subject: Subject,
+struct PendingPositionQuery {
+    subject: PositionTarget,
     /// The last message that the receiver must have stored; 0 if nothing is expected.
     expected: Sequence,
     /// The grant's epoch when the query was sent; `None` if the subscription did not hold the grant.
@@ -79,7 +79,7 @@ impl PositionChecks {
 
     /// Handles the result of proposing a stream's positions. A new pass begins after a failed proposal, and after one
     /// that recorded a gap. That pass also reveals whether the gap's command came too late to take effect.
-    pub(super) fn proposed(
+    pub(super) fn handle_result(
         &mut self,
         session: SessionId,
         has_gap: bool,
@@ -87,7 +87,7 @@ impl PositionChecks {
         now: Instant,
     ) {
         if !is_applied {
-            self.begin_pass(session, now + ASK_AGAIN);
+            self.begin_pass(session, now + RETRY_DELAY);
         } else if has_gap {
             self.begin_pass(session, now);
         }
@@ -100,7 +100,7 @@ impl PositionChecks {
         }
     }
 
-    fn ask(&mut self, subject: Subject, now: Instant) {
+    fn ask(&mut self, subject: PositionTarget, now: Instant) {
         self.streams
             .entry(subject.0.session)
             .or_default()
@@ -110,7 +110,7 @@ impl PositionChecks {
     }
 }
 
-impl Check {
+impl StreamPositionCheck {
     /// Moves the next destinations of the current pass to `waiting`.
     fn walk(&mut self, state: &State) {
         let Some((claim, key, from)) = self.prefixes.pop() else {
@@ -139,8 +139,8 @@ impl Check {
 }
 
 impl Releaser {
-    fn served(&self, key: DestinationKey) -> Option<&Subscriber> {
-        self.queues.get(&key)?.served()
+    fn active_subscriber(&self, key: DestinationKey) -> Option<&Subscriber> {
+        self.queues.get(&key)?.active_subscriber()
     }
 
     fn end_doubt(&mut self, key: DestinationKey) {
@@ -153,7 +153,7 @@ impl Releaser {
     /// positions.
     fn ask_holder(&mut self, key: DestinationKey, now: Now) -> bool {
         let holder = self
-            .served(key)
+            .active_subscriber(key)
             .filter(|holder| holder.stores_positions)
             .map(|holder| holder.key);
         if let Some(holder) = holder {
@@ -165,7 +165,7 @@ impl Releaser {
     /// Queries the position of a grant's new holder. No query is needed if the holder subscribed in response to an
     /// offer, and presented a position that covers everything acknowledged.
     pub(super) fn check_new_holder(&mut self, state: &State, key: DestinationKey, now: Now) {
-        let holder = self.served(key);
+        let holder = self.active_subscriber(key);
         let Some((holder, (interface, destination))) = holder.zip(find(state, key)) else {
             return;
         };
@@ -190,7 +190,7 @@ impl Releaser {
         now: Now,
     ) {
         if destination.is_acknowledged_before_restore
-            && destination.resent().is_some()
+            && destination.resent_gap().is_some()
             && self.ask_holder(key, now)
         {
             self.offers.doubted.insert(key);
@@ -206,9 +206,9 @@ impl Releaser {
             return;
         };
         let mut inherited = Vec::new();
-        if check.asked.is_empty() {
+        if check.in_flight.is_empty() {
             if check.waiting.is_empty() && check.prefixes.is_empty() {
-                check.waiting = mem::take(&mut check.unread);
+                check.waiting = mem::take(&mut check.unreadable);
                 if mem::take(&mut check.wants_pass) {
                     self.plan_pass(state, session, &mut check, now);
                 } else if check.waiting.is_empty() {
@@ -230,7 +230,13 @@ impl Releaser {
         }
     }
 
-    fn plan_pass(&self, state: &State, session: SessionId, check: &mut Check, now: Now) {
+    fn plan_pass(
+        &self,
+        state: &State,
+        session: SessionId,
+        check: &mut StreamPositionCheck,
+        now: Now,
+    ) {
         let is_restored = !state.restores().is_empty()
             && state
                 .interfaces()
@@ -257,7 +263,12 @@ impl Releaser {
 
     /// Sends a batch of queries from `check.waiting`. Returns the queries whose subscription has ended, readdressed to
     /// the owner of the prefix.
-    fn send_queries(&mut self, state: &State, check: &mut Check, now: Now) -> Vec<Subject> {
+    fn send_queries(
+        &mut self,
+        state: &State,
+        check: &mut StreamPositionCheck,
+        now: Now,
+    ) -> Vec<PositionTarget> {
         let mut queries = Vec::new();
         let mut stream = None;
         let mut inherited = Vec::new();
@@ -271,7 +282,7 @@ impl Releaser {
             let is_it = |subscriber: &&Subscriber| {
                 subscriber.key == subscription && subscriber.stores_positions
             };
-            let holder = self.served(key).filter(is_it);
+            let holder = self.active_subscriber(key).filter(is_it);
             let claim = self
                 .prefixes
                 .claims
@@ -290,7 +301,7 @@ impl Releaser {
                     .server_of(interface, key.destination)
                     .filter(is_it)
                     .is_some();
-            let expected = if is_responsible && !destination.is_out_of_step() {
+            let expected = if is_responsible && !destination.is_ahead_or_behind() {
                 destination.last_acknowledged
             } else {
                 Sequence::ZERO
@@ -299,7 +310,7 @@ impl Releaser {
                 || claim.is_some() && interface.is_newly_restored(now.cluster)
             {
                 stream.get_or_insert_with(|| subscriber.push.clone());
-                check.asked.push(Asked {
+                check.in_flight.push(PendingPositionQuery {
                     subject,
                     expected,
                     epoch: holder.and(Some(destination.epoch)),
@@ -315,7 +326,7 @@ impl Releaser {
         }
         if stream.is_some_and(|stream| stream.send(DeliverPush::PositionQueries(queries)).is_err())
         {
-            *check = Check::default();
+            *check = StreamPositionCheck::default();
         }
         inherited
     }
@@ -331,18 +342,18 @@ impl Releaser {
         let Some(check) = self.positions.streams.get_mut(&session) else {
             return;
         };
-        let asked = mem::take(&mut check.asked);
+        let asked = mem::take(&mut check.in_flight);
         let mut next_at = now.instant;
         let mut read = Vec::new();
         for (asked, position) in asked.into_iter().zip(positions) {
             match *position {
                 StoredPosition::Unknown => {
-                    check.unread.insert(asked.subject);
+                    check.unreadable.insert(asked.subject);
                     self.positions
                         .unreadable
                         .entry(asked.subject.1)
                         .or_insert((session, now.cluster));
-                    next_at = now.instant + ASK_AGAIN;
+                    next_at = now.instant + RETRY_DELAY;
                 }
                 StoredPosition::At(id, incarnation, sequence)
                     if id == asked.subject.1.interface =>
@@ -354,22 +365,22 @@ impl Releaser {
         }
         let commands: Vec<_> = read
             .into_iter()
-            .filter_map(|(asked, position)| self.compare(state, &asked, position, now))
+            .filter_map(|(asked, position)| self.compare_position(state, &asked, position, now))
             .collect();
         if !commands.is_empty() {
             let has_gap = commands.iter().any(|command| matches!(command, Command::PresentPosition(position) if position.read_under.is_some()));
             self.proposals
-                .push((commands, Tag::Positions { session, has_gap }));
+                .push((commands, ProposalTag::Positions { session, has_gap }));
         }
         self.positions.due.set(session, next_at);
     }
 
     /// Compares a reported position with the expected one, and updates whether the destination is doubted. Returns a
     /// command if the position confirms a gap, or adds information about the time before a restore.
-    fn compare(
+    fn compare_position(
         &mut self,
         state: &State,
-        asked: &Asked,
+        asked: &PendingPositionQuery,
         position: Option<(Incarnation, Sequence)>,
         now: Now,
     ) -> Option<Command> {
@@ -401,9 +412,11 @@ impl Releaser {
             }
             // Only the holder can confirm a gap. A grant without a subscriber is about to end or to be renewed, so in
             // that case the next holder is asked.
-            None if is_low && (self.served(key).is_none() || self.ask_holder(key, now)) => {
+            None if is_low
+                && (self.active_subscriber(key).is_none() || self.ask_holder(key, now)) =>
+            {
                 self.offers.doubted.insert(key);
-                self.follow_vacancy(key, Some((interface, destination)), now);
+                self.track_vacancy(key, Some((interface, destination)), now);
             }
             None => {}
         }

@@ -9,12 +9,12 @@
 use super::deadlines::Deadlines;
 use super::delivery_queue::Subscriber;
 use super::frames::{ClaimEvent, DeliverPush};
-use super::releaser::{CONSUMERS_MAX, RETRY, Releaser};
+use super::releaser::{CONSUMERS_MAX, RETRY_DELAY, Releaser};
 use crate::ids::{DestinationKey, SubscriptionKey};
-use crate::proposer::Tag;
+use crate::proposer::ProposalTag;
 use ordo_core::{
-    Command, ConsumerId, DestinationNumber, GrantPrefix, Holder, Interface, InterfaceId, PrefixKey,
-    State,
+    Command, ConsumerId, DestinationNumber, GrantHolder, GrantPrefix, Interface, InterfaceId,
+    PrefixKey, State,
 };
 use ordo_wire::awaited::{habits_to_proto, learned_habits, merged_habits, receiver_hash};
 use ordo_wire::lease::{BEGIN_WITHIN, SILENCE_MAX};
@@ -23,18 +23,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::Instant;
 
 /// Maximum number of (prefix, destination) pairs that have an owner or a claim.
-const LINES_MAX: usize = 10_000;
+const CLAIM_QUEUES_MAX: usize = 10_000;
 /// Maximum number of claim queues that one round examines. A change of owner can cost a pass over the prefix's
 /// interfaces.
-const LINES_AT_ONCE: usize = 4;
+const CLAIM_QUEUES_AT_ONCE: usize = 4;
 /// Shown to standbys in place of the owner's name while existing grants keep a prefix from getting an owner.
 const OLDER_RELAY: &str = "an earlier or older gateway, which subscribes to each interface";
 
 /// All prefix subscriptions (claims), and the queues in which they wait for ownership.
 #[derive(Debug, Default)]
 pub(super) struct Prefixes {
-    lines: BTreeMap<PrefixKey, Line>,
-    pub(super) claims: BTreeMap<SubscriptionKey, Claim>,
+    queues: BTreeMap<PrefixKey, ClaimQueue>,
+    pub(super) claims: BTreeMap<SubscriptionKey, PrefixClaim>,
     /// When each prefix's claim queue is examined next.
     pub(super) due: Deadlines<Instant, PrefixKey>,
     /// The prefixes whose owner names a different receiver than the owner of a shorter prefix, each with a
@@ -44,7 +44,7 @@ pub(super) struct Prefixes {
 
 /// A subscription to a prefix.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct PrefixClaim {
     pub(super) subscriber: Subscriber,
     /// The prefix that the consumer asked for, before narrowing to the consumer's roles.
     pub(super) requested: String,
@@ -57,11 +57,11 @@ pub(super) struct Claim {
 
 /// The claims to one prefix and destination, and the current owner.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct ClaimQueue {
     /// The subscriptions that claim this prefix, in order of arrival.
     pub(super) claims: Vec<SubscriptionKey>,
     /// The owner in the state, or the one that is being proposed.
-    pub(super) owner: Option<Holder>,
+    pub(super) owner: Option<GrantHolder>,
     /// The owner's subscription; `None` while the owner is disconnected or the ownership is not yet committed.
     pub(super) serving: Option<SubscriptionKey>,
     /// The time at which a disconnected owner loses the prefix, unless it reconnects first.
@@ -71,8 +71,8 @@ pub(super) struct Line {
     pub(super) blocker: Option<DestinationKey>,
 }
 
-impl Line {
-    fn new(owner: Option<&Holder>, now: Instant) -> Self {
+impl ClaimQueue {
+    fn new(owner: Option<&GrantHolder>, now: Instant) -> Self {
         Self {
             claims: Vec::new(),
             owner: owner.cloned(),
@@ -83,7 +83,7 @@ impl Line {
         }
     }
 
-    fn is_owned_by(&self, claim: &Claim) -> bool {
+    fn is_owned_by(&self, claim: &PrefixClaim) -> bool {
         self.owner
             .as_ref()
             .is_some_and(|owner| owner.consumer == claim.subscriber.consumer)
@@ -96,24 +96,24 @@ impl Prefixes {
         let mut prefixes = Self::default();
         for (key, owner) in state.prefix_owners() {
             prefixes
-                .lines
-                .insert(key.clone(), Line::new(Some(owner), now));
+                .queues
+                .insert(key.clone(), ClaimQueue::new(Some(owner), now));
             prefixes.due.set(key.clone(), now + SILENCE_MAX);
         }
         prefixes
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
+        self.queues.is_empty()
     }
 
     /// Returns the claim queue of the longest prefix that covers a destination, skipping prefixes whose owner has
     /// yielded the interface.
-    pub(super) fn line_for(
+    pub(super) fn queue_for(
         &self,
         interface: &Interface,
         number: DestinationNumber,
-    ) -> Option<&Line> {
+    ) -> Option<&ClaimQueue> {
         // The grant on a JMS bridge's lock interface decides which bridge runs a route, so no prefix may reserve that
         // grant.
         if self.is_empty() || interface.is_bridge_lock() {
@@ -122,7 +122,7 @@ impl Prefixes {
         let whole = PrefixKey::new(interface.destination_name(number), &interface.name);
         whole
             .covering()
-            .filter_map(|key| self.lines.get(key))
+            .filter_map(|key| self.queues.get(key))
             .find(|line| {
                 line.serving
                     .is_none_or(|serving| !self.claims[&serving].yielded.contains(&interface.id))
@@ -135,8 +135,8 @@ impl Prefixes {
         &self,
         interface: &Interface,
         number: DestinationNumber,
-    ) -> Option<&Holder> {
-        self.line_for(interface, number)?.owner.as_ref()
+    ) -> Option<&GrantHolder> {
+        self.queue_for(interface, number)?.owner.as_ref()
     }
 
     /// Returns the prefix subscription to which a destination is offered, if the owner is connected.
@@ -145,7 +145,7 @@ impl Prefixes {
         interface: &Interface,
         number: DestinationNumber,
     ) -> Option<&Subscriber> {
-        let serving = self.line_for(interface, number)?.serving?;
+        let serving = self.queue_for(interface, number)?.serving?;
         Some(&self.claims[&serving].subscriber)
     }
 
@@ -167,7 +167,7 @@ impl Prefixes {
 
     /// Returns the receiver name that a prefix's owner gave, if the owner is connected and gave one.
     fn receiver_of(&self, key: &str) -> Option<&str> {
-        let receiver = &self.claims[&self.lines.get(key)?.serving?]
+        let receiver = &self.claims[&self.queues.get(key)?.serving?]
             .subscriber
             .receiver;
         (!receiver.is_empty()).then_some(receiver)
@@ -194,7 +194,7 @@ impl Prefixes {
             );
             Some((key.clone(), text))
         };
-        let nested = self.lines.range(changed.clone()..).map(|(key, _)| key);
+        let nested = self.queues.range(changed.clone()..).map(|(key, _)| key);
         let found: Vec<_> = nested
             .take_while(|key| is_affected(key))
             .filter_map(conflict)
@@ -203,11 +203,11 @@ impl Prefixes {
         self.conflicts.extend(found);
     }
 
-    pub(super) fn owns_any(&self, claim: &Claim) -> bool {
+    pub(super) fn owns_any(&self, claim: &PrefixClaim) -> bool {
         claim
             .keys
             .iter()
-            .any(|key| self.lines[key].is_owned_by(claim))
+            .any(|key| self.queues[key].is_owned_by(claim))
     }
 
     /// Returns true if the consumer also claims a prefix other than `key` that covers the interface.
@@ -221,7 +221,7 @@ impl Prefixes {
         let lines = whole
             .covering()
             .filter(|other| *other != key.0)
-            .filter_map(|other| self.lines.get(other));
+            .filter_map(|other| self.queues.get(other));
         lines
             .flat_map(|line| &line.claims)
             .any(|claim| self.claims[claim].subscriber.consumer == consumer)
@@ -230,7 +230,7 @@ impl Prefixes {
     /// Adds a claim to the queues of its prefixes, replacing the same consumer's identical claim from an earlier
     /// stream.
     fn claim(&mut self, state: &State, event: ClaimEvent, now: Instant) {
-        let claim = Claim {
+        let claim = PrefixClaim {
             requested: event.subscribe.interface.clone(),
             subscriber: Subscriber::new(event.subscribe),
             keys: Vec::new(),
@@ -238,7 +238,7 @@ impl Prefixes {
             wants_habits: event.wants_habits,
             is_announced: false,
         };
-        let lines = event.keys.iter().filter_map(|key| self.lines.get(key));
+        let lines = event.keys.iter().filter_map(|key| self.queues.get(key));
         let earlier = lines.flat_map(|line| &line.claims).copied().find(|other| {
             let other = &self.claims[other];
             other.subscriber.consumer == claim.subscriber.consumer
@@ -273,21 +273,21 @@ impl Prefixes {
         };
         keys.retain(|key| !claim.keys.contains(key));
         for key in keys {
-            let is_full = match self.lines.get(&key) {
+            let is_full = match self.queues.get(&key) {
                 Some(line) => line.claims.len() >= CONSUMERS_MAX,
-                None => self.lines.len() >= LINES_MAX,
+                None => self.queues.len() >= CLAIM_QUEUES_MAX,
             };
             if is_full {
                 if let Some(refused) = self.remove(subscription, now) {
                     let text = format!(
-                        "the limit is {LINES_MAX} subscribed prefixes, with {CONSUMERS_MAX} consumers each"
+                        "the limit is {CLAIM_QUEUES_MAX} subscribed prefixes, with {CONSUMERS_MAX} consumers each"
                     );
                     refused.end(Reason::NodeFull, text);
                 }
                 return;
             }
-            let new = || Line::new(state.prefix_owners().get(&key), now);
-            self.lines
+            let new = || ClaimQueue::new(state.prefix_owners().get(&key), now);
+            self.queues
                 .entry(key.clone())
                 .or_insert_with(new)
                 .claims
@@ -324,7 +324,7 @@ impl Prefixes {
     ) -> Option<Subscriber> {
         let claim = self.claims.remove(&subscription)?;
         for key in &claim.keys {
-            let line = self.line(key);
+            let line = self.queue_mut(key);
             line.claims.retain(|other| *other != subscription);
             line.serving.take_if(|serving| *serving == subscription);
             if line.is_owned_by(&claim) {
@@ -336,23 +336,25 @@ impl Prefixes {
     }
 
     /// Handles the result of a proposal to change a prefix's owner, and schedules the prefix to be examined again.
-    pub(super) fn proposed(&mut self, key: &PrefixKey, is_applied: bool, now: Instant) {
-        if let Some(line) = self.lines.get_mut(key) {
+    pub(super) fn handle_result(&mut self, key: &PrefixKey, is_applied: bool, now: Instant) {
+        if let Some(line) = self.queues.get_mut(key) {
             line.is_proposing = false;
-            self.due
-                .set(key.clone(), if is_applied { now } else { now + RETRY });
+            self.due.set(
+                key.clone(),
+                if is_applied { now } else { now + RETRY_DELAY },
+            );
         }
     }
 
-    fn line(&mut self, key: &PrefixKey) -> &mut Line {
-        self.lines
+    fn queue_mut(&mut self, key: &PrefixKey) -> &mut ClaimQueue {
+        self.queues
             .get_mut(key)
             .expect("a line lasts while it has a claim or a deadline")
     }
 
     /// Ends a prefix's claims whose heartbeats have timed out, and copies the prefix's owner from the state.
     fn refresh(&mut self, state: &State, key: &PrefixKey, now: Instant) {
-        for subscription in self.lines[key].claims.clone() {
+        for subscription in self.queues[key].claims.clone() {
             let silent_at = self.claims[&subscription].subscriber.silent_at();
             if silent_at > now {
                 self.due.set_earlier(key.clone(), silent_at);
@@ -360,19 +362,19 @@ impl Prefixes {
                 silent.end_silent();
             }
         }
-        self.line(key).owner = state.prefix_owners().get(key).cloned();
-        let line = &self.lines[key];
+        self.queue_mut(key).owner = state.prefix_owners().get(key).cloned();
+        let line = &self.queues[key];
         let serving = line
             .claims
             .iter()
             .copied()
             .find(|claim| line.is_owned_by(&self.claims[claim]));
-        self.line(key).serving = serving;
+        self.queue_mut(key).serving = serving;
     }
 
     /// Tells each consumer that claims this prefix whether it is an owner or a standby, if that has changed.
     fn announce(&mut self, state: &State, key: &PrefixKey) {
-        let line = &self.lines[key];
+        let line = &self.queues[key];
         for subscription in &line.claims {
             let Some(claim) = self.claims.get_mut(subscription) else {
                 continue;
@@ -380,7 +382,7 @@ impl Prefixes {
             let owns = claim
                 .keys
                 .iter()
-                .any(|key| self.lines[key].serving == Some(*subscription));
+                .any(|key| self.queues[key].serving == Some(*subscription));
             let was_announced = std::mem::replace(&mut claim.is_announced, owns);
             if !owns {
                 claim.wants_habits = claim.subscriber.is_relay;
@@ -407,22 +409,22 @@ impl Releaser {
     }
 
     /// Examines the claim queues that have changed, or in which a consumer's heartbeat may have timed out.
-    pub(super) fn settle_prefixes(&mut self, state: &State, now: Instant) {
-        for _ in 0..LINES_AT_ONCE {
+    pub(super) fn reconcile_prefixes(&mut self, state: &State, now: Instant) {
+        for _ in 0..CLAIM_QUEUES_AT_ONCE {
             let Some(key) = self.prefixes.due.pop_due(now) else {
                 return;
             };
-            if self.prefixes.lines[&key].is_proposing {
+            if self.prefixes.queues[&key].is_proposing {
                 continue;
             }
-            let responsible = |line: &Line| (line.owner.is_some(), line.serving);
-            let before = responsible(&self.prefixes.lines[&key]);
-            self.settle_line(state, &key, now);
-            let after = self.prefixes.lines.get(&key).map(responsible);
+            let responsible = |line: &ClaimQueue| (line.owner.is_some(), line.serving);
+            let before = responsible(&self.prefixes.queues[&key]);
+            self.reconcile_prefix(state, &key, now);
+            let after = self.prefixes.queues.get(&key).map(responsible);
             if after != Some(before) {
                 if let Some(owner) = key
                     .covering()
-                    .find_map(|key| self.prefixes.lines.get(key))
+                    .find_map(|key| self.prefixes.queues.get(key))
                     .and_then(|line| line.serving)
                 {
                     self.positions.begin_pass(owner.session, now);
@@ -433,9 +435,9 @@ impl Releaser {
         }
     }
 
-    fn settle_line(&mut self, state: &State, key: &PrefixKey, now: Instant) {
+    fn reconcile_prefix(&mut self, state: &State, key: &PrefixKey, now: Instant) {
         self.prefixes.refresh(state, key, now);
-        let line = &self.prefixes.lines[key];
+        let line = &self.prefixes.queues[key];
         match (&line.owner, line.claims.first()) {
             (Some(_), _) if line.serving.is_some() => {}
             (Some(_), _) if line.kept_until > now => {
@@ -444,43 +446,45 @@ impl Releaser {
             (Some(_), _) => return self.propose_owner(key, None),
             (None, Some(_)) => match self.next_owner(state, key, line) {
                 Ok(next) => {
-                    let owner = Holder {
+                    let owner = GrantHolder {
                         consumer: next.consumer,
                         name: next.name.clone(),
                     };
-                    let line = self.prefixes.line(key);
+                    let line = self.prefixes.queue_mut(key);
                     line.blocker = None;
                     line.owner = Some(owner.clone());
                     return self.propose_owner(key, Some(owner));
                 }
                 Err(blocker) => {
-                    self.prefixes.line(key).blocker = Some(blocker);
-                    self.prefixes.due.set_earlier(key.clone(), now + RETRY);
+                    self.prefixes.queue_mut(key).blocker = Some(blocker);
+                    self.prefixes
+                        .due
+                        .set_earlier(key.clone(), now + RETRY_DELAY);
                 }
             },
             (None, None) => {
-                self.prefixes.lines.remove(key);
+                self.prefixes.queues.remove(key);
                 return self.prefixes.due.clear(key.clone());
             }
         }
         self.prefixes.announce(state, key);
     }
 
-    fn propose_owner(&mut self, key: &PrefixKey, owner: Option<Holder>) {
-        self.prefixes.line(key).is_proposing = true;
+    fn propose_owner(&mut self, key: &PrefixKey, owner: Option<GrantHolder>) {
+        self.prefixes.queue_mut(key).is_proposing = true;
         let grant = GrantPrefix {
             key: key.clone(),
             owner,
         };
         self.proposals.push((
             vec![Command::GrantPrefix(grant)],
-            Tag::GrantPrefix(key.clone()),
+            ProposalTag::GrantPrefix(key.clone()),
         ));
     }
 }
 
 /// Merges what the destinations under a claim's prefixes have learned about how the claim's receiver replies.
-fn habits_under(state: &State, claim: &Claim) -> ReceiverHabits {
+fn habits_under(state: &State, claim: &PrefixClaim) -> ReceiverHabits {
     let receiver = receiver_hash(&claim.subscriber.receiver);
     let destinations = claim
         .keys

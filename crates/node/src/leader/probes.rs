@@ -17,11 +17,11 @@ use std::ops::RangeInclusive;
 /// Number of waiters that are woken each time a message passes through their dependency.
 const WOKEN_BY_PASS: usize = 3;
 /// Maximum number of waiters that one round handles.
-const AT_ONCE: usize = 1_024;
+const WAITERS_AT_ONCE: usize = 1_024;
 
 /// An entry in a dependency's wait queue: a waiter, and the time limits for the next try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Waiting {
+pub(super) struct WaitQueueEntry {
     pub(super) waiter: Waiter,
     /// The end of the waiter's own pause or backoff. The waiter is not tried earlier, even if woken.
     pub(super) not_before: ClusterTime,
@@ -29,10 +29,10 @@ pub(super) struct Waiting {
     pub(super) probe_ms_max: u64,
 }
 
-impl Waiting {
+impl WaitQueueEntry {
     /// Returns the sort key in the wait queue: the time of the last try, or a later time if the waiter's own pause
     /// outlasts the longest probe interval.
-    fn place(&self) -> ClusterTime {
+    fn sort_key(&self) -> ClusterTime {
         let ready = ClusterTime(self.not_before.0.saturating_sub(self.probe_ms_max));
         self.waiter.tried_at.max(ready)
     }
@@ -49,8 +49,8 @@ impl Waiting {
 #[derive(Debug)]
 pub(super) struct Probes<K> {
     /// Every waiter that is in a wait queue or in `woken`. Some may have been canceled or deleted since.
-    waiting: BTreeMap<K, Waiting>,
-    lines: BTreeMap<DependencyId, BTreeSet<(ClusterTime, K)>>,
+    waiting: BTreeMap<K, WaitQueueEntry>,
+    queues: BTreeMap<DependencyId, BTreeSet<(ClusterTime, K)>>,
     /// For each dependency, the earliest start of a wait since its queue was last empty.
     since: BTreeMap<DependencyId, ClusterTime>,
     timers: Deadlines<ClusterTime, DependencyId>,
@@ -64,7 +64,7 @@ impl<K> Default for Probes<K> {
     fn default() -> Self {
         Self {
             waiting: BTreeMap::new(),
-            lines: BTreeMap::new(),
+            queues: BTreeMap::new(),
             since: BTreeMap::new(),
             timers: Deadlines::default(),
             wakes: BTreeMap::new(),
@@ -76,12 +76,12 @@ impl<K> Default for Probes<K> {
 impl<K: Ord + Copy + Hash> Probes<K> {
     /// Adds or updates a waiter's entry in the dependency's queue, or removes the entry if `waiting` is `None`. Returns
     /// true if the waiter is waiting.
-    pub(super) fn follow(&mut self, key: K, waiting: Option<Waiting>) -> bool {
+    pub(super) fn track(&mut self, key: K, waiting: Option<WaitQueueEntry>) -> bool {
         if self.waiting.get(&key) == waiting.as_ref() {
             return waiting.is_some();
         }
         if let Some(earlier) = self.waiting.remove(&key) {
-            self.leave_line(key, &earlier);
+            self.leave_queue(key, &earlier);
             self.woken.clear(key);
         }
         let Some(waiting) = waiting else {
@@ -90,27 +90,27 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         let dependency = waiting.waiter.dependency;
         let since = self.since.entry(dependency).or_insert(waiting.waiter.since);
         *since = waiting.waiter.since.min(*since);
-        if !self.lines.contains_key(&dependency) {
+        if !self.queues.contains_key(&dependency) {
             self.timers.set(
                 dependency,
                 waiting.probe_after(*since, waiting.waiter.tried_at),
             );
         }
-        self.lines
+        self.queues
             .entry(dependency)
             .or_default()
-            .insert((waiting.place(), key));
+            .insert((waiting.sort_key(), key));
         self.waiting.insert(key, waiting);
         true
     }
 
-    fn leave_line(&mut self, key: K, waiting: &Waiting) {
+    fn leave_queue(&mut self, key: K, waiting: &WaitQueueEntry) {
         let dependency = waiting.waiter.dependency;
-        if let Some(line) = self.lines.get_mut(&dependency)
-            && line.remove(&(waiting.place(), key))
+        if let Some(line) = self.queues.get_mut(&dependency)
+            && line.remove(&(waiting.sort_key(), key))
             && line.is_empty()
         {
-            self.lines.remove(&dependency);
+            self.queues.remove(&dependency);
             self.since.remove(&dependency);
             self.timers.clear(dependency);
             self.wakes.remove(&dependency);
@@ -118,14 +118,14 @@ impl<K: Ord + Copy + Hash> Probes<K> {
     }
 
     /// Records that a message has passed through a dependency, which wakes `WOKEN_BY_PASS` of the dependency's waiters.
-    pub(super) fn passed(&mut self, dependency: DependencyId) {
-        if self.lines.contains_key(&dependency) {
+    pub(super) fn note_pass(&mut self, dependency: DependencyId) {
+        if self.queues.contains_key(&dependency) {
             *self.wakes.entry(dependency).or_default() += WOKEN_BY_PASS;
         }
     }
 
-    fn first_of(&self, dependency: DependencyId) -> Option<(K, Waiting)> {
-        let (_, key) = self.lines.get(&dependency)?.first()?;
+    fn first_of(&self, dependency: DependencyId) -> Option<(K, WaitQueueEntry)> {
+        let (_, key) = self.queues.get(&dependency)?.first()?;
         Some((*key, *self.waiting.get(key)?))
     }
 
@@ -136,7 +136,7 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         now: ClusterTime,
         can_be_tried: impl Fn(K) -> bool,
     ) -> Vec<K> {
-        for _ in 0..AT_ONCE {
+        for _ in 0..WAITERS_AT_ONCE {
             if let Some(dependency) = self.timers.pop_due(now)
                 && let Some((_, first)) = self.first_of(dependency)
             {
@@ -156,12 +156,12 @@ impl<K: Ord + Copy + Hash> Probes<K> {
                 if left > 0 {
                     self.wakes.insert(dependency, left);
                 }
-                self.leave_line(key, &first);
+                self.leave_queue(key, &first);
                 self.woken.set(key, first.not_before);
             }
         }
         let woken: Vec<K> = std::iter::from_fn(|| self.woken.pop_due(now))
-            .take(AT_ONCE)
+            .take(WAITERS_AT_ONCE)
             .collect();
         for key in &woken {
             self.waiting.remove(key);

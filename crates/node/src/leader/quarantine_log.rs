@@ -13,7 +13,7 @@ pub(super) struct QuarantineLog(BTreeSet<InterfaceId>);
 
 impl QuarantineLog {
     /// Logs all quarantined interfaces afresh. Called after the state was loaded, or replaced by a snapshot.
-    pub(super) fn look(&mut self, state: &State, metrics: &Metrics) {
+    pub(super) fn rescan(&mut self, state: &State, metrics: &Metrics) {
         self.0.clear();
         for interface in state.interfaces() {
             if let Some(quarantine) = interface.quarantine_text() {
@@ -21,11 +21,11 @@ impl QuarantineLog {
                 tracing::error!(interface = %interface.name, "{quarantine}");
             }
         }
-        self.tell(metrics);
+        self.update_gauge(metrics);
     }
 
     /// Logs the quarantines that the applied entries have begun or lifted.
-    pub(super) fn follow(&mut self, state: &State, effects: &[Effect], metrics: &Metrics) {
+    pub(super) fn log_changes(&mut self, state: &State, effects: &[Effect], metrics: &Metrics) {
         for effect in effects {
             let Effect::Interface { interface: id } = effect else {
                 continue;
@@ -48,11 +48,11 @@ impl QuarantineLog {
                     self.0.remove(id);
                 }
             }
-            self.tell(metrics);
+            self.update_gauge(metrics);
         }
     }
 
-    fn tell(&self, metrics: &Metrics) {
+    fn update_gauge(&self, metrics: &Metrics) {
         metrics
             .quarantined_interfaces
             .set(gauge_of(self.0.len() as u64));

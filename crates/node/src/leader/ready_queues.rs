@@ -13,7 +13,7 @@ use super::memory::release_memory;
 use super::sequence_set::SequenceSet;
 use super::stage_timers::{RETRY_MS, is_overdue};
 use super::worker_pools::WorkerPools;
-use super::workers::Held;
+use super::workers::AssignmentRecord;
 use crate::fixed_map::FixedMap;
 use crate::ids::{MessageRef, SessionId};
 use ordo_core::{ClusterTime, Interface, InterfaceId, Sequence, Slot, State, Status};
@@ -24,17 +24,17 @@ use std::sync::Arc;
 /// Bytes that an interface may spend in one turn of the deficit round robin.
 const QUANTUM: u64 = 64 * 1024;
 /// Fixed cost of an assignment, in bytes, which is added to the payload size.
-const COST: u64 = 1_024;
+const BASE_COST: u64 = 1_024;
 /// Cap on the cost of one message, in bytes, so that a large message does not wait for many turns.
 const COST_MAX: u64 = 16 * QUANTUM;
 /// Number of consecutive turns that assign nothing, after which a message is assigned regardless of cost. Otherwise, if
 /// all messages are large, the first would wait until every interface had had many turns.
-const POOR_TURNS: usize = 64;
+const EMPTY_TURNS_MAX: usize = 64;
 
-const _: () = assert!(COST <= QUANTUM && COST_MAX.div_ceil(QUANTUM) < POOR_TURNS as u64);
+const _: () = assert!(BASE_COST <= QUANTUM && COST_MAX.div_ceil(QUANTUM) < EMPTY_TURNS_MAX as u64);
 
 /// Interfaces by name.
-type Names = BTreeMap<Arc<str>, InterfaceId>;
+type InterfacesByName = BTreeMap<Arc<str>, InterfaceId>;
 
 /// The ready messages of one stage name, in one queue for each interface.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct ReadyQueues {
     queues: FixedMap<InterfaceId, FairQueue>,
     /// The interfaces that have isolated messages, by name. Interfaces that are paused, or suspended in this stage, are
     /// left out until they resume.
-    isolated: Names,
+    isolated: InterfacesByName,
     /// Total number of sequences in all ready sets, including stale ones that have not been dropped yet.
     count: usize,
     /// The workers connected for this stage, and the interfaces that have ready messages, both grouped by interface
@@ -55,7 +55,7 @@ pub(crate) struct ReadyQueues {
 
 /// A position among interfaces with isolated messages, which are ordered by name.
 #[derive(Clone, Debug)]
-pub(crate) enum Cursor {
+pub(crate) enum IsolatedCursor {
     /// Before the first interface.
     Start,
     /// Within this interface.
@@ -71,7 +71,7 @@ struct FairQueue {
     /// Sequences that were ready when they were added. They may be stale, so each is checked again when taken.
     ready: SequenceSet,
     /// The interface's position in the service order; `None` while not listed there.
-    place: Option<u64>,
+    position: Option<u64>,
     /// Messages that have lost a worker and must be assigned in isolation, each with that worker's id if known to this
     /// leader.
     isolated: BTreeMap<Sequence, Option<WorkerId>>,
@@ -80,7 +80,7 @@ struct FairQueue {
 }
 
 /// What to do with a queued message. `Assign` carries the message's cost in bytes.
-enum Verdict {
+enum AssignVerdict {
     Assign(u64),
     NotBefore(ClusterTime),
     Isolated,
@@ -89,7 +89,7 @@ enum Verdict {
 
 /// Which of an interface's messages may currently be assigned in one stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Assignable {
+pub(crate) enum AssignableRange {
     /// Every message that is ready.
     All,
     /// Only this message, which is the probe of the suspended stage.
@@ -101,15 +101,15 @@ pub(crate) enum Assignable {
 }
 
 /// The data needed to decide whether a queued message can be assigned.
-pub(crate) struct Check<'a> {
+pub(crate) struct AssignContext<'a> {
     pub(crate) state: &'a State,
     pub(crate) now: ClusterTime,
-    pub(crate) held: &'a FixedMap<MessageRef, Held>,
+    pub(crate) held: &'a FixedMap<MessageRef, AssignmentRecord>,
 }
 
 /// The result of taking messages from the ready queues.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct TakenMessages {
     pub(crate) messages: Vec<MessageRef>,
     /// Messages that were removed because they cannot be assigned yet, each with the time for requeueing.
     pub(crate) delayed: Vec<(ClusterTime, MessageRef)>,
@@ -119,7 +119,7 @@ pub(crate) struct Taken {
 
 /// An isolated message: its worker gets nothing else until it reports.
 #[derive(Clone, Debug)]
-pub(crate) struct Isolated {
+pub(crate) struct IsolatedMessage {
     pub(crate) interface: Arc<str>,
     pub(crate) message: MessageRef,
     pub(crate) lost_by: Option<WorkerId>,
@@ -148,7 +148,7 @@ impl ReadyQueues {
             let served = served.take_while(|interface| interface.name.starts_with(prefix));
             let stands = |interface: &Interface| {
                 steps += 1;
-                let place = queues.get(&interface.id)?.place?;
+                let place = queues.get(&interface.id)?.position?;
                 Some((place, interface.id))
             };
             served.filter_map(stands).collect()
@@ -163,9 +163,9 @@ impl ReadyQueues {
         if queue.ready.insert(sequence) {
             self.count += 1;
         }
-        queue.place.is_none()
+        queue.position.is_none()
             && assignable(interface, &self.name).includes(sequence)
-            && queue.line_up(interface.id, &mut self.pools)
+            && queue.join_service_order(interface.id, &mut self.pools)
     }
 
     /// Adds ready messages of a stage that is not suspended. Returns true if this added the interface to the service
@@ -177,8 +177,8 @@ impl ReadyQueues {
                 self.count += 1;
             }
         }
-        assignable(interface, &self.name) == Assignable::All
-            && queue.line_up(interface.id, &mut self.pools)
+        assignable(interface, &self.name) == AssignableRange::All
+            && queue.join_service_order(interface.id, &mut self.pools)
     }
 
     /// Adds an isolated message. If `lost_by` is `None`, a worker that was recorded earlier is kept.
@@ -198,12 +198,12 @@ impl ReadyQueues {
 
     /// Makes a resumed interface's messages assignable again. Returns true if the interface has messages queued in this
     /// stage.
-    pub(crate) fn unpark(&mut self, id: InterfaceId) -> bool {
+    pub(crate) fn relist_interface(&mut self, id: InterfaceId) -> bool {
         let Some(queue) = self.queues.get_mut(&id) else {
             return false;
         };
         if !queue.ready.is_empty() {
-            queue.line_up(id, &mut self.pools);
+            queue.join_service_order(id, &mut self.pools);
         }
         if !queue.isolated.is_empty() {
             self.isolated.insert(Arc::clone(&queue.name), id);
@@ -213,16 +213,16 @@ impl ReadyQueues {
 
     /// Removes a paused or suspended interface from the service order and from `isolated`. The interface's messages
     /// stay queued.
-    pub(crate) fn park(&mut self, id: InterfaceId) {
+    pub(crate) fn unlist_interface(&mut self, id: InterfaceId) {
         if let Some(queue) = self.queues.get_mut(&id) {
-            queue.leave_line(&mut self.pools);
+            queue.leave_service_order(&mut self.pools);
             self.isolated.remove(&queue.name);
         }
     }
 
     /// Drops an interface's queue, because the queue is empty or the interface no longer has this stage.
     pub(crate) fn drop_queue(&mut self, id: InterfaceId) {
-        self.park(id);
+        self.unlist_interface(id);
         if let Some(queue) = self.remove(id) {
             self.count -= queue.ready.len();
         }
@@ -252,24 +252,29 @@ impl ReadyQueues {
     }
 
     /// Removes and returns up to `max` ready messages for a worker with this prefix, by deficit round robin.
-    pub(crate) fn take(&mut self, check: &Check<'_>, prefix: &str, max: usize) -> Taken {
-        let mut taken = Taken::default();
+    pub(crate) fn take(
+        &mut self,
+        check: &AssignContext<'_>,
+        prefix: &str,
+        max: usize,
+    ) -> TakenMessages {
+        let mut taken = TakenMessages::default();
         taken.messages.reserve(max);
-        let next = self.pools.line(prefix).take(max);
+        let next = self.pools.service_order(prefix).take(max);
         let next = next.filter_map(|id| Some((id, self.queues.get(&id)?.ready.first()?)));
-        check.state.read_ahead(next);
+        check.state.prefetch(next);
         let mut poor = 0;
         while taken.messages.len() < max {
-            let Some(id) = self.pools.line(prefix).next() else {
+            let Some(id) = self.pools.service_order(prefix).next() else {
                 break;
             };
             taken.steps += 1;
-            let Some((interface, share)) = self.open(check, id) else {
-                self.park(id);
+            let Some((interface, share)) = self.assignable_interface(check, id) else {
+                self.unlist_interface(id);
                 continue;
             };
             let before = taken.messages.len();
-            let is_due = poor >= POOR_TURNS;
+            let is_due = poor >= EMPTY_TURNS_MAX;
             self.serve(check, interface, share, max, is_due, &mut taken);
             poor = if taken.messages.len() == before {
                 poor + 1
@@ -281,34 +286,38 @@ impl ReadyQueues {
     }
 
     /// Returns true if a message that was taken earlier may still be assigned.
-    pub(super) fn may_assign(&self, check: &Check<'_>, message: MessageRef) -> bool {
-        self.open(check, message.interface)
+    pub(super) fn may_assign(&self, check: &AssignContext<'_>, message: MessageRef) -> bool {
+        self.assignable_interface(check, message.interface)
             .is_some_and(|(interface, share)| {
                 share.includes(message.sequence)
                     && matches!(
                         verdict(&self.name, check, interface, message.sequence),
-                        Verdict::Assign(_)
+                        AssignVerdict::Assign(_)
                     )
             })
     }
 
     /// Looks up an interface and which of its messages may be assigned in this stage. Returns `None` if none may.
-    fn open<'a>(&self, check: &Check<'a>, id: InterfaceId) -> Option<(&'a Interface, Assignable)> {
+    fn assignable_interface<'a>(
+        &self,
+        check: &AssignContext<'a>,
+        id: InterfaceId,
+    ) -> Option<(&'a Interface, AssignableRange)> {
         let interface = check.state.interface(id)?;
         let share = assignable(interface, &self.name);
-        (share != Assignable::Nothing).then_some((interface, share))
+        (share != AssignableRange::Nothing).then_some((interface, share))
     }
 
     /// Takes messages from the first interface in the service order, until its turn ends or `taken` has `max` messages.
     /// An interrupted turn continues with the next call. If `is_due`, the first message is taken regardless of cost.
     fn serve(
         &mut self,
-        check: &Check<'_>,
+        check: &AssignContext<'_>,
         interface: &Interface,
-        share: Assignable,
+        share: AssignableRange,
         max: usize,
         mut is_due: bool,
-        taken: &mut Taken,
+        taken: &mut TakenMessages,
     ) {
         let id = interface.id;
         let queue = queue_of(&mut self.queues, interface);
@@ -337,11 +346,11 @@ impl ReadyQueues {
         if queue.in_turn {
             return;
         }
-        queue.leave_line(&mut self.pools);
+        queue.leave_service_order(&mut self.pools);
         if is_done {
             queue.deficit = 0;
         } else {
-            queue.line_up(id, &mut self.pools);
+            queue.join_service_order(id, &mut self.pools);
         }
         if queue.ready.is_empty() && queue.isolated.is_empty() {
             self.remove(id);
@@ -350,19 +359,19 @@ impl ReadyQueues {
 
     /// Finds the lowest ready or isolated message above `after`, to serve as the probe of a suspended stage. The
     /// message stays queued.
-    pub(crate) fn head(
+    pub(crate) fn probe_candidate(
         &mut self,
-        check: &Check<'_>,
+        check: &AssignContext<'_>,
         interface: &Interface,
         mut after: Sequence,
-    ) -> Taken {
+    ) -> TakenMessages {
         let id = interface.id;
-        let mut taken = Taken::default();
+        let mut taken = TakenMessages::default();
         let Some(queue) = self.queues.get_mut(&id) else {
             return taken;
         };
         let before = queue.ready.len();
-        let later = Assignable::After(after);
+        let later = AssignableRange::After(after);
         let ready = queue.next_ready(&self.name, check, interface, later, &mut taken);
         self.count -= before - queue.ready.len();
         if queue.ready.is_empty() && queue.isolated.is_empty() {
@@ -379,9 +388,9 @@ impl ReadyQueues {
                 sequence,
             };
             match verdict(&self.name, check, interface, sequence) {
-                Verdict::Isolated => head = Some(sequence),
-                Verdict::NotBefore(_) => {}
-                Verdict::Assign(_) | Verdict::Drop => self.remove_isolated(message),
+                AssignVerdict::Isolated => head = Some(sequence),
+                AssignVerdict::NotBefore(_) => {}
+                AssignVerdict::Assign(_) | AssignVerdict::Drop => self.remove_isolated(message),
             }
         }
         taken.messages.extend(head.map(|sequence| MessageRef {
@@ -395,34 +404,34 @@ impl ReadyQueues {
 
     /// Returns true if an interface with this prefix has an isolated message.
     pub(crate) fn has_isolated(&self, prefix: &str) -> bool {
-        first_in(&self.isolated, prefix, &Cursor::Start).is_some()
+        first_in(&self.isolated, prefix, &IsolatedCursor::Start).is_some()
     }
 
     /// Returns the next isolated message after the position `after`, among the interfaces with this prefix. Stale
     /// entries are dropped on the way.
     pub(crate) fn next_isolated(
         &mut self,
-        check: &Check<'_>,
+        check: &AssignContext<'_>,
         prefix: &str,
-        after: &(Cursor, Sequence),
+        after: &(IsolatedCursor, Sequence),
         steps: &mut u64,
-    ) -> Option<Isolated> {
+    ) -> Option<IsolatedMessage> {
         let (mut cursor, mut after) = after.clone();
         loop {
             *steps += 1;
             let (name, id) = first_in(&self.isolated, prefix, &cursor)?;
-            if !matches!(&cursor, Cursor::At(at) if *at == name) {
+            if !matches!(&cursor, IsolatedCursor::At(at) if *at == name) {
                 after = Sequence::ZERO;
             }
-            let Some((interface, share)) = self.open(check, id) else {
-                self.park(id);
+            let Some((interface, share)) = self.assignable_interface(check, id) else {
+                self.unlist_interface(id);
                 continue;
             };
             let Some((sequence, lost_by)) = self.isolated_of(id, after, share) else {
-                if share != Assignable::All {
-                    self.park(id);
+                if share != AssignableRange::All {
+                    self.unlist_interface(id);
                 }
-                cursor = Cursor::After(name);
+                cursor = IsolatedCursor::After(name);
                 continue;
             };
             let message = MessageRef {
@@ -430,18 +439,18 @@ impl ReadyQueues {
                 sequence,
             };
             match verdict(&self.name, check, interface, sequence) {
-                Verdict::Isolated => {
-                    return Some(Isolated {
+                AssignVerdict::Isolated => {
+                    return Some(IsolatedMessage {
                         interface: name,
                         message,
                         lost_by,
                     });
                 }
-                Verdict::NotBefore(_) => {}
-                Verdict::Assign(_) | Verdict::Drop => self.remove_isolated(message),
+                AssignVerdict::NotBefore(_) => {}
+                AssignVerdict::Assign(_) | AssignVerdict::Drop => self.remove_isolated(message),
             }
             after = sequence;
-            cursor = Cursor::At(name);
+            cursor = IsolatedCursor::At(name);
         }
     }
 
@@ -449,18 +458,18 @@ impl ReadyQueues {
         &self,
         id: InterfaceId,
         after: Sequence,
-        share: Assignable,
+        share: AssignableRange,
     ) -> Option<(Sequence, Option<WorkerId>)> {
         let queue = self.queues.get(&id)?;
         let isolated = &queue.isolated;
         let (sequence, lost_by) = match share {
-            Assignable::All | Assignable::After(_) => isolated
+            AssignableRange::All | AssignableRange::After(_) => isolated
                 .range((Bound::Excluded(after), Bound::Unbounded))
                 .next(),
-            Assignable::Probe(probe) => isolated
+            AssignableRange::Probe(probe) => isolated
                 .get_key_value(&probe)
                 .filter(|(probe, _)| **probe > after),
-            Assignable::Nothing => None,
+            AssignableRange::Nothing => None,
         }?;
         Some((*sequence, *lost_by))
     }
@@ -481,27 +490,27 @@ impl ReadyQueues {
 
 impl FairQueue {
     /// Adds the interface to the back of the service order. Returns false if the interface is already listed.
-    fn line_up(&mut self, id: InterfaceId, pools: &mut WorkerPools) -> bool {
-        let stands = self.place.is_some();
+    fn join_service_order(&mut self, id: InterfaceId, pools: &mut WorkerPools) -> bool {
+        let stands = self.position.is_some();
         if !stands {
-            self.place = Some(pools.line_up(&self.name, id));
+            self.position = Some(pools.enqueue_interface(&self.name, id));
         }
         !stands
     }
 
-    fn leave_line(&mut self, pools: &mut WorkerPools) {
-        if let Some(place) = self.place.take() {
-            pools.leave_line(&self.name, place);
+    fn leave_service_order(&mut self, pools: &mut WorkerPools) {
+        if let Some(place) = self.position.take() {
+            pools.dequeue_interface(&self.name, place);
         }
     }
 
     /// Returns the lowest queued sequence that `share` allows. The entry may be stale.
-    fn first_ready(&self, share: Assignable) -> Option<Sequence> {
+    fn first_ready(&self, share: AssignableRange) -> Option<Sequence> {
         match share {
-            Assignable::All => self.ready.first(),
-            Assignable::After(after) => self.ready.first_after(after),
-            Assignable::Probe(probe) => self.ready.contains(probe).then_some(probe),
-            Assignable::Nothing => None,
+            AssignableRange::All => self.ready.first(),
+            AssignableRange::After(after) => self.ready.first_after(after),
+            AssignableRange::Probe(probe) => self.ready.contains(probe).then_some(probe),
+            AssignableRange::Nothing => None,
         }
     }
 
@@ -510,17 +519,17 @@ impl FairQueue {
     fn next_ready(
         &mut self,
         stage: &str,
-        check: &Check<'_>,
+        check: &AssignContext<'_>,
         interface: &Interface,
-        share: Assignable,
-        taken: &mut Taken,
+        share: AssignableRange,
+        taken: &mut TakenMessages,
     ) -> Option<(Sequence, u64)> {
         loop {
             let sequence = self.first_ready(share)?;
             taken.steps += 1;
             match verdict(stage, check, interface, sequence) {
-                Verdict::Assign(cost) => return Some((sequence, cost)),
-                Verdict::NotBefore(at) => {
+                AssignVerdict::Assign(cost) => return Some((sequence, cost)),
+                AssignVerdict::NotBefore(at) => {
                     let message = MessageRef {
                         interface: interface.id,
                         sequence,
@@ -529,14 +538,14 @@ impl FairQueue {
                 }
                 // An isolated message was already added to `isolated` when it lost its worker, so this entry can be
                 // dropped too.
-                Verdict::Isolated | Verdict::Drop => {}
+                AssignVerdict::Isolated | AssignVerdict::Drop => {}
             }
             self.ready.remove(sequence);
         }
     }
 }
 
-impl Assignable {
+impl AssignableRange {
     fn includes(self, sequence: Sequence) -> bool {
         match self {
             Self::All => true,
@@ -548,19 +557,19 @@ impl Assignable {
 }
 
 /// Returns which of an interface's messages may currently be assigned in this stage.
-pub(crate) fn assignable(interface: &Interface, stage: &str) -> Assignable {
+pub(crate) fn assignable(interface: &Interface, stage: &str) -> AssignableRange {
     if interface.is_work_stopped() || interface.quarantined().is_some() {
-        return Assignable::Nothing;
+        return AssignableRange::Nothing;
     }
     if interface.stages.is_empty() {
-        return Assignable::All;
+        return AssignableRange::All;
     }
     let number = interface.config.stage_number(stage);
     match number.filter(|number| interface.outage(*number).is_some()) {
-        None => Assignable::All,
+        None => AssignableRange::All,
         Some(number) => interface
             .probe(number)
-            .map_or(Assignable::Nothing, Assignable::Probe),
+            .map_or(AssignableRange::Nothing, AssignableRange::Probe),
     }
 }
 
@@ -571,7 +580,7 @@ fn queue_of<'a>(
     queues.entry(interface.id).or_insert_with(|| FairQueue {
         name: Arc::clone(&interface.name),
         ready: SequenceSet::default(),
-        place: None,
+        position: None,
         isolated: BTreeMap::new(),
         deficit: 0,
         in_turn: false,
@@ -579,17 +588,26 @@ fn queue_of<'a>(
 }
 
 /// Returns the first interface from `cursor` on whose name begins with `prefix`.
-fn first_in(names: &Names, prefix: &str, cursor: &Cursor) -> Option<(Arc<str>, InterfaceId)> {
+fn first_in(
+    names: &InterfacesByName,
+    prefix: &str,
+    cursor: &IsolatedCursor,
+) -> Option<(Arc<str>, InterfaceId)> {
     let from = match cursor {
-        Cursor::Start => Bound::Included(prefix),
-        Cursor::At(name) => Bound::Included(&**name),
-        Cursor::After(name) => Bound::Excluded(&**name),
+        IsolatedCursor::Start => Bound::Included(prefix),
+        IsolatedCursor::At(name) => Bound::Included(&**name),
+        IsolatedCursor::After(name) => Bound::Excluded(&**name),
     };
     let (name, id) = names.range::<str, _>((from, Bound::Unbounded)).next()?;
     name.starts_with(prefix).then(|| (Arc::clone(name), *id))
 }
 
-fn verdict(stage: &str, check: &Check<'_>, interface: &Interface, sequence: Sequence) -> Verdict {
+fn verdict(
+    stage: &str,
+    check: &AssignContext<'_>,
+    interface: &Interface,
+    sequence: Sequence,
+) -> AssignVerdict {
     let message = MessageRef {
         interface: interface.id,
         sequence,
@@ -597,21 +615,21 @@ fn verdict(stage: &str, check: &Check<'_>, interface: &Interface, sequence: Sequ
     let pending =
         |slot: &&Slot| slot.status == Status::Pending && interface.stage_name(slot.stage) == stage;
     let Some(slot) = interface.slot(sequence).filter(pending) else {
-        return Verdict::Drop;
+        return AssignVerdict::Drop;
     };
     if check.held.contains_key(&message) {
-        return Verdict::Drop;
+        return AssignVerdict::Drop;
     }
     if is_overdue(interface, slot, check.now) {
         // The message is past the deadline, and an expiry is being proposed. Check again later in case that proposal
         // fails.
-        return Verdict::NotBefore(check.now.after_ms(RETRY_MS));
+        return AssignVerdict::NotBefore(check.now.after_ms(RETRY_MS));
     }
     if slot.not_before > check.now {
-        return Verdict::NotBefore(slot.not_before);
+        return AssignVerdict::NotBefore(slot.not_before);
     }
     if slot.losses > 0 {
-        return Verdict::Isolated;
+        return AssignVerdict::Isolated;
     }
-    Verdict::Assign((COST + u64::from(slot.payload_bytes)).min(COST_MAX))
+    AssignVerdict::Assign((BASE_COST + u64::from(slot.payload_bytes)).min(COST_MAX))
 }

@@ -11,7 +11,7 @@ use ordo_wire::v1::{HoldConfirmation, RelayReport, RelayUpdate};
 
 /// The last update sent to a relay and the relay's last report, under the current epoch.
 #[derive(Debug, Default)]
-pub(super) struct Relay {
+pub(super) struct RelayExchange {
     update: Option<RelayUpdate>,
     report: RelayReport,
 }

@@ -7,8 +7,8 @@ use super::continuations::Continuations;
 use super::deadlines::Deadlines;
 use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber, head_of};
 use super::frames::SubscribeEvent;
-use super::holds::Holds;
-use super::memory::READ_AHEAD;
+use super::holds::HoldTimers;
+use super::memory::PREFETCH_BATCH;
 use super::now::Now;
 use super::offers::Offers;
 use super::position_checks::{PositionChecks, earlier_position};
@@ -19,7 +19,7 @@ use super::subscriptions::Subscriptions;
 use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
 use crate::limits::QUORUM_RECHECK;
-use crate::proposer::{Period, ProposeError, Proposed, Tag};
+use crate::proposer::{ProposalResult, ProposalTag, ProposeError, TimedHold};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     ClusterTime, Command, Destination, DestinationNumber, Epoch, Interface, InterfaceId, MessageId,
@@ -35,7 +35,7 @@ use tokio::time::Instant;
 /// them.
 pub(super) const CONSUMERS_MAX: usize = 256;
 /// Backoff before retrying a proposal that begins or ends a grant.
-pub(super) const RETRY: Duration = Duration::from_millis(200);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum number of grant holders that one tick checks. All grants of a stream share one heartbeat, so thousands of
 /// deadlines can expire together.
 pub(super) const DUE_AT_ONCE: usize = 500;
@@ -53,9 +53,9 @@ pub(crate) struct Releaser {
     pub(super) subscriptions: Subscriptions,
     /// For destinations that currently have no queue, the last sequence that may have been sent. An entry is added only
     /// if that sequence is unacknowledged.
-    pub(super) sent: FixedMap<DestinationKey, Sequence>,
+    pub(super) sent_without_queue: FixedMap<DestinationKey, Sequence>,
     suspended: Deadlines<ClusterTime, DestinationKey>,
-    holds: Holds,
+    holds: HoldTimers,
     pub(super) continuations: Continuations,
     pub(super) replies: ReplyIndex,
     /// When to check each grant's holder for a heartbeat timeout, or to retry a proposal. Once a check finds the holder
@@ -64,7 +64,7 @@ pub(crate) struct Releaser {
     pub(super) deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
     pub(super) changed: Vec<DestinationKey>,
-    pub(super) proposals: Vec<(Vec<Command>, Tag)>,
+    pub(super) proposals: Vec<(Vec<Command>, ProposalTag)>,
     /// Numbers of (messages, skip markers) acknowledged since the last call of `take_acknowledged`, for the metrics.
     pub(super) acknowledged: (u64, u64),
 }
@@ -81,12 +81,12 @@ impl Releaser {
             ..Self::default()
         };
         for interface in state.interfaces() {
-            releaser.continuations.follow(interface);
+            releaser.continuations.track(interface);
             releaser
                 .holds
-                .follow(state, (interface.id, Period::Message));
+                .track(state, (interface.id, TimedHold::Message));
             for order in interface.orders.keys() {
-                releaser.order(state, interface.id, *order);
+                releaser.track_order(state, interface.id, *order);
             }
             for (number, destination) in interface.numbered_destinations() {
                 let key = DestinationKey {
@@ -96,16 +96,16 @@ impl Releaser {
                 if destination.refused.is_some() {
                     releaser
                         .holds
-                        .follow(state, (interface.id, Period::Delivery(number)));
+                        .track(state, (interface.id, TimedHold::Delivery(number)));
                 }
                 let was_granted = destination.epoch > Epoch::default();
                 if was_granted && destination.checkpoint < interface.watermark {
-                    releaser.sent.insert(key, interface.watermark);
+                    releaser.sent_without_queue.insert(key, interface.watermark);
                 }
                 if destination.suspended_until > now.cluster {
-                    releaser.follow_suspension(state, key, now);
+                    releaser.track_suspension(state, key, now);
                 }
-                releaser.replies.follow(key, destination.awaited());
+                releaser.replies.track(key, destination.awaited());
                 if destination.holder.is_some() {
                     let queue = releaser.queue(interface, key, now);
                     if interface.sends_to(destination, now.cluster)
@@ -123,7 +123,7 @@ impl Releaser {
                     {
                         queue.unanswered = Some(head_of(destination));
                     }
-                    releaser.settle(state, key, now);
+                    releaser.reconcile(state, key, now);
                 } else if releaser.offers.is_needed(key, interface, destination) {
                     releaser.offers.vacant.insert(key, None);
                 }
@@ -144,7 +144,7 @@ impl Releaser {
             (destination.delivered, destination.skipped)
         });
         let queue = self.queues.entry(key);
-        let sent = &mut self.sent;
+        let sent = &mut self.sent_without_queue;
         queue.or_insert_with(|| {
             let sent_before = sent.remove(&key).unwrap_or_default();
             DeliveryQueue::new(key, name, counted, sent_before, now.instant)
@@ -155,12 +155,12 @@ impl Releaser {
 
     /// Handles `Effect::Released`: an interface's watermark has moved, or the reason why its first unreleased message
     /// waits has changed.
-    pub(crate) fn released(&mut self, state: &State, id: InterfaceId, now: Now) {
-        self.holds.follow(state, (id, Period::Message));
+    pub(crate) fn handle_release(&mut self, state: &State, id: InterfaceId, now: Now) {
+        self.holds.track(state, (id, TimedHold::Message));
         let Some(interface) = state.interface(id) else {
             return;
         };
-        self.continuations.follow(interface);
+        self.continuations.track(interface);
         for (number, destination) in interface.numbered_destinations() {
             let key = DestinationKey {
                 interface: id,
@@ -169,7 +169,7 @@ impl Releaser {
             if destination.holder.is_some() {
                 self.note_change(key);
             } else {
-                self.follow_vacancy(key, Some((interface, destination)), now);
+                self.track_vacancy(key, Some((interface, destination)), now);
             }
         }
     }
@@ -177,60 +177,61 @@ impl Releaser {
     /// Marks a destination's queue, if there is one, as possibly having something to send.
     pub(super) fn note_change(&mut self, key: DestinationKey) {
         if let Some(queue) = self.queues.get_mut(&key) {
-            queue.list(&mut self.changed);
+            queue.mark_changed(&mut self.changed);
         }
     }
 
     /// Prefetches these queues into the CPU cache before the caller handles them one by one, so that the cache misses
     /// overlap. The state has a similar method for interfaces.
-    pub(crate) fn read_ahead(&self, keys: impl Iterator<Item = DestinationKey>) {
+    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = DestinationKey>) {
         let queues = keys.filter_map(|key| self.queues.get(&key));
-        black_box(queues.fold(0, |read, queue| read ^ queue.read_ahead()));
+        black_box(queues.fold(0, |read, queue| read ^ queue.prefetch()));
     }
 
     /// Prefetches these queues and their interfaces into the CPU cache.
-    fn read_all_ahead(&self, state: &State, keys: &[DestinationKey]) {
-        state.read_ahead(keys.iter().map(|key| (key.interface, Sequence::ZERO)));
-        self.read_ahead(keys.iter().copied());
+    fn prefetch_with_interfaces(&self, state: &State, keys: &[DestinationKey]) {
+        state.prefetch(keys.iter().map(|key| (key.interface, Sequence::ZERO)));
+        self.prefetch(keys.iter().copied());
     }
 
     /// Tracks the expiry time of a multipart order.
-    pub(crate) fn order(&mut self, state: &State, interface: InterfaceId, order: MessageId) {
-        self.holds.follow(state, (interface, Period::Order(order)));
+    pub(crate) fn track_order(&mut self, state: &State, interface: InterfaceId, order: MessageId) {
+        self.holds
+            .track(state, (interface, TimedHold::Order(order)));
     }
 
     /// Handles a change of a destination's grant, epoch, checkpoint or suspension.
-    pub(crate) fn destination(&mut self, state: &State, key: DestinationKey, now: Now) {
-        let place = (key.interface, Period::Delivery(key.destination));
-        self.holds.follow(state, place);
-        self.follow_suspension(state, key, now);
+    pub(crate) fn sync_destination(&mut self, state: &State, key: DestinationKey, now: Now) {
+        let place = (key.interface, TimedHold::Delivery(key.destination));
+        self.holds.track(state, place);
+        self.track_suspension(state, key, now);
         let found = find(state, key);
-        self.waits(key, found);
-        self.replies.follow(
+        self.destination_waits(key, found);
+        self.replies.track(
             key,
             found.and_then(|(_, destination)| destination.awaited()),
         );
         let Some(queue) = self.queues.get_mut(&key) else {
-            return self.follow_vacancy(key, found, now);
+            return self.track_vacancy(key, found, now);
         };
         match found {
             // This is the fast path for an acknowledgment. The grant is unchanged and the holder's heartbeat is already
             // being watched, so `reconcile` is not needed.
-            Some((interface, destination)) if queue.goes_on(interface, destination) => {
-                queue.count(destination, &mut self.acknowledged, now.instant);
+            Some((interface, destination)) if queue.has_same_grant(interface, destination) => {
+                queue.count_acknowledged(destination, &mut self.acknowledged, now.instant);
                 queue.update_relay(state.level(), interface, destination, now.cluster);
                 if queue.acknowledge(interface, destination) {
-                    queue.list(&mut self.changed);
+                    queue.mark_changed(&mut self.changed);
                 }
             }
-            _ => self.settle(state, key, now),
+            _ => self.reconcile(state, key, now),
         }
     }
 
     /// Sets or clears the timer for the end of a destination's suspension. The timer runs even without a consumer,
     /// because it keeps cluster time advancing in the log (see `needs_cluster_time`). A returning consumer or a later
     /// leader then sees that the time has passed. A hold or a quarantine has no end time, and gets no timer.
-    fn follow_suspension(&mut self, state: &State, key: DestinationKey, now: Now) {
+    fn track_suspension(&mut self, state: &State, key: DestinationKey, now: Now) {
         let waits = find(state, key).filter(|(interface, destination)| {
             destination.suspended_until > now.cluster
                 && !destination.is_held()
@@ -263,11 +264,11 @@ impl Releaser {
         let position = subscriber.position;
         let may_idle = subscriber.idle_after.is_some();
         let queue = self.queue(interface, key, now);
-        if queue.given_back == Some(subscriber.consumer) {
+        if queue.given_back_by == Some(subscriber.consumer) {
             // The consumer wants the grant again, and so gets the usual time to reconnect if the stream breaks.
-            queue.given_back = None;
+            queue.given_back_by = None;
         }
-        match queue.of_consumer(subscriber.consumer) {
+        match queue.index_of_consumer(subscriber.consumer) {
             // The same consumer has reconnected: the new subscription takes the old one's place in the queue.
             Some(at) => {
                 if let Some(old) = queue.remove(at) {
@@ -285,7 +286,7 @@ impl Releaser {
                 );
                 return subscriber.end(Reason::NodeFull, text);
             }
-            None => queue.line_up(subscriber),
+            None => queue.add_subscriber(subscriber),
         }
         if may_idle {
             self.watch_idleness(state, key, now);
@@ -297,13 +298,13 @@ impl Releaser {
         {
             self.proposals.push((
                 vec![command],
-                Tag::Positions {
+                ProposalTag::Positions {
                     session: subscription.session,
                     has_gap: false,
                 },
             ));
         }
-        self.settle(state, key, now);
+        self.reconcile(state, key, now);
     }
 
     /// Ends a subscription at once, giving up any grant, prefix or place in the queue.
@@ -319,15 +320,15 @@ impl Releaser {
         };
         let holder = find(state, key).and_then(|(_, destination)| destination.holder.as_ref());
         let holder = holder.map(|holder| holder.consumer);
-        if let Some(gone) = queue.at(subscription).and_then(|at| queue.remove(at)) {
+        if let Some(gone) = queue.index_of(subscription).and_then(|at| queue.remove(at)) {
             // A standby consumer has no grant to give back. Such a consumer must not overwrite `given_back_by`, which
             // may record that the holder has left.
             if gone.phase != GrantPhase::Waiting || holder == Some(gone.consumer) {
-                queue.given_back = Some(gone.consumer);
+                queue.given_back_by = Some(gone.consumer);
             }
             gone.end(Reason::Unspecified, "given back");
         }
-        self.settle(state, key, now);
+        self.reconcile(state, key, now);
     }
 
     /// Handles the end of a consumer's stream. The consumer keeps its grants until the heartbeat timeout, to allow for
@@ -343,10 +344,10 @@ impl Releaser {
             let Some(queue) = self.queues.get_mut(&key) else {
                 continue;
             };
-            if let Some(at) = queue.at(subscription) {
+            if let Some(at) = queue.index_of(subscription) {
                 queue.remove(at);
             }
-            self.settle(state, key, now);
+            self.reconcile(state, key, now);
         }
     }
 
@@ -358,41 +359,52 @@ impl Releaser {
     }
 
     /// Handles the result of any proposal that the releaser made. `tag` says what was proposed.
-    pub(crate) fn proposed(&mut self, state: &State, tag: &Tag, result: &Proposed, now: Now) {
+    pub(crate) fn handle_result(
+        &mut self,
+        state: &State,
+        tag: &ProposalTag,
+        result: &ProposalResult,
+        now: Now,
+    ) {
         let (key, subscription) = match tag {
-            Tag::Grant(key, subscription) => (*key, Some(*subscription)),
-            Tag::GrantEnd(key) => (*key, None),
-            Tag::GrantPrefix(key) => {
-                return self.prefixes.proposed(key, result.is_ok(), now.instant);
+            ProposalTag::Grant(key, subscription) => (*key, Some(*subscription)),
+            ProposalTag::GrantEnd(key) => (*key, None),
+            ProposalTag::GrantPrefix(key) => {
+                return self
+                    .prefixes
+                    .handle_result(key, result.is_ok(), now.instant);
             }
-            Tag::TimeUp(interface, period) => {
+            ProposalTag::TimeUp(interface, period) => {
                 let place = (*interface, *period);
-                return self.holds.replied(state, place, result, now.cluster);
+                return self.holds.handle_result(state, place, result, now.cluster);
             }
-            Tag::Continue => {
+            ProposalTag::Continue => {
                 return self
                     .continuations
-                    .replied(state, result.is_ok(), now.cluster);
+                    .handle_result(state, result.is_ok(), now.cluster);
             }
-            Tag::Positions { session, has_gap } => {
-                return self
-                    .positions
-                    .proposed(*session, *has_gap, result.is_ok(), now.instant);
+            ProposalTag::Positions { session, has_gap } => {
+                return self.positions.handle_result(
+                    *session,
+                    *has_gap,
+                    result.is_ok(),
+                    now.instant,
+                );
             }
-            Tag::Losses(_) | Tag::Stages => return,
+            ProposalTag::Losses(_) | ProposalTag::Stages => return,
         };
         let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };
         queue.proposing = false;
-        let at = subscription.and_then(|subscription| queue.at(subscription));
+        let at = subscription.and_then(|subscription| queue.index_of(subscription));
         match (result, at) {
             (Err(ProposeError::ShuttingDown), _) => return,
             (Err(_), at) => {
                 if let Some(subscriber) = at.and_then(|at| queue.subscribers.get_mut(at)) {
                     subscriber.phase = GrantPhase::Waiting;
                 }
-                self.deadlines.set(key, now.instant + RETRY);
+                self.deadlines.set(key, now.instant + RETRY_DELAY);
                 return;
             }
             (Ok(replies), Some(at)) => {
@@ -402,7 +414,7 @@ impl Releaser {
             }
             (Ok(_), None) => {}
         }
-        self.settle(state, key, now);
+        self.reconcile(state, key, now);
     }
 
     fn refuse(&mut self, key: DestinationKey, at: usize, refusal: &Refusal) {
@@ -421,7 +433,7 @@ impl Releaser {
     }
 
     /// Takes the proposals that have been collected since the last call.
-    pub(crate) fn take_proposals(&mut self) -> Vec<(Vec<Command>, Tag)> {
+    pub(crate) fn take_proposals(&mut self) -> Vec<(Vec<Command>, ProposalTag)> {
         std::mem::take(&mut self.proposals)
     }
 
@@ -440,12 +452,12 @@ impl Releaser {
             holder.or_else(|| self.subscriptions.pop_silent(now.instant))
         });
         let due: Vec<_> = due.take(DUE_AT_ONCE).collect();
-        for keys in due.chunks(READ_AHEAD) {
-            self.read_all_ahead(state, keys);
+        for keys in due.chunks(PREFETCH_BATCH) {
+            self.prefetch_with_interfaces(state, keys);
             for key in keys.iter().copied() {
-                match self.served_on(state, key, now) {
+                match self.live_holder_stream(state, key, now) {
                     Some(session) => self.subscriptions.watch(session),
-                    None => self.settle(state, key, now),
+                    None => self.reconcile(state, key, now),
                 }
             }
         }
@@ -453,10 +465,17 @@ impl Releaser {
 
     /// Returns the stream of the grant's holder, if the holder is subscribed, has a recent heartbeat, and is not
     /// waiting for a new grant to be proposed.
-    fn served_on(&self, state: &State, key: DestinationKey, now: Now) -> Option<SessionId> {
+    fn live_holder_stream(
+        &self,
+        state: &State,
+        key: DestinationKey,
+        now: Now,
+    ) -> Option<SessionId> {
         let holder = find(state, key)?.1.holder.as_ref()?;
         let queue = self.queues.get(&key)?;
-        let subscriber = queue.subscribers.get(queue.of_consumer(holder.consumer)?)?;
+        let subscriber = queue
+            .subscribers
+            .get(queue.index_of_consumer(holder.consumer)?)?;
         let is_heard = subscriber.silent_at() > now.instant;
         (is_heard && subscriber.phase != GrantPhase::Waiting).then_some(subscriber.key.session)
     }
@@ -464,7 +483,7 @@ impl Releaser {
     /// Handles due prefixes, offers and position checks, and then sends deliveries from the changed queues as far as
     /// credits allow. Without a valid quorum lease, no delivery is sent.
     pub(crate) fn pump(&mut self, state: &State, now: Now, has_quorum: bool) {
-        self.settle_prefixes(state, now.instant);
+        self.reconcile_prefixes(state, now.instant);
         self.review_offers(state, now);
         self.query_positions(state, now);
         if !has_quorum {
@@ -472,11 +491,11 @@ impl Releaser {
         }
         self.wake_waiters(state, now);
         let changed = std::mem::take(&mut self.changed);
-        for keys in changed.chunks(READ_AHEAD) {
-            self.read_all_ahead(state, keys);
+        for keys in changed.chunks(PREFETCH_BATCH) {
+            self.prefetch_with_interfaces(state, keys);
             for key in keys {
                 let found = find(state, *key);
-                let waits = self.waits(*key, found);
+                let waits = self.destination_waits(*key, found);
                 let Some(queue) = self.queues.get_mut(key) else {
                     continue;
                 };
@@ -521,20 +540,20 @@ impl Releaser {
 
     /// True while a suspension, hold or multipart order waits for a cluster time. The leader must then keep recording
     /// cluster time in the log, so that its successor does not repeat the wait.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn needs_cluster_time(&self) -> bool {
         !self.suspended.is_empty() || self.holds.next().is_some() || self.probes.next().is_some()
     }
 
     /// Updates the releaser after an interface was created, reconfigured, quarantined or deleted.
-    pub(crate) fn interface(&mut self, state: &State, id: InterfaceId, now: Now) {
-        self.holds.follow(state, (id, Period::Message));
+    pub(crate) fn sync_interface(&mut self, state: &State, id: InterfaceId, now: Now) {
+        self.holds.track(state, (id, TimedHold::Message));
         self.continuations.repair_checks.remove(&id);
         let orders = state.interface(id).into_iter();
         orders
             .clone()
-            .for_each(|interface| self.continuations.follow(interface));
+            .for_each(|interface| self.continuations.track(interface));
         for order in orders.flat_map(|interface| interface.orders.keys()) {
-            self.order(state, id, *order);
+            self.track_order(state, id, *order);
         }
         for number in 0..u8::try_from(DESTINATIONS_MAX).unwrap_or(u8::MAX) {
             let key = DestinationKey {
@@ -542,13 +561,13 @@ impl Releaser {
                 destination: DestinationNumber(number),
             };
             if find(state, key).is_none() {
-                self.sent.remove(&key);
+                self.sent_without_queue.remove(&key);
                 self.offers.doubted.remove(&key);
             }
             // The change may have given this number to another destination.
             self.replies.forget(key);
             self.offers.forget(key);
-            self.destination(state, key, now);
+            self.sync_destination(state, key, now);
         }
     }
 
@@ -560,7 +579,7 @@ impl Releaser {
     fn sent_before(&self, key: DestinationKey) -> Sequence {
         let queue = self.queues.get(&key).map(|queue| queue.sent_before);
         queue
-            .or_else(|| self.sent.get(&key).copied())
+            .or_else(|| self.sent_without_queue.get(&key).copied())
             .unwrap_or_default()
     }
 

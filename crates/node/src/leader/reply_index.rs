@@ -10,23 +10,23 @@ use uuid::Uuid;
 
 /// The lookup key of a reply: (hash of the message's id, whether the HL7 commit was addressed to the sender, hash of
 /// the sender).
-type Term = (u64, bool, u32);
+type ReplyTerm = (u64, bool, u32);
 
 #[derive(Debug, Default)]
 pub(super) struct ReplyIndex {
-    by_term: BTreeSet<(Term, DestinationKey, Sequence)>,
+    by_term: BTreeSet<(ReplyTerm, DestinationKey, Sequence)>,
     /// The entries of `by_term`, grouped by destination and sorted by sequence.
-    by_destination: FixedMap<DestinationKey, Vec<(Sequence, Term)>>,
+    by_destination: FixedMap<DestinationKey, Vec<(Sequence, ReplyTerm)>>,
 }
 
-fn term_of(key: ReplyKey) -> Term {
+fn term_of(key: ReplyKey) -> ReplyTerm {
     (key.id_hash, key.is_addressed, key.sender_hash)
 }
 
 impl ReplyIndex {
     /// Indexes the replies that a destination has begun to await. Rebuilds the destination's entries if more than half
     /// of them are stale.
-    pub(super) fn follow(&mut self, key: DestinationKey, awaited: Option<&AwaitedReplies>) {
+    pub(super) fn track(&mut self, key: DestinationKey, awaited: Option<&AwaitedReplies>) {
         let live = awaited.map_or(0, |awaited| {
             awaited.requested.len() + awaited.optional.len()
         });

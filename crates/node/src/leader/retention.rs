@@ -16,11 +16,11 @@ use stored_ids::IdSweeper;
 use tokio_util::sync::CancellationToken;
 
 /// Delay before the first sweep, and before another try if a sweep failed or this node was not the leader.
-const FIRST: Duration = Duration::from_secs(5);
+const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of interfaces examined in one query on the machine thread.
-const INTERFACES: usize = 500;
+const INTERFACES_PER_QUERY: usize = 500;
 /// Maximum number of interfaces in one proposal. Each command deletes at most a few thousand messages.
-const AT_ONCE: usize = 8;
+const INTERFACES_PER_PROPOSAL: usize = 8;
 
 /// Periodically deletes expired ids and messages while this node is the leader, until `stop` is canceled.
 pub async fn forget_old_records(
@@ -30,7 +30,7 @@ pub async fn forget_old_records(
     stop: CancellationToken,
 ) {
     let mut ids = IdSweeper::new(store);
-    let first = FIRST.min(retention_interval());
+    let first = FIRST_SWEEP_DELAY.min(retention_interval());
     let mut wait = first;
     loop {
         tokio::select! {
@@ -60,9 +60,9 @@ async fn sweep(proposer: &Proposer, machine: &MachineHandle<Event>) -> Result<()
     let mut after = String::new();
     loop {
         let name = after.clone();
-        let chunk = machine.query(move |view| chunk(view.state, &name, now));
+        let chunk = machine.query(move |view| find_expired(view.state, &name, now));
         let chunk = chunk.await.map_err(|_| ProposeError::OutcomeUnknown)?;
-        for commands in chunk.commands.chunks(AT_ONCE) {
+        for commands in chunk.commands.chunks(INTERFACES_PER_PROPOSAL) {
             let commands = commands.iter().cloned().map(Command::ForgetFinished);
             proposer.propose(commands.collect()).await?;
         }
@@ -76,19 +76,19 @@ async fn sweep(proposer: &Proposer, machine: &MachineHandle<Event>) -> Result<()
 }
 
 /// The commands that delete the expired messages of one batch of interfaces.
-struct Chunk {
+struct ExpiredBatch {
     commands: Vec<ForgetFinished>,
     /// Name of the last interface examined; `None` if no interface was left.
     last: Option<String>,
 }
 
 /// Finds expired messages in the next batch of interfaces whose names sort after `after`.
-fn chunk(state: &State, after: &str, now: ClusterTime) -> Chunk {
-    let mut chunk = Chunk {
+fn find_expired(state: &State, after: &str, now: ClusterTime) -> ExpiredBatch {
+    let mut chunk = ExpiredBatch {
         commands: Vec::new(),
         last: None,
     };
-    for interface in state.interfaces_by_name(after).take(INTERFACES) {
+    for interface in state.interfaces_by_name(after).take(INTERFACES_PER_QUERY) {
         chunk.last = Some(interface.name.to_string());
         if interface.quarantined().is_some() {
             continue;

@@ -4,11 +4,11 @@
 //! message. A retry that is about to go to the same worker again is therefore set aside for another worker, which gets
 //! it before any other work. If that worker has no capacity for too long, any worker may get the message.
 
-use super::dispatcher::{Dispatcher, staged};
+use super::dispatcher::{Dispatcher, locate_message};
 use super::frames::WorkerId;
 use super::memory::release_memory;
 use super::now::Now;
-use super::ready_queues::Check;
+use super::ready_queues::AssignContext;
 use crate::fixed_map::FixedMap;
 use crate::ids::{MessageRef, SessionId};
 use crate::log_throttle::LogThrottle;
@@ -107,7 +107,7 @@ impl Dispatcher {
             let worker = self
                 .workers
                 .get(session)
-                .filter(|worker| worker.is_there() && worker.credits > 0)?;
+                .filter(|worker| worker.is_available() && worker.credits > 0)?;
             let waiting = self
                 .retries
                 .set_aside
@@ -129,21 +129,21 @@ impl Dispatcher {
                 let worker = self
                     .workers
                     .get(&session)
-                    .filter(|worker| worker.is_there() && now.cluster < until);
+                    .filter(|worker| worker.is_available() && now.cluster < until);
                 if worker.is_some_and(|worker| worker.capacity() == 0) {
                     return true;
                 }
                 waiting.pop_front();
-                let check = Check {
+                let check = AssignContext {
                     state,
                     now: now.cluster,
-                    held: &self.held,
+                    held: &self.assignments,
                 };
                 if worker.is_some() && self.queues[queue].may_assign(&check, message) {
                     self.assign(state, queue, &[message], session, now);
-                } else if let Some((interface, slot, _)) = staged(state, message)
+                } else if let Some((interface, slot, _)) = locate_message(state, message)
                     && slot.status == Status::Pending
-                    && !self.held.contains_key(&message)
+                    && !self.assignments.contains_key(&message)
                 {
                     self.enqueue(interface, message, slot, None, now);
                 }

@@ -13,7 +13,7 @@ pub(crate) struct SequenceSet {
     /// The lowest 64-bit word of the bitmap, with one bit for each sequence. This word is 0 only if the set is empty.
     lowest: u64,
     /// The index of the word in `lowest`: the word's first sequence divided by 64.
-    number: u64,
+    lowest_index: u64,
     /// The other words of the bitmap, by index. Words that are 0 are not stored.
     others: BTreeMap<u64, u64>,
     len: usize,
@@ -32,12 +32,12 @@ impl SequenceSet {
     pub(crate) fn insert(&mut self, sequence: Sequence) -> bool {
         let (number, bit) = place_of(sequence);
         if self.is_empty() {
-            self.number = number;
-        } else if number < self.number {
-            self.others.insert(self.number, self.lowest);
-            (self.number, self.lowest) = (number, 0);
+            self.lowest_index = number;
+        } else if number < self.lowest_index {
+            self.others.insert(self.lowest_index, self.lowest);
+            (self.lowest_index, self.lowest) = (number, 0);
         }
-        let word = if number == self.number {
+        let word = if number == self.lowest_index {
             &mut self.lowest
         } else {
             self.others.entry(number).or_default()
@@ -52,7 +52,7 @@ impl SequenceSet {
 
     pub(crate) fn remove(&mut self, sequence: Sequence) {
         let (number, bit) = place_of(sequence);
-        if number == self.number {
+        if number == self.lowest_index {
             if self.lowest & bit != 0 {
                 self.len -= 1;
             }
@@ -60,7 +60,7 @@ impl SequenceSet {
             if self.lowest == 0
                 && let Some(next) = self.others.pop_first()
             {
-                (self.number, self.lowest) = next;
+                (self.lowest_index, self.lowest) = next;
             }
             return;
         }
@@ -78,7 +78,7 @@ impl SequenceSet {
 
     pub(crate) fn contains(&self, sequence: Sequence) -> bool {
         let (number, bit) = place_of(sequence);
-        let word = if number == self.number {
+        let word = if number == self.lowest_index {
             Some(&self.lowest)
         } else {
             self.others.get(&number)
@@ -89,7 +89,7 @@ impl SequenceSet {
     /// The lowest sequence above `after`.
     pub(crate) fn first_after(&self, after: Sequence) -> Option<Sequence> {
         let (from, bit) = place_of(after.next());
-        let lowest = (self.number >= from).then_some((&self.number, &self.lowest));
+        let lowest = (self.lowest_index >= from).then_some((&self.lowest_index, &self.lowest));
         lowest
             .into_iter()
             .chain(self.others.range(from..))
@@ -105,7 +105,7 @@ impl SequenceSet {
 
     /// The lowest sequence.
     pub(crate) fn first(&self) -> Option<Sequence> {
-        let first = self.number * 64 + u64::from(self.lowest.trailing_zeros());
+        let first = self.lowest_index * 64 + u64::from(self.lowest.trailing_zeros());
         (!self.is_empty()).then_some(Sequence(first))
     }
 }

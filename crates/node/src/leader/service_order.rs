@@ -4,7 +4,7 @@
 //! queue is a deque instead of a tree. Removing an interface from the middle leaves a tombstone, which is dropped when
 //! it reaches the front or when more than half of the entries are tombstones.
 
-use super::memory::KEPT;
+use super::memory::RETAINED_CAPACITY;
 use ordo_core::InterfaceId;
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 pub(super) struct ServiceOrder {
     places: VecDeque<(u64, Option<InterfaceId>)>,
     /// Number of tombstones in `places`. The first entry is never a tombstone.
-    crossed_out: usize,
+    tombstones: usize,
 }
 
 impl ServiceOrder {
@@ -23,7 +23,7 @@ impl ServiceOrder {
         let places = places.into_iter().map(|(place, id)| (place, Some(id)));
         Self {
             places: places.collect(),
-            crossed_out: 0,
+            tombstones: 0,
         }
     }
 
@@ -49,18 +49,18 @@ impl ServiceOrder {
             && *listed == place
         {
             *id = None;
-            self.crossed_out += 1;
+            self.tombstones += 1;
         }
         while let Some((_, None)) = self.places.front() {
             self.places.pop_front();
-            self.crossed_out -= 1;
+            self.tombstones -= 1;
         }
-        if self.crossed_out > self.places.len() / 2 {
+        if self.tombstones > self.places.len() / 2 {
             self.places.retain(|(_, id)| id.is_some());
-            self.crossed_out = 0;
+            self.tombstones = 0;
         }
         if self.places.is_empty() {
-            self.places.shrink_to(KEPT);
+            self.places.shrink_to(RETAINED_CAPACITY);
         }
     }
 }

@@ -28,10 +28,10 @@ pub(super) struct StageTimers {
     pub(super) deadlines: BTreeMap<StageKey, BTreeSet<(u64, Sequence)>>,
     /// The sequence of each stage's latest probe under this leader. The search for the next probe starts after that
     /// sequence.
-    pub(super) probed: BTreeMap<StageKey, Sequence>,
+    pub(super) last_probes: BTreeMap<StageKey, Sequence>,
     /// For each stage, the turn of the last wakeup from the dependency's wait queue. The stage does not wait again in
     /// that turn.
-    pub(super) woken: BTreeMap<StageKey, Turn>,
+    pub(super) woken_in_turn: BTreeMap<StageKey, Turn>,
     pub(super) commands: Vec<Command>,
     /// True while a proposal of stage commands is in flight.
     pub(super) proposing: bool,
@@ -40,7 +40,7 @@ pub(super) struct StageTimers {
 impl StageTimers {
     /// Returns true while a stage timer is set. The leader must then keep recording cluster time in the log, so that
     /// its successor does not repeat the wait.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(super) fn needs_cluster_time(&self) -> bool {
         !self.due.is_empty()
     }
 
@@ -55,7 +55,7 @@ impl StageTimers {
 
     /// Returns true if [`Self::wait`] would set a timer for this message, because the message has a deadline or its
     /// stage is suspended.
-    pub(super) fn concern(interface: &Interface, slot: &Slot) -> bool {
+    pub(super) fn needs_timer(interface: &Interface, slot: &Slot) -> bool {
         deadline_ms(slot).is_some() || interface.outage(slot.stage).is_some()
     }
 
@@ -82,7 +82,7 @@ impl StageTimers {
     }
 
     /// Removes a message's deadline, which is not enforced while the message is assigned to a worker.
-    pub(super) fn assigned(&mut self, message: MessageRef, slot: &Slot) {
+    pub(super) fn remove_deadline(&mut self, message: MessageRef, slot: &Slot) {
         let Some(deadline_ms) = deadline_ms(slot) else {
             return;
         };
@@ -98,8 +98,8 @@ impl StageTimers {
     /// Removes all timers of a stage whose interface was deleted or quarantined.
     pub(super) fn forget(&mut self, key: StageKey) {
         self.due.clear(key);
-        self.probed.remove(&key);
-        self.woken.remove(&key);
+        self.last_probes.remove(&key);
+        self.woken_in_turn.remove(&key);
         self.deadlines.remove(&key);
     }
 

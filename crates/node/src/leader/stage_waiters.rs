@@ -1,8 +1,8 @@
 //! Holds back excused messages and suspended stages until their dependency's wait queue (see `probes.rs`) wakes them.
 
-use super::dispatcher::{Dispatcher, staged};
+use super::dispatcher::{Dispatcher, locate_message};
 use super::now::Now;
-use super::probes::Waiting;
+use super::probes::WaitQueueEntry;
 use super::stage_timers::StageKey;
 use crate::ids::MessageRef;
 use ordo_core::limits::PROBE_MS;
@@ -29,30 +29,30 @@ impl Dispatcher {
         }
         let waiting = interface
             .message_waiter(message.sequence, slot)
-            .map(|waiter| Waiting {
+            .map(|waiter| WaitQueueEntry {
                 waiter,
                 not_before: slot.not_before,
                 probe_ms_max: probe_ms_max(interface, slot.stage),
             });
-        self.probes.follow(StageWaiter::Message(message), waiting)
+        self.probes.track(StageWaiter::Message(message), waiting)
     }
 
     /// Returns true if a suspended stage must wait for its dependency and has not been woken yet. Updates the
     /// dependency's wait queue accordingly.
     pub(super) fn stage_waits(&mut self, interface: &Interface, stage: StageNumber) -> bool {
         let key = (interface.id, stage);
-        let woken = self.stage_timers.woken.get(&key);
+        let woken = self.stage_timers.woken_in_turn.get(&key);
         let waiter = interface
             .stage_waiter(stage)
             .filter(|waiter| woken != Some(&waiter.turn));
         let waiting = waiter
             .zip(interface.outage(stage))
-            .map(|(waiter, outage)| Waiting {
+            .map(|(waiter, outage)| WaitQueueEntry {
                 waiter,
                 not_before: outage.until,
                 probe_ms_max: probe_ms_max(interface, stage),
             });
-        self.probes.follow(StageWaiter::Stage(key), waiting)
+        self.probes.track(StageWaiter::Stage(key), waiting)
     }
 
     /// Requeues an interface's excused messages that no longer have to wait, because the circuit breaker was turned off
@@ -69,7 +69,7 @@ impl Dispatcher {
             .within(key(Sequence::ZERO)..=key(Sequence(u64::MAX)))
         {
             if let StageWaiter::Message(message) = waiter {
-                self.work(state, message, now);
+                self.queue_message(state, message, now);
             }
         }
     }
@@ -82,7 +82,7 @@ impl Dispatcher {
         {
             match waiter {
                 StageWaiter::Message(message) => {
-                    if let Some((interface, slot, _)) = staged(state, message)
+                    if let Some((interface, slot, _)) = locate_message(state, message)
                         && slot.current_waiter().is_some()
                     {
                         self.enqueue(interface, message, slot, None, now);
@@ -93,7 +93,7 @@ impl Dispatcher {
                         .interface(id)
                         .and_then(|interface| interface.stage_waiter(stage))
                     {
-                        self.stage_timers.woken.insert(key, waiter.turn);
+                        self.stage_timers.woken_in_turn.insert(key, waiter.turn);
                         self.stage_timers.due.set(key, now.cluster);
                     }
                 }
@@ -112,7 +112,7 @@ fn can_be_tried(state: &State, waiter: StageWaiter) -> bool {
         |interface: &Interface| !interface.is_work_stopped() && interface.quarantined().is_none();
     match waiter {
         StageWaiter::Message(message) => {
-            staged(state, message).is_some_and(|(interface, slot, _)| {
+            locate_message(state, message).is_some_and(|(interface, slot, _)| {
                 runs(interface)
                     && slot.current_waiter().is_some()
                     && interface.outage(slot.stage).is_none()

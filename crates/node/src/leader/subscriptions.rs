@@ -17,7 +17,7 @@ const STREAMS_AT_ONCE: usize = 500;
 /// Maps each subscription to its delivery queue, grouped by consumer stream.
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    streams: FixedMap<SessionId, Stream>,
+    streams: FixedMap<SessionId, SubscribedStream>,
     /// When each watched stream times out, unless a heartbeat has arrived since the deadline was set.
     deadlines: Deadlines<Instant, SessionId>,
     /// The delivery queues of a timed-out stream that `pop_silent` has yet to return.
@@ -26,7 +26,7 @@ pub(super) struct Subscriptions {
 
 /// A consumer stream with at least one subscription. `queues` is keyed by subscription number.
 #[derive(Debug)]
-struct Stream {
+struct SubscribedStream {
     last_seen: Arc<LastSeen>,
     queues: FixedMap<u32, DestinationKey>,
 }
@@ -63,10 +63,13 @@ impl Subscriptions {
         queue: DestinationKey,
         last_seen: &Arc<LastSeen>,
     ) {
-        let stream = self.streams.entry(key.session).or_insert_with(|| Stream {
-            last_seen: Arc::clone(last_seen),
-            queues: FixedMap::default(),
-        });
+        let stream = self
+            .streams
+            .entry(key.session)
+            .or_insert_with(|| SubscribedStream {
+                last_seen: Arc::clone(last_seen),
+                queues: FixedMap::default(),
+            });
         stream.queues.insert(key.number, queue);
     }
 

@@ -2,7 +2,7 @@
 //! that reads one connection at a time would misorder their messages.
 
 use super::delivery_queue::Subscriber;
-use super::prefixes::Line;
+use super::prefixes::ClaimQueue;
 use super::releaser::{Releaser, find};
 use crate::ids::DestinationKey;
 use ordo_core::{ConsumerId, PrefixKey, State};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// How a destination under a claimed prefix is being used by the claiming relay's *peers*, the consumers with the same
 /// name.
-enum Use {
+enum PeerUsage {
     /// The grant's holder is a gateway from before version 0.7, or is not connected. Nobody can own the prefix yet.
     Blocked,
     /// This peer holds the grant, and has claimed the prefix or will do so. That happens just after the feature level
@@ -31,19 +31,19 @@ impl Releaser {
         &self,
         state: &State,
         key: &PrefixKey,
-        line: &Line,
+        line: &ClaimQueue,
     ) -> Result<&Subscriber, DestinationKey> {
         let first = &self.prefixes.claims[&line.claims[0]];
         let mut holders = BTreeMap::new();
         let mut awaited = None;
         if first.subscriber.is_relay {
             for destination in line.blocker.into_iter().chain(self.queues.keys().copied()) {
-                match self.use_of(state, destination, key, &first.subscriber.name) {
-                    Some(Use::Blocked) => return Err(destination),
-                    Some(Use::HeldBy(consumer)) => {
+                match self.peer_usage(state, destination, key, &first.subscriber.name) {
+                    Some(PeerUsage::Blocked) => return Err(destination),
+                    Some(PeerUsage::HeldBy(consumer)) => {
                         holders.insert(consumer, destination);
                     }
-                    Some(Use::Awaited) => awaited = Some(destination),
+                    Some(PeerUsage::Awaited) => awaited = Some(destination),
                     None => {}
                 }
             }
@@ -63,13 +63,13 @@ impl Releaser {
         }
     }
 
-    fn use_of(
+    fn peer_usage(
         &self,
         state: &State,
         key: DestinationKey,
         claimed: &PrefixKey,
         relay: &str,
-    ) -> Option<Use> {
+    ) -> Option<PeerUsage> {
         let (name, prefix) = claimed.parts();
         let queue = self.queues.get(&key).filter(|queue| queue.name == name)?;
         let (interface, destination) = find(state, key)?;
@@ -89,7 +89,7 @@ impl Releaser {
                 .subscribers
                 .iter()
                 .any(is_older)
-                .then_some(Use::Awaited);
+                .then_some(PeerUsage::Awaited);
         };
         if holder.name != relay
             || self
@@ -99,11 +99,13 @@ impl Releaser {
             return None;
         }
         match queue
-            .of_consumer(holder.consumer)
+            .index_of_consumer(holder.consumer)
             .map(|at| &queue.subscribers[at])
         {
-            Some(peer) if !is_older(peer) => peer.idle_after.and(Some(Use::HeldBy(peer.consumer))),
-            _ => Some(Use::Blocked),
+            Some(peer) if !is_older(peer) => {
+                peer.idle_after.and(Some(PeerUsage::HeldBy(peer.consumer)))
+            }
+            _ => Some(PeerUsage::Blocked),
         }
     }
 }

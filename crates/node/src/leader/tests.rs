@@ -16,15 +16,15 @@ mod step_costs;
 
 use super::dispatcher::Dispatcher;
 use super::frames::{
-    Assignment, DeliverPush, Delivery, Freed, HeldAssignment, LastSeen, SubscribeEvent, WorkPush,
-    WorkerHello, WorkerId,
+    Assignment, DeliverPush, Delivery, FreedAssignment, HeldAssignment, LastSeen, SubscribeEvent,
+    WorkPush, WorkerHello, WorkerId,
 };
-use super::loops::{command_of, follow_effect};
+use super::loops::{command_of, handle_effect};
 use super::losses::{BAD_LINK_MS, LAST_LOSS_WAIT_MS, STALL_NOTICED_MS};
 use super::now::Now;
 use super::releaser::Releaser;
 use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
-use crate::proposer::Tag;
+use crate::proposer::ProposalTag;
 use bytes::Bytes;
 use ordo_core::{
     Answer, AnswerKind, ClusterTime, Command, ConsumerId, CreateInterface, Destination,
@@ -249,7 +249,7 @@ impl World {
         let dispatcher = &mut self.dispatcher;
         let releaser = &mut self.releaser;
         for effect in &effects {
-            follow_effect(dispatcher, releaser, &self.state, effect, self.now);
+            handle_effect(dispatcher, releaser, &self.state, effect, self.now);
         }
         self.round();
         replies
@@ -269,7 +269,8 @@ impl World {
                 .iter()
                 .map(|lost| (lost.message, lost.stage, lost.turn))
                 .collect();
-            self.dispatcher.lost(&self.state, &applied, self.now);
+            self.dispatcher
+                .finish_losses(&self.state, &applied, self.now);
             self.round();
         }
         let about_stages = self.dispatcher.take_stage_commands();
@@ -284,9 +285,9 @@ impl World {
         }
     }
 
-    fn proposed(&mut self, tag: &Tag, replies: Vec<Reply>) {
+    fn proposed(&mut self, tag: &ProposalTag, replies: Vec<Reply>) {
         self.releaser
-            .proposed(&self.state, tag, &Ok(replies), self.now);
+            .handle_result(&self.state, tag, &Ok(replies), self.now);
         self.round();
     }
 
@@ -389,12 +390,12 @@ impl World {
 
     /// Notes that a worker no longer holds an assignment.
     fn free(&mut self, worker: &TestWorker, assignment: &Assignment) {
-        let freed = [Freed {
+        let freed = [FreedAssignment {
             message: assignment.message,
             turn: assignment.turn,
         }];
         self.dispatcher
-            .freed(&self.state, worker.session, &freed, self.now);
+            .free_reported(&self.state, worker.session, &freed, self.now);
         self.round();
     }
 
@@ -437,7 +438,7 @@ impl World {
     /// Has a worker send a frame of any kind.
     fn speak(&mut self, worker: &TestWorker) {
         if worker.silent.swap(false, Ordering::Relaxed) {
-            self.dispatcher.spoke(worker.session);
+            self.dispatcher.mark_responsive(worker.session);
         }
         self.round();
     }

@@ -20,7 +20,7 @@ pub(crate) struct WorkerPools {
     lengths: BTreeMap<usize, usize>,
     workers: usize,
     /// The position most recently given to an interface in the service order. Positions only increase.
-    last_place: u64,
+    last_position: u64,
 }
 
 /// The workers of one stage with one prefix.
@@ -30,7 +30,7 @@ pub(crate) struct WorkerPool {
     /// Workers that may have capacity, in round-robin order.
     pub(crate) free: RoundRobin<SessionId>,
     /// The interfaces under this pool's prefix that have ready messages, in the order in which they are served.
-    line: ServiceOrder,
+    service_order: ServiceOrder,
 }
 
 impl Default for WorkerPools {
@@ -39,7 +39,7 @@ impl Default for WorkerPools {
             pools: BTreeMap::from([(Arc::from(""), WorkerPool::default())]),
             lengths: BTreeMap::from([(0, 1)]),
             workers: 0,
-            last_place: 0,
+            last_position: 0,
         }
     }
 }
@@ -57,7 +57,7 @@ impl WorkerPools {
         let pool = self.pools.entry(Arc::clone(prefix)).or_insert_with(|| {
             *lengths.entry(prefix.len()).or_default() += 1;
             WorkerPool {
-                line: ServiceOrder::of(line_of(prefix)),
+                service_order: ServiceOrder::of(line_of(prefix)),
                 ..WorkerPool::default()
             }
         });
@@ -91,30 +91,30 @@ impl WorkerPools {
     }
 
     /// Returns the interfaces under this pool's prefix that have ready messages, in service order.
-    pub(crate) fn line(&self, prefix: &str) -> impl Iterator<Item = InterfaceId> {
+    pub(crate) fn service_order(&self, prefix: &str) -> impl Iterator<Item = InterfaceId> {
         let pool = self.pools.get(prefix).into_iter();
-        pool.flat_map(|pool| pool.line.iter())
+        pool.flat_map(|pool| pool.service_order.iter())
     }
 
     /// Adds an interface to the back of the service order of every pool that serves it. Returns the interface's
     /// position.
-    pub(crate) fn line_up(&mut self, name: &str, id: InterfaceId) -> u64 {
-        self.last_place += 1;
-        let place = self.last_place;
-        self.each_line(name, |line| line.push(place, id));
+    pub(crate) fn enqueue_interface(&mut self, name: &str, id: InterfaceId) -> u64 {
+        self.last_position += 1;
+        let place = self.last_position;
+        self.each_service_order(name, |line| line.push(place, id));
         place
     }
 
     /// Removes an interface from the service order of every pool that serves it.
-    pub(crate) fn leave_line(&mut self, name: &str, place: u64) {
-        self.each_line(name, |line| line.remove(place));
+    pub(crate) fn dequeue_interface(&mut self, name: &str, place: u64) {
+        self.each_service_order(name, |line| line.remove(place));
     }
 
-    fn each_line(&mut self, name: &str, mut change: impl FnMut(&mut ServiceOrder)) {
+    fn each_service_order(&mut self, name: &str, mut change: impl FnMut(&mut ServiceOrder)) {
         for (length, _) in self.lengths.range(..=name.len()) {
             let prefix = name.get(..*length);
             if let Some(pool) = prefix.and_then(|prefix| self.pools.get_mut(prefix)) {
-                change(&mut pool.line);
+                change(&mut pool.service_order);
             }
         }
     }

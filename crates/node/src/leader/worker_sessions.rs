@@ -4,11 +4,11 @@
 //! the state and that no other worker holds. A worker whose stream breaks has a grace period to reconnect. Neither a
 //! short disconnect nor a change of leader therefore has to count as a loss.
 
-use super::dispatcher::{Dispatcher, current_turn, staged};
-use super::frames::{Freed, HeldAssignment, RunningStage, WorkPush, WorkerHello};
+use super::dispatcher::{Dispatcher, current_turn, locate_message};
+use super::frames::{FreedAssignment, HeldAssignment, RunningStage, WorkPush, WorkerHello};
 use super::leases::Leases;
 use super::now::Now;
-use super::workers::{Held, Worker};
+use super::workers::{AssignmentRecord, Worker};
 use crate::ids::{MessageRef, SessionId};
 use ordo_core::{ClusterTime, FeatureLevel, Interface, Slot, StageConfig, State, Status};
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, RECONNECT_GRACE_MS};
@@ -20,11 +20,11 @@ impl Dispatcher {
     /// others from the previous stream are requeued.
     pub(crate) fn join(&mut self, state: &State, hello: WorkerHello, now: Now) {
         let session = hello.session;
-        let unknown_stages = self.unknown(&hello.stages);
+        let unknown_stages = self.unknown_stages(&hello.stages);
         let mut stages: Vec<usize> = hello
             .stages
             .iter()
-            .map(|stage| self.queue_of(stage))
+            .map(|stage| self.queue_index(stage))
             .collect();
         stages.sort_unstable();
         stages.dedup();
@@ -56,10 +56,10 @@ impl Dispatcher {
             draining: false,
             excused: false,
             bad_link_until: earlier.map_or(ClusterTime(0), |earlier| earlier.bad_link_until),
-            silent: hello.silent,
+            unresponsive: hello.silent,
             push: Some(hello.push),
             frame: Vec::new(),
-            frame_before: 0,
+            last_frame_len: 0,
             lease_check: None,
         };
         self.workers.insert(session, worker);
@@ -68,53 +68,53 @@ impl Dispatcher {
             self.retire(before);
         }
         for (message, _) in &left {
-            self.free(*message);
+            self.free_assignment(*message);
         }
-        let before: BTreeMap<MessageRef, Held> = left.iter().copied().collect();
+        let before: BTreeMap<MessageRef, AssignmentRecord> = left.iter().copied().collect();
         for hold in &hello.holds {
-            self.hold(state, session, hold, before.get(&hold.message), now);
+            self.restore_assignment(state, session, hold, before.get(&hold.message), now);
         }
         for (message, _) in left {
-            self.work(state, message, now);
+            self.queue_message(state, message, now);
         }
-        self.spoke(session);
+        self.mark_responsive(session);
     }
 
     /// Makes a worker eligible for assignments again, as when it sends a frame after a lease has expired.
-    pub(crate) fn spoke(&mut self, session: SessionId) {
-        self.has_capacity(session);
+    pub(crate) fn mark_responsive(&mut self, session: SessionId) {
+        self.list_as_free(session);
         // A message that this worker lost may have no other worker to go to.
-        self.became_candidate(session);
+        self.note_availability_change(session);
     }
 
     /// Restores an assignment from a worker's hello, if the state agrees and no other worker holds the message.
     /// `before` is the assignment's record from the worker's previous stream, if any.
-    fn hold(
+    fn restore_assignment(
         &mut self,
         state: &State,
         session: SessionId,
         hold: &HeldAssignment,
-        before: Option<&Held>,
+        before: Option<&AssignmentRecord>,
         now: Now,
     ) {
-        let Some((interface, slot, stage)) = assigned(state, hold) else {
+        let Some((interface, slot, stage)) = locate_assignment(state, hold) else {
             return;
         };
-        if self.held.contains_key(&hold.message) {
+        if self.assignments.contains_key(&hold.message) {
             return;
         }
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
         };
         worker.isolated |= slot.losses > 0;
-        let mut held = Held::new(session, worker.id, slot, stage, now);
+        let mut held = AssignmentRecord::new(session, worker.id, slot, stage, now);
         // An earlier leader may have assigned a chain, unless the message has already lost a chain and now runs stage
         // by stage.
         held.chain = hold.running.is_some()
             && state.level() >= FeatureLevel::CHAINED_STAGES
             && !slot.is_unchained();
         if let Some(before) = before.filter(|before| before.turn == slot.turn) {
-            held = Held {
+            held = AssignmentRecord {
                 session,
                 losing: false,
                 // Reconnecting renews the lease, but not the `work_ms_max` limit. With such a limit, the wait before a
@@ -132,9 +132,9 @@ impl Dispatcher {
         held.extend(interface, slot, running.as_ref(), now.cluster);
         held.listed_at = held.lease_until;
         worker.holds.add(held.listed_at, hold.message);
-        self.held.insert(hold.message, held);
-        self.stage_timers.assigned(hold.message, slot);
-        self.look_at_leases(session);
+        self.assignments.insert(hold.message, held);
+        self.stage_timers.remove_deadline(hold.message, slot);
+        self.schedule_lease_check(session);
     }
 
     /// Returns true if a worker that does not belong to `identity` holds the message in the claimed stage, and the
@@ -145,9 +145,10 @@ impl Dispatcher {
         claim: &HeldAssignment,
         identity: Option<&str>,
     ) -> bool {
-        let (Some(held), Some((_, slot, stage))) =
-            (self.held.get(&claim.message), staged(state, claim.message))
-        else {
+        let (Some(held), Some((_, slot, stage))) = (
+            self.assignments.get(&claim.message),
+            locate_message(state, claim.message),
+        ) else {
             return false;
         };
         let holder = self.workers.get(&held.session);
@@ -158,7 +159,7 @@ impl Dispatcher {
     }
 
     /// Schedules a worker's next lease check, unless an earlier check is already scheduled.
-    pub(super) fn look_at_leases(&mut self, session: SessionId) {
+    pub(super) fn schedule_lease_check(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
         };
@@ -179,31 +180,32 @@ impl Dispatcher {
         };
         self.deadlines.clear(session);
         if let Some(push) = worker.push {
-            self.unserve(session, worker.stages, &worker.prefix);
+            self.leave_pools(session, worker.stages, &worker.prefix);
             let _ = push.send(WorkPush::Replaced);
         }
     }
 
     /// Returns the assignments of a worker's stream, sorted by message so that the dispatcher stays deterministic.
-    pub(super) fn held_by(&mut self, session: SessionId) -> Vec<(MessageRef, Held)> {
+    pub(super) fn held_by(&mut self, session: SessionId) -> Vec<(MessageRef, AssignmentRecord)> {
         let Some(worker) = self.workers.get(&session) else {
             return Vec::new();
         };
         self.steps += worker.holds.len() as u64;
         let held = |message: MessageRef| {
-            let held = self.held.get(&message)?;
+            let held = self.assignments.get(&message)?;
             (held.session == session).then_some((message, *held))
         };
-        let mut held: Vec<(MessageRef, Held)> = worker.holds.listed().filter_map(held).collect();
+        let mut held: Vec<(MessageRef, AssignmentRecord)> =
+            worker.holds.listed_messages().filter_map(held).collect();
         held.sort_unstable_by_key(|(message, _)| *message);
         held.dedup_by_key(|(message, _)| *message);
         held
     }
 
-    pub(crate) fn credits(&mut self, session: SessionId, credits: u32) {
+    pub(crate) fn set_credits(&mut self, session: SessionId, credits: u32) {
         if let Some(worker) = self.workers.get_mut(&session) {
             worker.credits = credits.min(CREDITS_MAX);
-            self.spoke(session);
+            self.mark_responsive(session);
         }
     }
 
@@ -211,7 +213,7 @@ impl Dispatcher {
         if let Some(worker) = self.workers.get_mut(&session) {
             worker.draining = true;
             // Isolated messages that were waiting for this worker may now go to another.
-            self.became_candidate(session);
+            self.note_availability_change(session);
         }
     }
 
@@ -224,10 +226,10 @@ impl Dispatcher {
         now: Now,
     ) {
         for hold in holds {
-            let Some((interface, slot, _)) = assigned(state, hold) else {
+            let Some((interface, slot, _)) = locate_assignment(state, hold) else {
                 continue;
             };
-            let Some(held) = self.held.get_mut(&hold.message) else {
+            let Some(held) = self.assignments.get_mut(&hold.message) else {
                 continue;
             };
             if held.session == session && held.turn == hold.turn {
@@ -242,13 +244,13 @@ impl Dispatcher {
                 }
             }
         }
-        self.look_at_leases(session);
+        self.schedule_lease_check(session);
     }
 
     /// Extends all leases of a worker so that none expires before `until`.
     pub(crate) fn keep_leases(&mut self, session: SessionId, until: ClusterTime) {
         for (message, _) in self.held_by(session) {
-            if let Some(held) = self.held.get_mut(&message) {
+            if let Some(held) = self.assignments.get_mut(&message) {
                 held.lease_until = held.lease_until.max(until);
             }
         }
@@ -256,20 +258,26 @@ impl Dispatcher {
 
     /// Frees the assignments that a worker has reported, or that could not be sent. A message that is still in the same
     /// turn is requeued.
-    pub(crate) fn freed(&mut self, state: &State, session: SessionId, freed: &[Freed], now: Now) {
-        self.read_ahead(freed.iter().map(|freed| freed.message));
-        for Freed { message, turn } in freed.iter().copied() {
+    pub(crate) fn free_reported(
+        &mut self,
+        state: &State,
+        session: SessionId,
+        freed: &[FreedAssignment],
+        now: Now,
+    ) {
+        self.prefetch(freed.iter().map(|freed| freed.message));
+        for FreedAssignment { message, turn } in freed.iter().copied() {
             let held = self
-                .held
+                .assignments
                 .get(&message)
                 .filter(|held| held.session == session && held.turn == turn);
             if held.is_some_and(|held| !held.losing) {
-                self.free(message);
+                self.free_assignment(message);
                 if current_turn(state, message) == Some(turn) {
-                    self.work(state, message, now);
+                    self.queue_message(state, message, now);
                 }
             } else if let Some(worker) = self.workers.get(&session) {
-                self.recent_losses.settle(worker.id, message, turn);
+                self.recent_losses.confirm_loss(worker.id, message, turn);
             }
         }
     }
@@ -294,13 +302,13 @@ impl Dispatcher {
         let holds_nothing = worker.holds.is_empty();
         let stages = std::mem::take(&mut worker.stages);
         let prefix = Arc::clone(&worker.prefix);
-        self.unserve(session, stages, &prefix);
+        self.leave_pools(session, stages, &prefix);
         if draining || holds_nothing {
             let held = self.held_by(session);
-            self.forget(session);
+            self.forget_worker(session);
             for (message, _) in held {
-                self.free(message);
-                self.work(state, message, now);
+                self.free_assignment(message);
+                self.queue_message(state, message, now);
             }
         } else {
             self.deadlines
@@ -308,7 +316,7 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn forget(&mut self, session: SessionId) {
+    pub(super) fn forget_worker(&mut self, session: SessionId) {
         let Some(worker) = self.workers.get(&session) else {
             return;
         };
@@ -320,11 +328,11 @@ impl Dispatcher {
 }
 
 /// Looks up the interface, slot and stage of an assignment that a worker claims. Returns `None` if the claim is stale.
-fn assigned<'a>(
+fn locate_assignment<'a>(
     state: &'a State,
     hold: &HeldAssignment,
 ) -> Option<(&'a Interface, &'a Slot, &'a StageConfig)> {
-    let (interface, slot, stage) = staged(state, hold.message)?;
+    let (interface, slot, stage) = locate_message(state, hold.message)?;
     let is_its = slot.status == Status::Pending && slot.turn == hold.turn;
     (is_its && stage.name == hold.stage).then_some((interface, slot, stage))
 }

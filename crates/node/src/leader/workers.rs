@@ -50,20 +50,20 @@ pub(crate) struct Worker {
     pub(crate) bad_link_until: ClusterTime,
     /// Set when one of the worker's leases expires. The worker may be hung, and gets no work until its stream clears
     /// the flag on the next frame.
-    pub(crate) silent: Arc<AtomicBool>,
+    pub(crate) unresponsive: Arc<AtomicBool>,
     /// The channel to the worker's stream; `None` once the stream has closed.
     pub(crate) push: Option<UnboundedSender<WorkPush>>,
     /// The assignments collected for the worker's next frame.
     pub(crate) frame: Vec<Assignment>,
     /// Number of assignments in the previous frame. The next frame reserves that much capacity, to avoid reallocating.
-    pub(crate) frame_before: usize,
+    pub(crate) last_frame_len: usize,
     /// The time of the next scheduled check of the worker's leases.
     pub(crate) lease_check: Option<ClusterTime>,
 }
 
 /// The dispatcher's record of an assignment that a worker holds, including its lease.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Held {
+pub(crate) struct AssignmentRecord {
     pub(crate) session: SessionId,
     pub(crate) worker: WorkerId,
     pub(crate) stage: StageNumber,
@@ -88,7 +88,7 @@ pub(crate) struct Held {
     pub(crate) running: Option<StageNumber>,
 }
 
-impl Held {
+impl AssignmentRecord {
     /// Creates the record of a message that is being assigned now. Call [`Self::renew`] to start the lease.
     pub(crate) fn new(
         session: SessionId,
@@ -143,8 +143,11 @@ impl Held {
             && position(number) > self.running.and_then(position)
         {
             self.running = Some(number);
-            self.work_until =
-                work_until(&config.by_number()[usize::from(number.0)], running.ms, now);
+            self.work_until = work_until(
+                &config.stages_by_number()[usize::from(number.0)],
+                running.ms,
+                now,
+            );
         }
         let number = self.running.unwrap_or(self.stage);
         if let Some(stage) = config.stage(number) {
@@ -161,7 +164,12 @@ fn work_until(stage: &StageConfig, running_ms: u32, now: ClusterTime) -> Option<
 
 impl Worker {
     /// Reschedules the lease check of one of the worker's assignments to `at`.
-    pub(crate) fn relist(&mut self, message: MessageRef, held: &mut Held, at: ClusterTime) {
+    pub(crate) fn relist(
+        &mut self,
+        message: MessageRef,
+        held: &mut AssignmentRecord,
+        at: ClusterTime,
+    ) {
         self.holds.remove(held.listed_at);
         held.listed_at = at;
         self.holds.add(at, message);
@@ -169,7 +177,7 @@ impl Worker {
 
     /// Returns the number of further messages that the worker can be assigned now.
     pub(crate) fn capacity(&self) -> usize {
-        let idle = self.is_there() && !self.isolated && !self.reserved;
+        let idle = self.is_available() && !self.isolated && !self.reserved;
         if idle {
             (self.credits as usize).saturating_sub(self.holds.len())
         } else {
@@ -178,7 +186,7 @@ impl Worker {
     }
 
     /// Returns true if the worker is connected, is not draining, and is not marked unresponsive after an expired lease.
-    pub(crate) fn is_there(&self) -> bool {
-        self.push.is_some() && !self.draining && !self.silent.load(Ordering::Relaxed)
+    pub(crate) fn is_available(&self) -> bool {
+        self.push.is_some() && !self.draining && !self.unresponsive.load(Ordering::Relaxed)
     }
 }

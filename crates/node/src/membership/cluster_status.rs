@@ -1,6 +1,6 @@
 //! Builds the cluster status from this node's point of view.
 
-use super::{Membership, matched};
+use super::{MembershipManager, matched_index};
 use crate::checks::cut_off_clients::LiveLeader;
 use crate::level::SUPPORTED;
 use crate::raft::{NodeName, bytes_of};
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 /// Timeout for hashing the whole state. After the timeout, the status is returned without a hash.
 const HASH_WITHIN: Duration = Duration::from_secs(60);
 
-impl Membership {
+impl MembershipManager {
     /// Returns the cluster status as this node sees it. A leader first confirms its leadership with a quorum.
     pub async fn status(&self, with_state_hash: bool) -> v1::GetClusterStatusResponse {
         let hash = if with_state_hash {
@@ -106,7 +106,7 @@ impl Membership {
             let known = if NodeName::of_member(*node_id, member) == NodeName::of(&self.identity) {
                 self.log.last_synced_index()
             } else if leads {
-                matched(&metrics, *node_id)
+                matched_index(&metrics, *node_id)
             } else {
                 None
             };
@@ -188,7 +188,7 @@ impl Membership {
         metrics.membership_config.nodes().next()?;
         let own = self.own_id();
         // Raft may just be waiting for this node's stalled disk, which is reported as a separate problem.
-        if !self.is_storing(own) {
+        if !self.has_working_disk(own) {
             return None;
         }
         if metrics.state == ServerState::Leader {
@@ -196,7 +196,8 @@ impl Membership {
             return (!is_confirmed && self.leads(metrics)).then(text);
         }
         // openraft keeps reporting the last leader even after a long time without contact.
-        let has_none = metrics.current_leader.is_none() || self.resources.is_apart(&self.raft);
+        let has_none =
+            metrics.current_leader.is_none() || self.resources.is_out_of_touch(&self.raft);
         has_none.then(|| format!("node {own} knows no leader"))
     }
 

@@ -1,6 +1,6 @@
 //! Steps of `ordo cluster init`: finds the first members, and gives them the cluster id.
 
-use super::{Membership, refused, unreachable, unsupported};
+use super::{MembershipManager, refused, unreachable, unsupported};
 use crate::ids::draw_uuid;
 use crate::level::{self, SUPPORTED};
 use crate::raft::{NodeName, ask_resources, check_level};
@@ -10,7 +10,7 @@ use ordo_wire::v1::Reason;
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-impl Membership {
+impl MembershipManager {
     /// Identifies the node at each `[[peers]]` address, and returns these members with the cluster id to use. The id is
     /// the one that an earlier attempt gave to some of the nodes, or else a new one that encodes the highest feature
     /// level that all of them support.

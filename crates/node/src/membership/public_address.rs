@@ -5,7 +5,7 @@
 //! leader therefore opens a few connections to the address, and asks the member over the peer port whether they
 //! arrived.
 
-use super::{ANSWER_WITHIN, Membership, refused};
+use super::{ANSWER_WITHIN, MembershipManager, refused};
 use crate::config::{AccessMode, PeerConfig};
 use futures_util::future::try_join_all;
 use ordo_storage::Member;
@@ -20,7 +20,7 @@ use tonic::Code;
 const CONNECTIONS: u64 = 4;
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-impl Membership {
+impl MembershipManager {
     /// Fails if something other than the member answers at the member's public address. Only returns a warning if the
     /// check is inconclusive, because an address that works for clients may be unreachable from this machine.
     pub(super) async fn check_public(

@@ -5,11 +5,13 @@
 //! therefore writes an empty log entry, and counts only the nodes that have stored that entry and have just received a
 //! large probe (a padded request that detects MTU problems).
 
-use super::{Membership, REACH_AGAIN, refused};
+use super::{MembershipManager, RETRY_DELAY, refused};
 use crate::raft::{LARGE_PROBE_EVERY, probe};
 use futures_util::future::join_all;
 use ordo_wire::status::Failure;
-use ordo_wire::tolerance::{Answers, Assessment, Change, Obstacle, Proof, assess};
+use ordo_wire::tolerance::{
+    LivenessProof, NodeStatusResults, Obstacle, PlannedMemberChange, QuorumAssessment, assess,
+};
 use ordo_wire::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -18,20 +20,23 @@ use tokio::time::{Instant, sleep, timeout};
 const STORED_WITHIN: Duration = Duration::from_secs(5);
 const ASSESS_EVERY: Duration = Duration::from_millis(20);
 
-impl Membership {
+impl MembershipManager {
     /// Fails if the cluster would have no working quorum after `change`. `answers` maps the ids of further nodes that
     /// must not count as healthy to the reason.
     pub(super) async fn check_quorum(
         &self,
-        change: Change,
-        answers: &Answers<'_>,
-    ) -> Result<Assessment, Failure> {
-        let unreached = self.unreached_now().await;
+        change: PlannedMemberChange,
+        answers: &NodeStatusResults<'_>,
+    ) -> Result<QuorumAssessment, Failure> {
+        let unreached = self.probe_unreachable_members().await;
         let began = Instant::now();
-        let index = self.leading()?.last_log_index.map_or(0, |last| last + 1);
+        let index = self
+            .require_leader()?
+            .last_log_index
+            .map_or(0, |last| last + 1);
         let write = async {
             while self.raft.write_blank().await.is_err() {
-                sleep(REACH_AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
             // Keep waiting after the commit: a node that the change depends on may store the entry later than the
             // quorum did.
@@ -39,16 +44,16 @@ impl Membership {
         };
         let decide = async {
             loop {
-                self.leading()?;
+                self.require_leader()?;
                 let mut status = self.status_for(change, &unreached);
                 let age_ms = began.elapsed().as_millis() as u64;
-                discount_unsynced(&mut status, Proof { index, age_ms });
+                discount_unsynced(&mut status, LivenessProof { index, age_ms });
                 let through = |index| {
                     assess(
                         &status,
                         answers,
                         Some(change),
-                        Some(Proof { index, age_ms }),
+                        Some(LivenessProof { index, age_ms }),
                     )
                 };
                 let after = through(index);
@@ -73,7 +78,7 @@ impl Membership {
 
     /// Sends a large probe to every other member now, and returns the ids of those that do not respond. The periodic
     /// probes take several seconds to detect a broken link.
-    async fn unreached_now(&self) -> Vec<u64> {
+    async fn probe_unreachable_members(&self) -> Vec<u64> {
         let members = self.metrics().membership_config;
         let others = members
             .nodes()
@@ -92,13 +97,17 @@ impl Membership {
     /// Builds the status on which `change` is assessed, with the `unreached` nodes marked as unreachable from this
     /// leader. A learner being promoted has its rebuild fault removed, because a rebuilt node reports that fault until
     /// it is a voter again.
-    fn status_for(&self, change: Change, unreached: &[u64]) -> GetClusterStatusResponse {
+    fn status_for(
+        &self,
+        change: PlannedMemberChange,
+        unreached: &[u64],
+    ) -> GetClusterStatusResponse {
         let mut status = self.describe(true, None);
         for node in &mut status.nodes {
             if node.node_id == self.own_id() {
                 node.unreached_node_ids.extend(unreached);
             }
-            if change == Change::Promote(node.node_id) {
+            if change == PlannedMemberChange::Promote(node.node_id) {
                 node.faults
                     .retain(|fault| *fault != i32::from(Kind::NodeReplaced));
             }
@@ -110,7 +119,7 @@ impl Membership {
 /// Counts the leader as not having stored the test entry (`proof.index`) if the leader's disk has completed no sync
 /// since the check began. The leader's own index is unreliable then: the log counts purged entries as stored, and the
 /// followers alone may have committed those.
-fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: Proof) {
+fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: LivenessProof) {
     if leader.log_sync_age_ms > Some(proof.age_ms) {
         for own in leader
             .nodes
@@ -122,11 +131,11 @@ fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: Proof) {
     }
 }
 
-fn refusal(change: Change, obstacle: Obstacle, after: &Assessment) -> Failure {
+fn refusal(change: PlannedMemberChange, obstacle: Obstacle, after: &QuorumAssessment) -> Failure {
     let what = match change {
-        Change::Stop(node_id) => format!("node {node_id} keeps its data"),
-        Change::Remove(node_id) => format!("node {node_id} cannot be removed"),
-        Change::Promote(node_id) => format!("node {node_id} cannot be promoted"),
+        PlannedMemberChange::Stop(node_id) => format!("node {node_id} keeps its data"),
+        PlannedMemberChange::Remove(node_id) => format!("node {node_id} cannot be removed"),
+        PlannedMemberChange::Promote(node_id) => format!("node {node_id} cannot be promoted"),
     };
     let why = match obstacle {
         Obstacle::TooFewVoters if after.voters <= 1 => {
@@ -168,7 +177,7 @@ mod tests {
             silent_ms: Some(0),
             ..Node::default()
         };
-        let proof = Proof {
+        let proof = LivenessProof {
             index: 8,
             age_ms: 200,
         };
@@ -183,8 +192,8 @@ mod tests {
             assert_eq!(
                 assess(
                     &leader,
-                    &Answers::new(),
-                    Some(Change::Remove(3)),
+                    &NodeStatusResults::new(),
+                    Some(PlannedMemberChange::Remove(3)),
                     Some(proof)
                 )
                 .obstacle,

@@ -1,6 +1,6 @@
 //! Raises the cluster's feature level.
 
-use super::{Membership, refused};
+use super::{MembershipManager, refused};
 use crate::level::SUPPORTED;
 use crate::raft::{ask_resources, check_level};
 use futures_util::future::join_all;
@@ -8,7 +8,7 @@ use ordo_core::FeatureLevel;
 use ordo_storage::Member;
 use ordo_wire::status::Failure;
 
-impl Membership {
+impl MembershipManager {
     /// Raises the cluster's feature level by calling `propose` with the latest level, provided that the cluster is
     /// below that level and every member confirms its support now. Returns the previous level. No member can be added
     /// meanwhile.
@@ -18,8 +18,8 @@ impl Membership {
         &self,
         propose: impl FnOnce(FeatureLevel) -> F,
     ) -> Result<FeatureLevel, Failure> {
-        let _alone = self.changing.lock().await;
-        let metrics = self.settled().await?;
+        let _alone = self.change_lock.lock().await;
+        let metrics = self.require_settled_leader().await?;
         let previous = self.peers.levels.cluster.get();
         if previous >= FeatureLevel::LATEST {
             return Ok(previous);
@@ -37,7 +37,7 @@ impl Membership {
             )));
         }
         // Another leader may have changed the membership in the meantime.
-        self.agreed(&metrics).await?;
+        self.confirm_membership(&metrics).await?;
         propose(FeatureLevel::LATEST).await?;
         tracing::info!(level = SUPPORTED, "the feature level is raised");
         Ok(previous)

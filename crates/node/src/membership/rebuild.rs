@@ -10,8 +10,8 @@
 //! 5. The node removes the record after applying that membership.
 
 use super::{
-    CAUGHT_UP_ENTRIES, CHANGE_WITHIN, Membership, matched, refused, replaced, slow, unknown,
-    unreachable, votes,
+    CAUGHT_UP_ENTRIES, CHANGE_WITHIN, MembershipManager, is_voter, matched_index, not_a_member,
+    quorum_timeout, refused, replaced_message, unreachable,
 };
 use crate::config::PeerConfig;
 use crate::identity::markers::RebuildRecord;
@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use openraft::{ChangeMembers, RaftMetrics};
 use ordo_storage::TypeConfig;
 use ordo_wire::status::{Failure, STATE_NOT_COMPARED};
-use ordo_wire::tolerance::{Answers, Change};
+use ordo_wire::tolerance::{NodeStatusResults, PlannedMemberChange};
 use ordo_wire::v1::{ClusterProblemKind, RebuildNodeRequest, RebuildNodeResponse, RebuildStep};
 use std::collections::BTreeSet;
 use tokio::time::timeout;
@@ -28,14 +28,14 @@ use tonic::Code;
 
 type Metrics = RaftMetrics<TypeConfig>;
 
-impl Membership {
+impl MembershipManager {
     /// Performs the next step of rebuilding a node, and returns the stage that the rebuild has reached.
     pub async fn rebuild(
         &self,
         request: &RebuildNodeRequest,
     ) -> Result<RebuildNodeResponse, Failure> {
-        let alone = self.changing.lock().await;
-        let metrics = self.settled().await?;
+        let alone = self.change_lock.lock().await;
+        let metrics = self.require_settled_leader().await?;
         let node_id = request.node_id;
         let node = self.locate(&metrics, request).await?;
         let member = metrics.membership_config.get_node(&node_id);
@@ -49,7 +49,7 @@ impl Membership {
         let record = record.filter(|record| record.cluster_id == cluster_id);
         let is_member = member.is_some_and(|member| member.storage_id == storage_id);
         let was_voter = record.as_ref().is_some_and(|record| record.was_voter);
-        let voter = was_voter || votes(&metrics, node_id);
+        let voter = was_voter || is_voter(&metrics, node_id);
         let response = |step: RebuildStep| RebuildNodeResponse {
             step: step.into(),
             peer_address: node.peer.clone(),
@@ -64,10 +64,12 @@ impl Membership {
                 self.rejoin(&metrics, &node, record, is_member).await?;
                 return Ok(response(RebuildStep::CatchingUp));
             }
-            (_, None) => return Err(unknown(node_id)),
-            (_, Some(member)) if !is_member => return Err(refused(replaced(node_id, member))),
+            (_, None) => return Err(not_a_member(node_id)),
+            (_, Some(member)) if !is_member => {
+                return Err(refused(replaced_message(node_id, member)));
+            }
             (_, Some(_)) if request.continue_only => {
-                self.agreed(&metrics).await?;
+                self.confirm_membership(&metrics).await?;
                 return Ok(response(RebuildStep::Done));
             }
             (_, Some(member)) => {
@@ -89,8 +91,11 @@ impl Membership {
         };
         if node_id == self.own_id() {
             // A leader does not rebuild itself. It transfers leadership, and redirects the caller to the new leader.
-            self.check_quorum(Change::Stop(node_id), &Answers::new())
-                .await?;
+            self.check_quorum(
+                PlannedMemberChange::Stop(node_id),
+                &NodeStatusResults::new(),
+            )
+            .await?;
             drop(alone);
             let leader = self.transfer(None).await?;
             return Err(self.redirect_to(Some(leader)));
@@ -118,10 +123,10 @@ impl Membership {
             .find(|peer| peer.node_id == node_id);
         let peer = member.map(|member| &member.peer).or(given);
         let Some(peer) = peer.or(configured.map(|configured| &configured.peer)) else {
-            self.agreed(metrics).await?;
+            self.confirm_membership(metrics).await?;
             return Err(refused(format!(
                 "{}; if its rebuild was interrupted, give its peer address with --peer",
-                unknown(node_id).text
+                not_a_member(node_id).text
             )));
         };
         Ok(PeerConfig {
@@ -141,16 +146,16 @@ impl Membership {
     ) -> Result<(), Failure> {
         let node_id = node.node_id;
         self.check_other_copies(metrics, node_id).await?;
-        if votes(metrics, node_id) {
+        if is_voter(metrics, node_id) {
             self.send_record(node, record.clone()).await?;
             let demotion = ChangeMembers::RemoveVoters(BTreeSet::from([node_id]));
             let demoted = timeout(CHANGE_WITHIN, self.raft.change_membership(demotion, true));
-            let demoted = demoted.await.map_err(|_| slow())?;
+            let demoted = demoted.await.map_err(|_| quorum_timeout())?;
             demoted.map_err(|error| self.change_failed(error))?;
         } else {
             // An earlier call may have written the demotion without committing it. The data must not be deleted before
             // that commit.
-            self.agreed(metrics).await?;
+            self.confirm_membership(metrics).await?;
         }
         tracing::warn!(node_id, "a node is told to drop its data to be rebuilt");
         let record = RebuildRecord {
@@ -169,7 +174,7 @@ impl Membership {
             )),
             Code::Internal | Code::FailedPrecondition => {
                 let text = format!("node {node_id} cannot be rebuilt now: {}", status.message());
-                refused(text).retry_after(super::REACH_AGAIN)
+                refused(text).retry_after(super::RETRY_DELAY)
             }
             _ => unreachable(node_id, &node.peer, &status),
         })
@@ -186,11 +191,13 @@ impl Membership {
         let divergence = &self.peers.divergence;
         divergence.check(self.own_id()).map_err(refused)?;
         let voters = metrics.membership_config.voter_ids();
-        let differing: Answers<'_> = voters
+        let differing: NodeStatusResults<'_> = voters
             .filter(|voter| *voter != self.own_id() && divergence.differs(*voter))
             .map(|voter| (voter, Err("differs from the leader".to_owned())))
             .collect();
-        let after = self.check_quorum(Change::Stop(node_id), &differing).await?;
+        let after = self
+            .check_quorum(PlannedMemberChange::Stop(node_id), &differing)
+            .await?;
         if after.healthy.len() == 1 && divergence.differs(node_id) {
             return Err(refused(format!(
                 "node {node_id} keeps its data: it differs from the only voter, and either may have the good copy"
@@ -238,8 +245,8 @@ impl Membership {
         let added = metrics.membership_config.log_id().map_or(0, |id| id.index);
         let last = metrics.last_log_index.unwrap_or(0);
         let needed = added.max(last.saturating_sub(CAUGHT_UP_ENTRIES));
-        let has_caught_up = matched(metrics, node.node_id).is_some_and(|has| has >= needed);
-        if !record.was_voter || votes(metrics, node.node_id) || !has_caught_up {
+        let has_caught_up = matched_index(metrics, node.node_id).is_some_and(|has| has >= needed);
+        if !record.was_voter || is_voter(metrics, node.node_id) || !has_caught_up {
             return Ok(());
         }
         self.peers.divergence.check(node.node_id).map_err(refused)?;
@@ -249,7 +256,7 @@ impl Membership {
             // Hashing a large state takes longer than a client keeps retrying a failed call, so report progress instead
             // of an error.
             Err(failure) if failure.text.starts_with(STATE_NOT_COMPARED) => Ok(()),
-            result => result.map_err(|failure| failure.retry_after(super::REACH_AGAIN)),
+            result => result.map_err(|failure| failure.retry_after(super::RETRY_DELAY)),
         }
     }
 }

@@ -3,14 +3,14 @@
 //! The membership of a cloned cluster still has the original cluster's addresses. A test client that the clone
 //! redirected there would send its messages to production.
 
-use super::{ANSWER_WITHIN, Membership};
+use super::{ANSWER_WITHIN, MembershipManager};
 use crate::raft::{identify, membership};
 use ordo_storage::Member;
 use ordo_wire::status::Failure;
 use parking_lot::MutexGuard;
 use tokio::time::timeout;
 
-impl Membership {
+impl MembershipManager {
     /// Returns the not-leader error, with `leader` (a client address) as the redirect target if the address can be
     /// trusted. The address is omitted if this node may be a clone, or if no leader has contacted this node since its
     /// start, so that the leader on disk may be stale.
@@ -41,33 +41,37 @@ impl Membership {
     pub(crate) fn is_at_new_address(&self) -> bool {
         let config = &self.config;
         let peer = config.peer_address();
-        self.unconfirmed().zip(peer).is_some_and(|(member, peer)| {
-            peer != member.peer && config.public_address() != member.public
-        })
+        self.unconfirmed_member()
+            .zip(peer)
+            .is_some_and(|(member, peer)| {
+                peer != member.peer && config.public_address() != member.public
+            })
     }
 
     /// Calls this node's own peer address from the membership, and records success if this very process answers. Does
     /// nothing once that has succeeded. The address may be an alias of the configured one, or may now belong to a node
     /// of a cluster that superseded this one.
-    pub(crate) async fn look_for_itself(&self) {
-        let Some(Member { peer, .. }) = self.unconfirmed() else {
+    pub(crate) async fn confirm_own_address(&self) {
+        let Some(Member { peer, .. }) = self.unconfirmed_member() else {
             return;
         };
-        let dialer = self.peers.dialer.quiet();
+        let dialer = self.peers.dialer.without_reporting();
         let asked = timeout(ANSWER_WITHIN, identify(&dialer, self.own_id(), &peer));
         if let Ok(Ok(found)) = asked.await {
-            self.peers.marks.hear(&self.identity, &found.predecessors);
+            self.peers
+                .marks
+                .check_for_own_mark(&self.identity, &found.predecessors);
             if found.process_id == self.identity.process_id {
-                *self.found_at() = Some(peer);
+                *self.lock_confirmed_address() = Some(peer);
             }
         }
     }
 
     /// Returns this node's entry in the membership, unless this process is already known to answer at that entry's peer
     /// address.
-    fn unconfirmed(&self) -> Option<Member> {
+    fn unconfirmed_member(&self) -> Option<Member> {
         let member = self.member(self.own_id())?;
-        (self.found_at().as_ref() != Some(&member.peer)).then_some(member)
+        (self.lock_confirmed_address().as_ref() != Some(&member.peer)).then_some(member)
     }
 
     fn member(&self, node_id: u64) -> Option<Member> {
@@ -75,7 +79,7 @@ impl Membership {
         members.get_node(&node_id).cloned()
     }
 
-    fn found_at(&self) -> MutexGuard<'_, Option<String>> {
-        self.found_at.lock()
+    fn lock_confirmed_address(&self) -> MutexGuard<'_, Option<String>> {
+        self.confirmed_peer_address.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! Transfer of leadership from one node to another.
 
-use super::{ANSWER_WITHIN, CHANGE_WITHIN, Membership, matched, refused};
-use crate::raft::{is_flawless, is_storing};
+use super::{ANSWER_WITHIN, CHANGE_WITHIN, MembershipManager, matched_index, refused};
+use crate::raft::{reports_no_faults, reports_working_disk};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy};
 use ordo_storage::TypeConfig;
@@ -11,12 +11,15 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 /// Interval at which a leader that is transferring leadership checks whether its peers report a new leader.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
-impl Membership {
+impl MembershipManager {
     /// Sends a heartbeat, and returns the ids of the nodes that respond. Waits until `enough` accepts the set, or for
     /// at most [`ANSWER_WITHIN`].
-    pub(super) async fn answering(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> BTreeSet<u64> {
+    pub(super) async fn responsive_nodes(
+        &self,
+        enough: impl Fn(&BTreeSet<u64>) -> bool,
+    ) -> BTreeSet<u64> {
         let asked = Instant::now();
         // This fails only if Raft has stopped, and then the result is correctly empty.
         let _ = self.raft.trigger().heartbeat().await;
@@ -47,7 +50,7 @@ impl Membership {
     /// Transfers leadership to the best of `voters` that responds to a heartbeat, and returns the new leader's id, or
     /// `None` if no candidate responds. Voters that have diverged or whose disks are stalled are excluded. The rest are
     /// ranked by free memory and disk, health, willingness to lead, and finally log position.
-    pub(super) async fn hand_to(
+    pub(super) async fn transfer_to_best_of(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
         voters: &BTreeSet<u64>,
@@ -55,7 +58,7 @@ impl Membership {
         let own = self.own_id();
         let mut voters = voters.clone();
         voters.retain(|voter| self.peers.divergence.diverged_index(*voter).is_none());
-        voters.retain(|voter| self.is_storing(*voter));
+        voters.retain(|voter| self.has_working_disk(*voter));
         let liveness = &self.peers.liveness;
         // A voter with `raft.avoid_leadership`, such as a tie-breaker at a third site, may respond first. Keep waiting
         // for a better candidate then.
@@ -65,14 +68,17 @@ impl Membership {
                     .intersection(alive)
                     .any(|voter| !liveness.avoids_leadership(*voter))
         };
-        let alive = self.answering(is_enough).await;
+        let alive = self.responsive_nodes(is_enough).await;
         let rank = |voter: &u64| {
             (
-                self.resources.lacks(*voter).is_none(),
-                liveness.report_of(*voter).as_ref().is_none_or(is_flawless),
+                self.resources.shortage_of(*voter).is_none(),
+                liveness
+                    .report_of(*voter)
+                    .as_ref()
+                    .is_none_or(reports_no_faults),
                 !liveness.avoids_leadership(*voter),
                 self.is_fit_to_lead(*voter),
-                matched(metrics, *voter),
+                matched_index(metrics, *voter),
             )
         };
         let Some(&target) = voters.intersection(&alive).max_by_key(|voter| rank(voter)) else {
@@ -91,7 +97,7 @@ impl Membership {
                     Some(leader) if leader != own => return Some(leader),
                     _ => {}
                 }
-                if let Ok(Err(_)) = timeout(LOOK_EVERY, changes.changed()).await {
+                if let Ok(Err(_)) = timeout(POLL_EVERY, changes.changed()).await {
                     return None;
                 }
             }
@@ -106,15 +112,15 @@ impl Membership {
     }
 
     /// Returns false if the node has reported that its disk hangs or is very slow.
-    pub(super) fn is_storing(&self, node_id: u64) -> bool {
+    pub(super) fn has_working_disk(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
-        report.as_ref().is_none_or(is_storing)
+        report.as_ref().is_none_or(reports_working_disk)
     }
 
     /// Returns false if the node has reported that it cannot lead, has a fault, or has recently stepped down.
     pub(super) fn is_fit_to_lead(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
-        report.is_none_or(|report| report.can_lead && is_flawless(&report))
+        report.is_none_or(|report| report.can_lead && reports_no_faults(&report))
     }
 
     /// Returns true if a quorum confirms right now that this node is the leader.

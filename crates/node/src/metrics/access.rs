@@ -25,7 +25,7 @@ ordo_server::metrics! {
 
 impl AccessMetrics {
     /// Counts a refused request. If `is_enforced` is false, the refusal was only logged and the request was served.
-    pub(crate) fn refused(&self, reason: Reason, is_enforced: bool) {
+    pub(crate) fn count_refusal(&self, reason: Reason, is_enforced: bool) {
         let counters = if is_enforced {
             &self.denied
         } else {

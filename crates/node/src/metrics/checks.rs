@@ -2,7 +2,7 @@
 //! leader, and gateways.
 
 use super::gauge_of;
-use crate::checks::Checks;
+use crate::checks::NodeHealthChecks;
 use crate::checks::cut_off_clients::LiveLeader;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -47,7 +47,7 @@ ordo_server::metrics! {
 impl CheckMetrics {
     pub(crate) fn show(
         &self,
-        checks: &Checks,
+        checks: &NodeHealthChecks,
         leader: Option<LiveLeader>,
         leading_term: Option<u64>,
     ) {

@@ -1,7 +1,7 @@
 //! Metrics of connections and of TLS.
 
 use super::Label;
-use ordo_tls::Cause;
+use ordo_tls::HandshakeFailureCause;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -39,14 +39,14 @@ impl ConnectionMetrics {
     }
 
     /// Counts a failed handshake.
-    pub(crate) fn handshake_failed(&self, port: &'static str, cause: Cause) {
+    pub(crate) fn handshake_failed(&self, port: &'static str, cause: HandshakeFailureCause) {
         let labels = [("port", port), ("cause", cause.label())];
         self.handshake_failures.get_or_create(&labels).inc();
     }
 
     pub(super) fn start_at_zero(&self) {
         for port in ["public", "peer", "http", "peer_outgoing"] {
-            for cause in Cause::ALL {
+            for cause in HandshakeFailureCause::ALL {
                 let labels = [("port", port), ("cause", cause.label())];
                 self.handshake_failures.get_or_create_owned(&labels);
             }

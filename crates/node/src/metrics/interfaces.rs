@@ -5,7 +5,7 @@
 //! find them, the leader scans all interfaces in batches, since the scan blocks the machine thread.
 
 use super::gauge_of;
-use ordo_core::{ClusterTime, Interface, InterfaceId, State, Wait};
+use ordo_core::{ClusterTime, Interface, InterfaceId, ReleaseWait, State};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ const OLDEST_MAX: usize = 100;
 /// Maximum number of interfaces that get gauges because they are held, suspended or full.
 const BLOCKED_MAX: usize = 1_000;
 /// Number of interfaces scanned in one query on the machine thread. Such a batch takes less than a millisecond.
-const LOOKED_AT_ONCE: usize = 1_000;
+const SCANNED_AT_ONCE: usize = 1_000;
 
 /// The label set with an interface's name.
 type Name = [(&'static str, String); 1];
@@ -62,7 +62,7 @@ ordo_server::metrics! {
 
 /// The causes that block an interface. All false if the interface is not blocked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Blocked {
+struct BlockingCauses {
     /// True if an operator must decide about a message, destination, key or multipart order, or must release the
     /// interface from a restore hold.
     held: bool,
@@ -74,21 +74,21 @@ struct Blocked {
 
 /// The gauge values of one interface that is selected for the metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Shown {
+struct InterfaceSample {
     name: Arc<str>,
     /// When the oldest unfinished message was accepted, in milliseconds since 1970. `None` if no message is waiting.
     oldest_ms: Option<u64>,
     waiting: u64,
     undelivered: u64,
-    blocked: Blocked,
+    blocked: BlockingCauses,
 }
 
 /// Interfaces, ordered by the time at which their oldest unfinished message was accepted, and then by id.
-type ByAge = BTreeMap<(u64, InterfaceId), Shown>;
+type ByAge = BTreeMap<(u64, InterfaceId), InterfaceSample>;
 
 /// The results that a scan of all interfaces accumulates for the gauges.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct MetricsSurvey {
     oldest: ByAge,
     blocked: ByAge,
     /// The numbers of held, suspended and full interfaces, in that order.
@@ -105,7 +105,7 @@ pub(crate) struct Survey {
     in_work: Vec<InterfaceId>,
 }
 
-impl Blocked {
+impl BlockingCauses {
     fn causes(self) -> [(&'static str, bool); 3] {
         [
             ("held", self.held),
@@ -120,7 +120,7 @@ impl Blocked {
         let mut destinations = interface.destinations.iter();
         let config = &interface.config;
         Self {
-            held: matches!(wait, Some(Wait::Operator | Wait::Until(_)))
+            held: matches!(wait, Some(ReleaseWait::Operator | ReleaseWait::Until(_)))
                 || interface.held_key_count() > 0
                 || interface.expired_orders > 0
                 || interface.is_held()
@@ -130,7 +130,7 @@ impl Blocked {
             suspended: interface.suspended_stages().next().is_some()
                 || destinations
                     .any(|destination| destination.suspended_until > now && !destination.is_held()),
-            full: wait == Some(Wait::DeadLetters)
+            full: wait == Some(ReleaseWait::DeadLetters)
                 || interface.dead_letters_full()
                 || interface.window() >= config.window.into()
                 || interface.backlog() >= config.backlog,
@@ -138,7 +138,7 @@ impl Blocked {
     }
 }
 
-impl Survey {
+impl MetricsSurvey {
     /// Starts an empty survey. The cluster-wide cap halts interfaces with more than `dead_letters_allowed` dead
     /// letters.
     pub(crate) fn new(dead_letters_allowed: u64) -> Self {
@@ -155,7 +155,7 @@ impl Survey {
 
     /// Scans the next batch of interfaces, whose names sort after `after`. Returns the name to continue after, or
     /// `None` if the scan is complete.
-    pub(crate) fn look_at_some(
+    pub(crate) fn scan_batch(
         &mut self,
         state: &State,
         now: ClusterTime,
@@ -163,16 +163,16 @@ impl Survey {
     ) -> Option<Arc<str>> {
         let mut looked_at = 0;
         for interface in state.interfaces_by_name(after) {
-            self.look_at(interface, now);
+            self.add_interface(interface, now);
             looked_at += 1;
-            if looked_at == LOOKED_AT_ONCE {
+            if looked_at == SCANNED_AT_ONCE {
                 return Some(Arc::clone(&interface.name));
             }
         }
         None
     }
 
-    fn look_at(&mut self, interface: &Interface, now: ClusterTime) {
+    fn add_interface(&mut self, interface: &Interface, now: ClusterTime) {
         self.dead_letters += interface.dead_letters.len() as u64;
         if interface.forwarding {
             self.forwarding += 1;
@@ -182,12 +182,12 @@ impl Survey {
             destinations.filter_map(|destination| Some(destination.operator_hold()?.since.0));
         self.oldest_hold_ms = holds.chain(self.oldest_hold_ms).min();
         let first = interface.slot(interface.finished_through().next());
-        let mut blocked = Blocked::of(interface, now);
+        let mut blocked = BlockingCauses::of(interface, now);
         let dead_letters = interface.dead_letters.len() as u64;
         blocked.full |= self
             .dead_letters_allowed
             .is_some_and(|allowed| dead_letters > allowed);
-        let is_blocked = blocked != Blocked::default();
+        let is_blocked = blocked != BlockingCauses::default();
         if first.is_none() && !is_blocked {
             return;
         }
@@ -201,7 +201,7 @@ impl Survey {
         let oldest_ms = first.map(|slot| slot.accepted_at.0);
         // Interfaces without a waiting message sort last.
         let at = (oldest_ms.unwrap_or(u64::MAX), interface.id);
-        let shown = || Shown {
+        let shown = || InterfaceSample {
             name: Arc::clone(&interface.name),
             oldest_ms,
             waiting: interface.window(),
@@ -209,20 +209,20 @@ impl Survey {
             blocked,
         };
         if is_blocked {
-            keep(&mut self.blocked, BLOCKED_MAX, at, shown);
+            keep_if_oldest(&mut self.blocked, BLOCKED_MAX, at, shown);
         }
         if first.is_some() {
-            keep(&mut self.oldest, OLDEST_MAX, at, shown);
+            keep_if_oldest(&mut self.oldest, OLDEST_MAX, at, shown);
         }
     }
 }
 
 /// Inserts an interface under the key `at`, keeping only the `count_max` oldest entries.
-fn keep(
+fn keep_if_oldest(
     oldest: &mut ByAge,
     count_max: usize,
     at: (u64, InterfaceId),
-    shown: impl FnOnce() -> Shown,
+    shown: impl FnOnce() -> InterfaceSample,
 ) {
     if oldest.len() == count_max {
         if oldest.last_key_value().is_some_and(|(last, _)| *last < at) {
@@ -236,7 +236,7 @@ fn keep(
 impl InterfaceMetrics {
     /// Sets the gauges from `survey`, or clears them if there is none because this node is not the leader. `age_ms`
     /// converts a recorded wall time to an age.
-    pub(crate) fn show(&self, survey: Option<&Survey>, age_ms: impl Fn(u64) -> u64) {
+    pub(crate) fn show(&self, survey: Option<&MetricsSurvey>, age_ms: impl Fn(u64) -> u64) {
         for family in [
             &self.oldest_seconds,
             &self.waiting,
@@ -288,7 +288,7 @@ impl InterfaceMetrics {
                 self.blocked.get_or_create(&labels).set(1);
             }
         }
-        for (count, (cause, _)) in survey.counts.iter().zip(Blocked::default().causes()) {
+        for (count, (cause, _)) in survey.counts.iter().zip(BlockingCauses::default().causes()) {
             let label = [("cause", cause)];
             let count = gauge_of(*count);
             self.blocked_interfaces.get_or_create(&label).set(count);

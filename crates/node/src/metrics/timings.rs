@@ -38,7 +38,7 @@ struct StageHistograms(Arc<Mutex<Timings>>);
 impl TimingMetrics {
     /// Adds to the metrics the difference between the totals in `state` and the totals in `counted`, which were added
     /// earlier. Then updates `counted` to match `state`.
-    pub(crate) fn follow(&self, counted: &mut Timings, state: &Timings) {
+    pub(crate) fn add_new_timings(&self, counted: &mut Timings, state: &Timings) {
         if counted.delivery != state.delivery {
             self.delivery
                 .0
@@ -138,8 +138,8 @@ mod tests {
         let mut counted = state.clone();
         record(&mut state, 1_500);
         state.change_stage("enrich", |it| it.record(1));
-        metrics.timings.follow(&mut counted, &state);
-        metrics.timings.follow(&mut counted, &state);
+        metrics.timings.add_new_timings(&mut counted, &state);
+        metrics.timings.add_new_timings(&mut counted, &state);
         let text = metrics.text();
         for line in [
             "# TYPE ordo_delivery_latency_seconds histogram",

@@ -16,11 +16,11 @@ const SAMPLES_MAX: usize = (KEPT_MS / SAMPLE_EVERY.as_millis() as u64) as usize;
 
 /// The activity samples of the last hour, oldest first, each with its monotonic time in milliseconds.
 #[derive(Default)]
-pub(crate) struct History(Mutex<VecDeque<(u64, v1::ActivitySample)>>);
+pub(crate) struct ActivityHistory(Mutex<VecDeque<(u64, v1::ActivitySample)>>);
 
 /// A snapshot of the state's counters. The difference between two snapshots makes an activity sample.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Reading {
+pub(crate) struct ActivityReading {
     pub(crate) at_ms: u64,
     /// The time of the snapshot on a monotonic clock, in milliseconds. `at_ms` is the wall-clock time.
     pub(crate) steady_ms: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Reading {
     latency: Durations,
 }
 
-impl Reading {
+impl ActivityReading {
     /// Reads the state's cluster-wide counters. `unreleased` and `backlog` start at 0, and the caller sums them up.
     pub(crate) fn of(state: &State, at_ms: u64, steady_ms: u64) -> Self {
         let timings = state.timings();
@@ -48,9 +48,9 @@ impl Reading {
     }
 }
 
-impl History {
+impl ActivityHistory {
     /// Adds the sample of the interval between two readings.
-    pub(crate) fn add(&self, earlier: &Reading, later: &Reading) {
+    pub(crate) fn add(&self, earlier: &ActivityReading, later: &ActivityReading) {
         let seconds = later.steady_ms.saturating_sub(earlier.steady_ms).max(1) as f64 / 1_000.0;
         let rate = |earlier: u64, later: u64| later.saturating_sub(earlier) as f64 / seconds;
         let mut latency = Durations::default();
@@ -116,17 +116,17 @@ fn quantile_ms(durations: &Durations, quantile: f64) -> Option<f64> {
 mod tests {
     use super::*;
 
-    fn at(at_ms: u64) -> Reading {
-        Reading {
+    fn at(at_ms: u64) -> ActivityReading {
+        ActivityReading {
             at_ms,
             steady_ms: at_ms,
-            ..Reading::default()
+            ..ActivityReading::default()
         }
     }
 
     #[test]
     fn a_sample_has_the_rates_and_latencies_of_its_interval_alone() {
-        let history = History::default();
+        let history = ActivityHistory::default();
         let mut earlier = at(1_000);
         earlier.accepted = 50;
         earlier.latency.record(60_000);
@@ -137,7 +137,7 @@ mod tests {
             later.latency.record(ms);
         }
         history.add(&earlier, &later);
-        let idle = Reading {
+        let idle = ActivityReading {
             at_ms: 11_000,
             steady_ms: 11_000,
             ..later
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn samples_stay_in_order_and_within_an_hour() {
-        let history = History::default();
+        let history = ActivityHistory::default();
         for second in 0..1_000 {
             history.add(&at(second * 1_000), &at(second * 1_000 + 1_000));
         }
@@ -175,9 +175,9 @@ mod tests {
     #[test]
     fn a_step_of_the_wall_clock_loses_no_sample_and_changes_no_rate() {
         for at_ms in [90_000_000, 20_000] {
-            let history = History::default();
+            let history = ActivityHistory::default();
             history.add(&at(1_000_000), &at(1_005_000));
-            let stepped = Reading {
+            let stepped = ActivityReading {
                 at_ms,
                 accepted: 10,
                 ..at(1_010_000)

@@ -15,7 +15,7 @@ pub(crate) struct ProblemId(u64);
 /// The reason for a finding: either a text, or a reference from which to read the text later, because a survey does not
 /// read dead letters from the store.
 #[derive(Clone, Debug)]
-pub(crate) enum Reason {
+pub(crate) enum FindingReason {
     None,
     Text(Box<str>),
     /// The reason stored in this dead letter, which belongs to this group.
@@ -26,26 +26,26 @@ pub(crate) enum Reason {
 
 impl ProblemId {
     /// Computes a problem's id from the kind, the name of the stage or destination (`place`), and the reason.
-    pub(super) fn of(kind: ProblemKind, place: &str, reason: &Reason) -> Self {
+    pub(super) fn of(kind: ProblemKind, place: &str, reason: &FindingReason) -> Self {
         let mut hash = Sha256::new();
         hash.update([kind as u8]);
         hash.update(place);
         hash.update([0]);
         match reason {
-            Reason::None => {}
+            FindingReason::None => {}
             // Skip the hashing: there may be hundreds of thousands of groups, and a group's id already covers the stage
             // or destination.
-            Reason::Group(group, _) => return Self(group.number()),
-            Reason::DeadLetter(_, group) => hash.update(group.number().to_be_bytes()),
+            FindingReason::Group(group, _) => return Self(group.number()),
+            FindingReason::DeadLetter(_, group) => hash.update(group.number().to_be_bytes()),
             // Only the newest rejection's text is kept. That text says nothing about the other rejections, so it is not
             // hashed.
-            Reason::Text(_)
+            FindingReason::Text(_)
                 if matches!(
                     kind,
                     ProblemKind::RejectedLate | ProblemKind::RejectionUnmatched
                 ) => {}
             // An operator chose this text, so hash it verbatim: "batch 1" and "batch 2" are different holds.
-            Reason::Text(text)
+            FindingReason::Text(text)
                 if matches!(
                     kind,
                     ProblemKind::OperatorHold | ProblemKind::RepairUnfinished
@@ -53,7 +53,7 @@ impl ProblemId {
             {
                 hash.update(&**text)
             }
-            Reason::Text(text) => {
+            FindingReason::Text(text) => {
                 let mut has_address = false;
                 for address in addresses(text) {
                     has_address = true;
@@ -85,7 +85,7 @@ impl ProblemId {
     /// may have different names.
     pub(super) fn of_slow_receiver(receiver: DependencyId) -> Self {
         let place = format!("receiver {}", receiver.0);
-        Self::of(ProblemKind::MessagesLate, &place, &Reason::None)
+        Self::of(ProblemKind::MessagesLate, &place, &FindingReason::None)
     }
 
     /// Parses a request's `problem_id` field. Returns `None` if the field is empty.
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_malformed_id_is_refused() {
-        let id = ProblemId::of(ProblemKind::Silent, "", &Reason::None);
+        let id = ProblemId::of(ProblemKind::Silent, "", &FindingReason::None);
         let read = |text: &str| ProblemId::of_request(text).map_err(|failure| failure.text);
         assert_eq!(read(&id.to_string()), Ok(Some(id)));
         assert_eq!(read(""), Ok(None));

@@ -3,13 +3,13 @@
 
 use crate::leader::LeaderView;
 use ordo_core::{
-    DeadLetterPlace, DependencyId, DestinationNumber, Interface, Sequence, Slot, Wait,
+    DeadLetterPlace, DependencyId, DestinationNumber, Interface, ReleaseWait, Sequence, Slot,
 };
 
 /// A message that later ones wait for: an interface's first unreleased message in its stage, or a destination's first
 /// unacknowledged message.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct HeadMessage {
     pub(super) place: DeadLetterPlace,
     pub(super) sequence: Sequence,
 }
@@ -17,7 +17,7 @@ pub(super) struct Head {
 /// Times in a head message's past that the state does not record, and that periodic sampling has revealed. `u64::MAX`
 /// means unknown.
 #[derive(Clone, Copy)]
-pub(super) struct Observed {
+pub(super) struct SampledTimes {
     /// An upper bound on the milliseconds since the message was released.
     pub(super) released_ms: u64,
     /// Milliseconds since the interface last waited for a deferred message.
@@ -26,12 +26,12 @@ pub(super) struct Observed {
 
 /// How long a head message has waited, and the stage or destination where it spent most of that time.
 #[derive(Clone, Copy)]
-pub(super) struct Delay {
+pub(super) struct HeadDelay {
     pub(super) age_ms: u64,
     pub(super) place: DeadLetterPlace,
 }
 
-impl Head {
+impl HeadMessage {
     /// Returns the earliest time since which this message can have been waiting at the head, judging by the state
     /// alone, in milliseconds since 1970.
     pub(super) fn due_ms(self, interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
@@ -60,8 +60,8 @@ impl Head {
         self,
         interface: &Interface,
         view: &LeaderView<'_>,
-        observed: Observed,
-    ) -> Option<Delay> {
+        observed: SampledTimes,
+    ) -> Option<HeadDelay> {
         let slot = interface.slot(self.sequence)?;
         let now_ms = view.wall_time.0;
         let appended_ms = self.appended_ms(slot, view);
@@ -89,14 +89,14 @@ impl Head {
         };
         if is_slow_here {
             let place = self.place;
-            return Some(Delay { age_ms, place });
+            return Some(HeadDelay { age_ms, place });
         }
         let first_stage = interface.config.stages.first().map(|stage| &stage.name);
         let stage = slowest.map(|(_, name)| name).or(first_stage);
         let place = stage
             .and_then(|name| interface.config.stage_number(name))
             .map_or(self.place, DeadLetterPlace::Stage);
-        Some(Delay { age_ms, place })
+        Some(HeadDelay { age_ms, place })
     }
 }
 
@@ -120,14 +120,14 @@ pub(super) fn waits_for_deferral(interface: &Interface) -> bool {
 
 /// Returns an interface's first unreleased message, and each destination's first unacknowledged one. The flag is true
 /// if the message is *due*, and false during an intended wait such as a pause, a hold or a deferral.
-pub(super) fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)> {
+pub(super) fn heads(interface: &Interface) -> impl Iterator<Item = (HeadMessage, bool)> {
     let sequence = interface.watermark.next();
     let unreleased = interface.slot(sequence).map(|slot| {
         let place = DeadLetterPlace::Stage(slot.stage);
         let is_due = !interface.is_work_stopped()
             && !waits_for_deferral(interface)
-            && matches!(interface.wait_of(slot), Some(Wait::Stage) | None);
-        (Head { place, sequence }, is_due)
+            && matches!(interface.wait_of(slot), Some(ReleaseWait::Stage) | None);
+        (HeadMessage { place, sequence }, is_due)
     });
     let destinations = (0..=u8::MAX).zip(&interface.destinations);
     let behind =
@@ -135,7 +135,7 @@ pub(super) fn heads(interface: &Interface) -> impl Iterator<Item = (Head, bool)>
     unreleased
         .into_iter()
         .chain(behind.map(|(number, destination)| {
-            let head = Head {
+            let head = HeadMessage {
                 place: DeadLetterPlace::Destination(DestinationNumber(number)),
                 sequence: destination.checkpoint.next(),
             };

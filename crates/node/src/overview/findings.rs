@@ -1,16 +1,16 @@
 //! Finds the problems of one interface. The cost grows with the number of held keys and of messages that failed in
 //! outages, but not with the number of other messages or dead letters.
 
-use super::cause::{ProblemId, Reason, severity_of};
-use super::delays::Head;
+use super::cause::{FindingReason, ProblemId, severity_of};
+use super::delays::HeadMessage;
 use super::outages::{Casualties, OutagePart};
 use super::standstills::Standstills;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
-    DeadLetterKey, DeadLetterPlace, DependencyId, Destination, DestinationNumber, Interface,
-    Sequence, Slot, Try, TryKind, Wait,
+    DeadLetterKey, DeadLetterPlace, DeliveryTry, DependencyId, Destination, DestinationNumber,
+    Interface, ReleaseWait, Sequence, Slot, TryKind,
 };
 use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
 use ordo_wire::phrases::{restore_hold, sender_refused};
@@ -28,16 +28,16 @@ const LOCK_VACANT_MS: u64 = 15_000;
 /// receiver's database.
 const UNREADABLE_MS: u64 = 20_000;
 /// Maximum number of multipart orders that are examined to find the earliest expiry.
-const EXAMINED_MAX: usize = 100;
+const ORDERS_EXAMINED_MAX: usize = 100;
 
 /// A problem as it affects one interface. Findings with the same `id` are merged across interfaces.
 #[derive(Clone, Debug)]
-pub(super) struct Finding {
+pub(super) struct InterfaceFinding {
     /// The id of the problem that this finding belongs to. Set by [`Row::identify`](super::Row::identify).
     pub(super) id: ProblemId,
     pub(super) kind: ProblemKind,
     pub(super) place: Option<DeadLetterPlace>,
-    pub(super) reason: Reason,
+    pub(super) reason: FindingReason,
     /// When the condition began, in milliseconds since 1970; 0 if unknown.
     pub(super) since_ms: u64,
     pub(super) waiting: u64,
@@ -48,7 +48,7 @@ pub(super) struct Finding {
     /// message must name.
     pub(super) head: (Sequence, u32),
     /// The messages that hold keys or are affected by an outage. Sorted once the finding has its id.
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<AffectedMessage>,
     pub(super) outage: Option<Box<OutagePart>>,
     /// For late messages, the receiver that delays them, if the consumer has given a receiver name.
     pub(super) receiver: Option<DependencyId>,
@@ -68,14 +68,14 @@ pub(super) struct Finding {
 
 /// A message that a finding counts, and that an operator's command for the problem acts on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Member {
+pub(crate) struct AffectedMessage {
     /// The generation of the key hold that this message has caused; 0 for none.
     pub(crate) generation: u64,
     pub(crate) at: DeadLetterKey,
 }
 
 /// The inputs needed to find the problems of one interface.
-pub(super) struct Examination<'a> {
+pub(super) struct InterfaceExamination<'a> {
     pub(super) interface: &'a Interface,
     pub(super) view: &'a LeaderView<'a>,
     pub(super) standstills: &'a Standstills,
@@ -86,13 +86,13 @@ pub(super) struct Examination<'a> {
     pub(super) groups_max: usize,
 }
 
-impl Finding {
+impl InterfaceFinding {
     pub(super) fn new(kind: ProblemKind, since_ms: u64, waiting: u64) -> Self {
         Self {
             id: ProblemId::default(),
             kind,
             place: None,
-            reason: Reason::None,
+            reason: FindingReason::None,
             since_ms,
             waiting,
             count: 0,
@@ -119,7 +119,7 @@ impl Finding {
     }
 
     fn because(self, reason: &str) -> Self {
-        let reason = Reason::Text(reason.into());
+        let reason = FindingReason::Text(reason.into());
         Self { reason, ..self }
     }
 
@@ -145,27 +145,28 @@ pub(crate) fn missing_text(interface: &Interface, destination: &Destination) -> 
     ))
 }
 
-impl Examination<'_> {
+impl InterfaceExamination<'_> {
     /// Returns all findings for the interface, with causes listed before their symptoms.
-    pub(super) fn findings(&self) -> Vec<Finding> {
+    pub(super) fn findings(&self) -> Vec<InterfaceFinding> {
         let interface = self.interface;
         if let Some(invariant) = interface.quarantined() {
             let quarantine = interface.quarantine.as_deref();
             let since_ms = quarantine.map_or(0, |quarantine| self.view.time_ms(quarantine.at));
-            let finding = Finding::new(ProblemKind::Quarantined, since_ms, self.undelivered());
+            let finding =
+                InterfaceFinding::new(ProblemKind::Quarantined, since_ms, self.undelivered());
             return vec![finding.because(invariant)];
         }
         let mut found = Vec::new();
         found.extend(self.restore_hold());
         found.extend(self.vacant_lock());
         found.extend(self.outages());
-        found.extend(self.head());
+        found.extend(self.blocked_head());
         self.add_repairs(&mut found);
         found.extend(self.suspect_messages());
         found.extend(self.suspended_stages());
         for (number, destination) in interface.numbered_destinations() {
             found.extend(self.operator_holds(number, destination));
-            found.extend(self.destination(number, destination));
+            found.extend(self.destination_finding(number, destination));
             found.extend(self.late_rejections(number, destination));
             found.extend(self.unmatched_rejections(number, destination));
             found.extend(self.overdue_replies(number, destination));
@@ -173,13 +174,17 @@ impl Examination<'_> {
         }
         self.add_delays(&mut found);
         found.extend(self.dead_letter_cap());
-        found.extend(self.full());
+        found.extend(self.full_window_or_backlog());
         found.extend(self.refused_sender());
         self.add_dead_letters(&mut found);
         found.extend(self.expired_orders());
         found.extend(self.silence());
         if interface.config.paused && interface.window() > 0 {
-            found.push(Finding::new(ProblemKind::Paused, 0, interface.window()));
+            found.push(InterfaceFinding::new(
+                ProblemKind::Paused,
+                0,
+                interface.window(),
+            ));
         }
         found
     }
@@ -192,12 +197,12 @@ impl Examination<'_> {
         self.view.wall_time.0.saturating_sub(at_ms)
     }
 
-    pub(super) fn has_lasted(&self, finding: &Finding) -> bool {
+    pub(super) fn has_lasted(&self, finding: &InterfaceFinding) -> bool {
         let grace_ms = match (finding.kind, &finding.reason) {
             (ProblemKind::NoConsumer, _) => CLIENT_GRACE_MS,
             // The relay has already timed the shortage of connections, during which each single message may wait only
             // briefly.
-            (ProblemKind::DeliveryStuck, Reason::Text(text))
+            (ProblemKind::DeliveryStuck, FindingReason::Text(text))
                 if text.contains(CONNECTIONS_SETTING) =>
             {
                 0
@@ -207,7 +212,7 @@ impl Examination<'_> {
         self.ms_since(finding.since_ms) >= grace_ms
     }
 
-    fn restore_hold(&self) -> Option<Finding> {
+    fn restore_hold(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let (what, waiting) = match (interface.is_ingest_held(), interface.is_delivery_held()) {
             (false, false) => return None,
@@ -215,10 +220,10 @@ impl Examination<'_> {
             (false, true) => (restore_hold::DELIVERY, self.undelivered()),
             (true, true) => (restore_hold::BOTH, self.undelivered()),
         };
-        Some(Finding::new(ProblemKind::RestoreHold, 0, waiting).because(what))
+        Some(InterfaceFinding::new(ProblemKind::RestoreHold, 0, waiting).because(what))
     }
 
-    fn add_repairs(&self, found: &mut Vec<Finding>) {
+    fn add_repairs(&self, found: &mut Vec<InterfaceFinding>) {
         let interface = self.interface;
         let repairs = &interface.repairs;
         let held_back = |destination: &Destination| {
@@ -249,12 +254,14 @@ impl Examination<'_> {
                 .map(|stored| stored.since)
                 .or(holds.map(|hold| hold.since).max());
             let since_ms = since.map_or(0, |at| self.view.time_ms(at));
-            found
-                .push(Finding::new(ProblemKind::RepairUnfinished, since_ms, waiting()).because(id));
+            found.push(
+                InterfaceFinding::new(ProblemKind::RepairUnfinished, since_ms, waiting())
+                    .because(id),
+            );
         } else if let Some(check) = &repairs.open.check {
             let since_ms = self.view.time_ms(check.since);
             if !check.is_current {
-                return found.push(Finding::new(
+                return found.push(InterfaceFinding::new(
                     ProblemKind::RepairUnchecked,
                     since_ms,
                     waiting(),
@@ -265,32 +272,33 @@ impl Examination<'_> {
                 let waiting = number
                     .and_then(|number| interface.destination(number))
                     .map_or(0, held_back);
-                found.push(Finding {
+                found.push(InterfaceFinding {
                     place: number.map(DeadLetterPlace::Destination),
-                    ..Finding::new(ProblemKind::RepairDiffers, since_ms, waiting).counting(*count)
+                    ..InterfaceFinding::new(ProblemKind::RepairDiffers, since_ms, waiting)
+                        .counting(*count)
                 });
             }
         }
     }
 
     /// Reports a first unreleased message that is blocked by a stage without workers, or by a failure hold.
-    fn head(&self) -> Option<Finding> {
+    fn blocked_head(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let sequence = interface.watermark.next();
         let slot = interface.slot(sequence)?;
         let finding = match interface.wait_of(slot)? {
-            Wait::Stage => self.head_in_stage(sequence, slot)?,
-            Wait::Operator | Wait::Until(_) => self.held_head(sequence, slot),
-            Wait::DeadLetters | Wait::Repair => return None,
+            ReleaseWait::Stage => self.head_in_stage(sequence, slot)?,
+            ReleaseWait::Operator | ReleaseWait::Until(_) => self.held_head(sequence, slot),
+            ReleaseWait::DeadLetters | ReleaseWait::Repair => return None,
         };
-        Some(Finding {
+        Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Stage(slot.stage)),
             head: (sequence, slot.turn.0),
             ..finding
         })
     }
 
-    fn head_in_stage(&self, sequence: Sequence, slot: &Slot) -> Option<Finding> {
+    fn head_in_stage(&self, sequence: Sequence, slot: &Slot) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let view = self.view;
         let since_ms = view.time_ms(slot.last_progress());
@@ -304,10 +312,10 @@ impl Examination<'_> {
         };
         let stage = interface.stage_name(slot.stage);
         (!view.is_assigned(message) && view.lacks_workers(stage, &interface.name))
-            .then(|| Finding::new(ProblemKind::NoWorkers, since_ms, interface.window()))
+            .then(|| InterfaceFinding::new(ProblemKind::NoWorkers, since_ms, interface.window()))
     }
 
-    fn held_head(&self, sequence: Sequence, slot: &Slot) -> Finding {
+    fn held_head(&self, sequence: Sequence, slot: &Slot) -> InterfaceFinding {
         let interface = self.interface;
         let now_ms = interface.time_ms(self.view.cluster_time());
         let since_ms = slot.details.as_deref().map_or(0, |details| {
@@ -317,13 +325,15 @@ impl Examination<'_> {
         let key = DeadLetterKey::of(sequence);
         let dead_letter = interface.dead_letters.get(key);
         let group = dead_letter.map(|dead_letter| dead_letter.group().id(&interface.config));
-        Finding {
-            reason: group.map_or(Reason::None, |group| Reason::DeadLetter(key, group)),
-            ..Finding::new(ProblemKind::HeadHeld, since_ms, interface.window())
+        InterfaceFinding {
+            reason: group.map_or(FindingReason::None, |group| {
+                FindingReason::DeadLetter(key, group)
+            }),
+            ..InterfaceFinding::new(ProblemKind::HeadHeld, since_ms, interface.window())
         }
     }
 
-    fn suspect_messages(&self) -> impl Iterator<Item = Finding> {
+    fn suspect_messages(&self) -> impl Iterator<Item = InterfaceFinding> {
         let interface = self.interface;
         interface.stages.keys().filter_map(move |stage| {
             let suspect = interface.suspect_message(*stage)?;
@@ -332,8 +342,9 @@ impl Examination<'_> {
                 .map(|(_, trouble)| &trouble.reason);
             let since_ms = self.view.time_ms(suspect.since);
             let waiting = interface.last_sequence.0 - suspect.sequence.0 + 1;
-            let finding = Finding::new(ProblemKind::MessageSuspendsStage, since_ms, waiting);
-            self.has_lasted(&finding).then_some(Finding {
+            let finding =
+                InterfaceFinding::new(ProblemKind::MessageSuspendsStage, since_ms, waiting);
+            self.has_lasted(&finding).then_some(InterfaceFinding {
                 place: Some(DeadLetterPlace::Stage(*stage)),
                 head: (suspect.sequence, interface.slot(suspect.sequence)?.turn.0),
                 ..finding.because(suspect.reason.as_ref().or(across_interfaces)?)
@@ -341,7 +352,7 @@ impl Examination<'_> {
         })
     }
 
-    fn suspended_stages(&self) -> impl Iterator<Item = Finding> {
+    fn suspended_stages(&self) -> impl Iterator<Item = InterfaceFinding> {
         let interface = self.interface;
         let waiting = self.interface.window();
         let is_blocking = waiting > 0 && !interface.is_work_stopped();
@@ -351,8 +362,8 @@ impl Examination<'_> {
             }
             let outage = interface.outage(number)?;
             let since_ms = self.view.time_ms(outage.since);
-            let finding = Finding::new(ProblemKind::StageSuspended, since_ms, waiting);
-            Some(Finding {
+            let finding = InterfaceFinding::new(ProblemKind::StageSuspended, since_ms, waiting);
+            Some(InterfaceFinding {
                 place: Some(DeadLetterPlace::Stage(number)),
                 ..finding.because(&outage.reason)
             })
@@ -365,7 +376,7 @@ impl Examination<'_> {
         &self,
         number: DestinationNumber,
         destination: &Destination,
-    ) -> impl Iterator<Item = Finding> {
+    ) -> impl Iterator<Item = InterfaceFinding> {
         let watermark = self.interface.watermark;
         let checkpoint = destination.checkpoint;
         let waiting = watermark.0.saturating_sub(checkpoint.0);
@@ -373,10 +384,10 @@ impl Examination<'_> {
             .holds_of_operators(destination)
             .map(move |hold| {
                 let since_ms = self.view.time_ms(hold.since);
-                Finding {
+                InterfaceFinding {
                     place: Some(DeadLetterPlace::Destination(number)),
                     head: (checkpoint.next(), destination.turn.0),
-                    ..Finding::new(ProblemKind::OperatorHold, since_ms, waiting)
+                    ..InterfaceFinding::new(ProblemKind::OperatorHold, since_ms, waiting)
                         .because(&hold.reason)
                 }
             })
@@ -384,7 +395,7 @@ impl Examination<'_> {
 
     /// Reports a JMS bridge as down if its lock has had no holder for `LOCK_VACANT_MS`. Below feature level 5, and
     /// after a restore, the start of the vacancy is unknown, so the bridge is reported at once.
-    fn vacant_lock(&self) -> Option<Finding> {
+    fn vacant_lock(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let lock = interface
             .destinations
@@ -395,10 +406,14 @@ impl Examination<'_> {
         let since = Some(lock.extension.vacant_since).filter(|at| at.0 > 0);
         let since_ms = since.map_or(0, |at| self.view.time_ms(at));
         (has_had_holder && self.ms_since(since_ms) >= LOCK_VACANT_MS)
-            .then(|| Finding::new(ProblemKind::BridgeDown, since_ms, 0))
+            .then(|| InterfaceFinding::new(ProblemKind::BridgeDown, since_ms, 0))
     }
 
-    fn destination(&self, number: DestinationNumber, destination: &Destination) -> Option<Finding> {
+    fn destination_finding(
+        &self,
+        number: DestinationNumber,
+        destination: &Destination,
+    ) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let waiting = interface.watermark.0;
         let waiting = waiting.saturating_sub(destination.checkpoint.0);
@@ -407,13 +422,14 @@ impl Examination<'_> {
             .last()
             .map_or(0, |tried| self.view.time_ms(tried.at));
         let finding = if destination.ahead().is_some() {
-            Finding::new(ProblemKind::ReceiverAhead, 0, waiting)
+            InterfaceFinding::new(ProblemKind::ReceiverAhead, 0, waiting)
         } else if let Some(missing) = missing_text(interface, destination) {
-            Finding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting).because(&missing)
+            InterfaceFinding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting)
+                .because(&missing)
         } else if waiting == 0 {
             self.unknown_position(number)?
         } else if destination.is_held() {
-            Finding::new(ProblemKind::DestinationHeld, last_try_ms, waiting)
+            InterfaceFinding::new(ProblemKind::DestinationHeld, last_try_ms, waiting)
                 .because(&destination.reason)
         } else if interface.is_delivery_held() || destination.operator_hold().is_some() {
             return None;
@@ -421,7 +437,7 @@ impl Examination<'_> {
             let finding = self.delayed_destination(number, destination, waiting);
             finding.filter(|finding| self.has_lasted(finding))?
         };
-        Some(Finding {
+        Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Destination(number)),
             head: (destination.checkpoint.next(), destination.turn.0),
             ..finding
@@ -430,13 +446,13 @@ impl Examination<'_> {
 
     /// Reports a destination with nothing to deliver whose receiver may have lost messages: its position looks too low,
     /// or cannot be read.
-    fn unknown_position(&self, number: DestinationNumber) -> Option<Finding> {
+    fn unknown_position(&self, number: DestinationNumber) -> Option<InterfaceFinding> {
         let key = DestinationKey {
             interface: self.interface.id,
             destination: number,
         };
         if self.view.is_position_doubted(key) {
-            return Some(Finding::new(ProblemKind::DeliveryStuck, 0, 0).because(
+            return Some(InterfaceFinding::new(ProblemKind::DeliveryStuck, 0, 0).because(
                 "its receiver seems to have lost messages, and its position is being read again",
             ));
         }
@@ -445,14 +461,14 @@ impl Examination<'_> {
             .position_unreadable_ms(key)
             .filter(|ms| *ms >= UNREADABLE_MS)?;
         let since_ms = self.view.wall_time.0.saturating_sub(lasted_ms);
-        Some(Finding::new(ProblemKind::DeliveryStuck, since_ms, 0).because("its position store cannot be read, so lost messages would go unnoticed; check the receiver's database"))
+        Some(InterfaceFinding::new(ProblemKind::DeliveryStuck, since_ms, 0).because("its position store cannot be read, so lost messages would go unnoticed; check the receiver's database"))
     }
 
-    fn two_receivers(&self, number: DestinationNumber) -> Option<Finding> {
+    fn two_receivers(&self, number: DestinationNumber) -> Option<InterfaceFinding> {
         let conflict = self.view.receiver_conflict(self.interface, number)?;
-        Some(Finding {
+        Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Destination(number)),
-            ..Finding::new(ProblemKind::ReceiversDiffer, 0, 0).because(conflict)
+            ..InterfaceFinding::new(ProblemKind::ReceiversDiffer, 0, 0).because(conflict)
         })
     }
 
@@ -460,13 +476,13 @@ impl Examination<'_> {
         &self,
         number: DestinationNumber,
         destination: &Destination,
-    ) -> Option<Finding> {
+    ) -> Option<InterfaceFinding> {
         let replies = &destination.extension.replies;
         let count = Some(replies.late_rejections()).filter(|count| *count > 0)?;
         let oldest = replies.late.first();
         let since_ms = oldest.map_or(0, |(_, at)| self.view.time_ms(*at));
-        let finding = Finding::new(ProblemKind::RejectedLate, since_ms, 0).counting(count);
-        Some(Finding {
+        let finding = InterfaceFinding::new(ProblemKind::RejectedLate, since_ms, 0).counting(count);
+        Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Destination(number)),
             head: (oldest.map_or(Sequence::ZERO, |(sequence, _)| *sequence), 0),
             ..finding.because(&replies.late_reason)
@@ -477,14 +493,14 @@ impl Examination<'_> {
         &self,
         number: DestinationNumber,
         destination: &Destination,
-    ) -> Option<Finding> {
+    ) -> Option<InterfaceFinding> {
         let open = destination.extension.replies.unmatched.as_ref()?;
-        let finding = Finding::new(
+        let finding = InterfaceFinding::new(
             ProblemKind::RejectionUnmatched,
             self.view.time_ms(open.since),
             0,
         );
-        Some(Finding {
+        Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Destination(number)),
             ..finding.counting(open.count).because(&open.reason)
         })
@@ -494,18 +510,18 @@ impl Examination<'_> {
         &self,
         number: DestinationNumber,
         destination: &Destination,
-    ) -> Option<Finding> {
+    ) -> Option<InterfaceFinding> {
         let awaited = destination.awaited()?;
         let clock = self.view.reply_clock(destination);
         let count = awaited.overdue(clock);
         let oldest = awaited.listed_overdue(clock).next();
-        let mut finding = Finding::new(ProblemKind::ReplyOverdue, 0, 0).counting(count);
+        let mut finding = InterfaceFinding::new(ProblemKind::ReplyOverdue, 0, 0).counting(count);
         if let Some(first) = awaited.extension.missing.first() {
             finding = finding.because(&format!(
                 "the first is #{first}; it was asked for a reply or has answered such messages before (see send.answers), or has reset their connection"
             ));
         }
-        (count > 0).then(|| Finding {
+        (count > 0).then(|| InterfaceFinding {
             place: Some(DeadLetterPlace::Destination(number)),
             head: (oldest.unwrap_or_default(), 0),
             ..finding
@@ -518,12 +534,12 @@ impl Examination<'_> {
         number: DestinationNumber,
         destination: &Destination,
         waiting: u64,
-    ) -> Option<Finding> {
+    ) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let view = self.view;
         let head = destination.checkpoint.next();
         let place = DeadLetterPlace::Destination(number);
-        let due_ms = Head {
+        let due_ms = HeadMessage {
             place,
             sequence: head,
         }
@@ -534,7 +550,7 @@ impl Examination<'_> {
             } else {
                 ProblemKind::NoConsumer
             };
-            let finding = Finding::new(kind, due_ms, waiting);
+            let finding = InterfaceFinding::new(kind, due_ms, waiting);
             return Some(match view.why_unserved(interface, number) {
                 Some(why) => finding.because(why),
                 None => finding,
@@ -546,35 +562,39 @@ impl Examination<'_> {
         if let Some((_, trouble)) = interface.suspect_at(number) {
             let kind = ProblemKind::MessageSuspendsDestination;
             return Some(
-                Finding::new(kind, view.time_ms(trouble.since), waiting).because(&trouble.reason),
+                InterfaceFinding::new(kind, view.time_ms(trouble.since), waiting)
+                    .because(&trouble.reason),
             );
         }
         if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view) {
-            return Some(Finding {
+            return Some(InterfaceFinding {
                 has_answered: destination.extension.standing.has_answered,
-                ..Finding::new(kind, since_ms, waiting).because(&destination.reason)
+                ..InterfaceFinding::new(kind, since_ms, waiting).because(&destination.reason)
             });
         }
         if let Some(delay) = self.reported_delay(number) {
-            return Some(Finding::new(ProblemKind::DeliveryStuck, due_ms, waiting).because(delay));
+            return Some(
+                InterfaceFinding::new(ProblemKind::DeliveryStuck, due_ms, waiting).because(delay),
+            );
         }
         (interface.sendable_through(number) < head && !interface.has_work_left)
-            .then(|| Finding::new(ProblemKind::DeadLetterCap, due_ms, waiting))
+            .then(|| InterfaceFinding::new(ProblemKind::DeadLetterCap, due_ms, waiting))
     }
 
-    fn dead_letter_cap(&self) -> Option<Finding> {
+    fn dead_letter_cap(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let head = interface.slot(interface.watermark.next());
-        let is_blocked = head.and_then(|head| interface.wait_of(head)) == Some(Wait::DeadLetters);
+        let is_blocked =
+            head.and_then(|head| interface.wait_of(head)) == Some(ReleaseWait::DeadLetters);
         let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
         let waiting = if is_blocked { interface.window() } else { 0 };
         (is_blocked || is_halted || interface.dead_letters_full())
-            .then(|| Finding::new(ProblemKind::DeadLetterCap, 0, waiting))
+            .then(|| InterfaceFinding::new(ProblemKind::DeadLetterCap, 0, waiting))
     }
 
     /// Reports a full window or backlog. The condition is timed from the last accepted message, so back-pressure that
     /// still lets messages through is not reported.
-    fn full(&self) -> Option<Finding> {
+    fn full_window_or_backlog(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let config = &self.interface.config;
         let (kind, waiting) = if interface.backlog() >= config.backlog {
@@ -586,15 +606,16 @@ impl Examination<'_> {
         };
         let newest = interface.slot(interface.last_sequence)?;
         let since_ms = self.view.time_ms(newest.accepted_at);
-        Some(Finding::new(kind, since_ms, waiting)).filter(|finding| self.has_lasted(finding))
+        Some(InterfaceFinding::new(kind, since_ms, waiting))
+            .filter(|finding| self.has_lasted(finding))
     }
 
     /// Reports a sender whose messages are being refused, for a reason that no other kind of problem covers.
-    fn refused_sender(&self) -> Option<Finding> {
+    fn refused_sender(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let config = &self.interface.config;
         let admitted = self.view.admission?.of(interface.id)?;
-        let (reason, lasting) = admitted.refusing()?;
+        let (reason, lasting) = admitted.ongoing_refusal()?;
         let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
         let state = match reason {
             v1::Reason::Paused if interface.forwarding => sender_refused::SWITCHED_BACK,
@@ -614,33 +635,37 @@ impl Examination<'_> {
         };
         let lasting_ms = u64::try_from(lasting.as_millis()).ok()?;
         let since_ms = self.view.wall_time.0.saturating_sub(lasting_ms);
-        Some(Finding {
+        Some(InterfaceFinding {
             is_oversized: reason == v1::Reason::TooLarge,
-            ..Finding::new(ProblemKind::SenderRefused, since_ms, 0).because(state)
+            ..InterfaceFinding::new(ProblemKind::SenderRefused, since_ms, 0).because(state)
         })
     }
 
-    fn expired_orders(&self) -> Option<Finding> {
+    fn expired_orders(&self) -> Option<InterfaceFinding> {
         let count = self.interface.expired_orders as u64;
         (count > 0).then(|| {
-            let orders = self.interface.orders.values().take(EXAMINED_MAX);
+            let orders = self.interface.orders.values().take(ORDERS_EXAMINED_MAX);
             let since = orders.filter_map(|order| order.row.expired_at).min();
             let since_ms = since.map_or(0, |at| self.view.time_ms(at));
-            Finding::new(ProblemKind::OrdersExpired, since_ms, 0).counting(count)
+            InterfaceFinding::new(ProblemKind::OrdersExpired, since_ms, 0).counting(count)
         })
     }
 
-    fn silence(&self) -> Option<Finding> {
+    fn silence(&self) -> Option<InterfaceFinding> {
         let silent_for = self.interface.silent_for(|at| self.view.age_ms(at))?;
         let silent_ms = u64::try_from(silent_for.as_millis()).ok()?;
         let since_ms = self.view.wall_time.0.saturating_sub(silent_ms);
-        Some(Finding::new(ProblemKind::Silent, since_ms, 0))
+        Some(InterfaceFinding::new(ProblemKind::Silent, since_ms, 0))
     }
 }
 
 /// Returns the kind of problem that a head's failed delivery tries amount to, and when they began. If the first try may
 /// have been dropped from the bounded list, `due_ms`, the time at which the message became due, stands in for it.
-fn failing_since(tries: &[Try], due_ms: u64, view: &LeaderView<'_>) -> Option<(ProblemKind, u64)> {
+fn failing_since(
+    tries: &[DeliveryTry],
+    due_ms: u64,
+    view: &LeaderView<'_>,
+) -> Option<(ProblemKind, u64)> {
     let kind = match tries.last()?.kind {
         TryKind::Retry => ProblemKind::DestinationRetrying,
         TryKind::Unavailable | TryKind::Sent => ProblemKind::DestinationUnreachable,

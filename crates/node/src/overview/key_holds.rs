@@ -1,7 +1,7 @@
 //! Groups the held keys and the dead letters of one interface by their reasons.
 
-use super::cause::Reason;
-use super::findings::{Examination, Finding, Member};
+use super::cause::FindingReason;
+use super::findings::{AffectedMessage, InterfaceExamination, InterfaceFinding};
 use crate::leader::LeaderView;
 use ordo_core::{
     DeadLetterGroupId, DeadLetterKey, DeadLetterPlace, DeadLetterSummary, DestinationNumber,
@@ -17,13 +17,13 @@ pub(super) const HOLDS_EXAMINED_MAX: usize = 100_000;
 
 /// A summary of the messages of one interface that are parked behind held keys.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Parked {
+pub(crate) struct ParkedSummary {
     pub(super) count: u64,
     /// The parked message with the earliest origin, and when its key hold began, in milliseconds since 1970.
     pub(super) oldest: Option<(DeadLetterKey, u64)>,
 }
 
-impl Parked {
+impl ParkedSummary {
     pub(super) fn of(interface: &Interface) -> Self {
         let firsts = interface.hold_scopes().flat_map(|destination| {
             let holds = interface.holds(destination).iter();
@@ -58,16 +58,17 @@ impl Parked {
     }
 }
 
-impl Examination<'_> {
+impl InterfaceExamination<'_> {
     /// Adds the findings for held keys and for groups of dead letters.
     ///
     /// A group counts only the dead letters that its commands act on. The count leaves out parked messages and the dead
     /// letters that hold their keys, which only a decision about the key resolves, and dead letters that are being
     /// redriven. Parked messages count as waiting for their keys instead.
-    pub(super) fn add_dead_letters(&self, found: &mut Vec<Finding>) {
+    pub(super) fn add_dead_letters(&self, found: &mut Vec<InterfaceFinding>) {
         let interface = self.interface;
         let outages = found.iter().filter(|finding| finding.outage.is_some());
-        let casualties: Vec<Member> = outages.flat_map(|it| &it.members).copied().collect();
+        let casualties: Vec<AffectedMessage> =
+            outages.flat_map(|it| &it.members).copied().collect();
         let in_outage = casualties.iter().map(|member| member.at).collect();
         let mut casualties_by_group = BTreeMap::<_, u64>::new();
         let plain = casualties.iter().filter(|member| member.generation == 0);
@@ -115,10 +116,10 @@ impl Examination<'_> {
                 continue;
             }
             let since_ms = self.view.time_ms(group.first_failed_at);
-            let finding = Finding::new(ProblemKind::DeadLetters, since_ms, 0);
-            found.push(Finding {
+            let finding = InterfaceFinding::new(ProblemKind::DeadLetters, since_ms, 0);
+            found.push(InterfaceFinding {
                 place: Some(group.place),
-                reason: Reason::Group(group.id, group.cause),
+                reason: FindingReason::Group(group.id, group.cause),
                 last_failed_at_ms: group.last_failed_at.0,
                 count_in_outage: count.min(casualties_by_group.remove(&group.id).unwrap_or(0)),
                 ..finding.counting(count)
@@ -126,9 +127,9 @@ impl Examination<'_> {
         }
         others = others.saturating_sub(holding.values().sum());
         if others > 0 {
-            found.push(Finding {
+            found.push(InterfaceFinding {
                 count_in_outage: others.min(casualties_by_group.values().sum()),
-                ..Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others)
+                ..InterfaceFinding::new(ProblemKind::DeadLetters, 0, 0).counting(others)
             });
         }
     }
@@ -140,12 +141,12 @@ impl Examination<'_> {
         scope: Option<DestinationNumber>,
         in_outage: &BTreeSet<DeadLetterKey>,
         holding: &mut BTreeMap<DeadLetterGroupId, u64>,
-    ) -> Vec<Finding> {
+    ) -> Vec<InterfaceFinding> {
         let interface = self.interface;
         let holds = interface.holds(scope);
-        let empty = || Finding {
+        let empty = || InterfaceFinding {
             place: scope.map(DeadLetterPlace::Destination),
-            ..Finding::new(ProblemKind::KeysHeld, u64::MAX, 0)
+            ..InterfaceFinding::new(ProblemKind::KeysHeld, u64::MAX, 0)
         };
         let mut groups = BTreeMap::new();
         for (key, held) in holds.iter().take(HOLDS_EXAMINED_MAX) {
@@ -170,7 +171,7 @@ impl Examination<'_> {
                 finding.waiting_in_outage += parked;
             } else {
                 let generation = held.generation;
-                finding.members.push(Member { generation, at });
+                finding.members.push(AffectedMessage { generation, at });
             }
         }
         let mut groups: Vec<_> = groups.into_iter().collect();
@@ -184,9 +185,9 @@ impl Examination<'_> {
                 && found.len() < self.groups_max
             {
                 let example = finding.members.first().map_or(first, |member| member.at);
-                found.push(Finding {
+                found.push(InterfaceFinding {
                     place: interface.dead_letter_group(id).map(|group| group.place),
-                    reason: Reason::DeadLetter(example, id),
+                    reason: FindingReason::DeadLetter(example, id),
                     ..finding
                 });
             } else {

@@ -1,17 +1,17 @@
 //! Finds the messages of one interface that are stuck or late for a reason that no other finding explains.
 
-use super::delays::{Head, dependency_at};
-use super::findings::{Examination, Finding};
+use super::delays::{HeadMessage, dependency_at};
+use super::findings::{InterfaceExamination, InterfaceFinding};
 use crate::ids::DestinationKey;
 use ordo_core::{DeadLetterPlace, DependencyId, DestinationNumber};
 use ordo_wire::phrases::gateway::{CONNECTIONS_SETTING, MESSAGE_NUMBER};
 use ordo_wire::v1::ProblemKind;
 
-impl Examination<'_> {
+impl InterfaceExamination<'_> {
     /// Adds findings for head messages that have not moved for too long (stuck), and then for those that move but are
     /// too old (late).
-    pub(super) fn add_delays(&self, found: &mut Vec<Finding>) {
-        for (head, still_ms) in self.standstills.stuck(self.interface, self.view) {
+    pub(super) fn add_delays(&self, found: &mut Vec<InterfaceFinding>) {
+        for (head, still_ms) in self.standstills.stuck_heads(self.interface, self.view) {
             let kind = match head.place {
                 DeadLetterPlace::Stage(_) => ProblemKind::HeadStuck,
                 DeadLetterPlace::Destination(_) => ProblemKind::DeliveryStuck,
@@ -20,14 +20,14 @@ impl Examination<'_> {
                 found.push(self.waiting_for(head, kind, still_ms));
             }
         }
-        for (head, delay) in self.standstills.late(self.interface, self.view) {
+        for (head, delay) in self.standstills.late_heads(self.interface, self.view) {
             let receiver = self.named_receiver(delay.place);
             let is_counted = found
                 .iter()
                 .any(|finding| receiver.is_some() && finding.receiver == receiver);
             if !is_counted && !is_explained(found, head.place) && !is_explained(found, delay.place)
             {
-                found.push(Finding {
+                found.push(InterfaceFinding {
                     place: Some(delay.place),
                     receiver,
                     ..self.waiting_for(head, ProblemKind::MessagesLate, delay.age_ms)
@@ -50,7 +50,12 @@ impl Examination<'_> {
         (names_cause || !self.standstills.is_moving(dependency)).then_some(delay)
     }
 
-    fn waiting_for(&self, head: Head, kind: ProblemKind, waited_ms: u64) -> Finding {
+    fn waiting_for(
+        &self,
+        head: HeadMessage,
+        kind: ProblemKind,
+        waited_ms: u64,
+    ) -> InterfaceFinding {
         let interface = self.interface;
         let (waiting, turn) = match head.place {
             DeadLetterPlace::Stage(_) => (
@@ -64,10 +69,10 @@ impl Examination<'_> {
             }
         };
         let since_ms = self.view.wall_time.0.saturating_sub(waited_ms);
-        Finding {
+        InterfaceFinding {
             place: Some(head.place),
             head: (head.sequence, turn),
-            ..Finding::new(kind, since_ms, waiting)
+            ..InterfaceFinding::new(kind, since_ms, waiting)
         }
     }
 
@@ -85,7 +90,7 @@ impl Examination<'_> {
 
 /// Returns true if a finding already explains why messages wait at `place`. Held keys are not in `found` yet, which is
 /// fine because they delay no head.
-fn is_explained(found: &[Finding], place: DeadLetterPlace) -> bool {
+fn is_explained(found: &[InterfaceFinding], place: DeadLetterPlace) -> bool {
     found
         .iter()
         .any(|finding| finding.place == Some(place) && finding.waiting > 0)

@@ -4,16 +4,16 @@
 //! Each interface contributes its own part, so a caller's scope limits the counts and the reason as for any problem.
 //! Whether the outage is still going on is known only when all parts are collected; see [`conclude`].
 
-use super::cause::Reason;
-use super::findings::{Examination, Finding, Member};
+use super::cause::FindingReason;
+use super::findings::{AffectedMessage, InterfaceExamination, InterfaceFinding};
 use super::key_holds::HOLDS_EXAMINED_MAX;
-use super::survey::Row;
+use super::survey::SurveyRow;
 use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::{
     Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface,
-    InterfaceId, RejectionPlace, Sequence, Trouble, WallTime,
+    InterfaceId, RejectionPlace, Sequence, UncountedFailure, WallTime,
 };
 use ordo_wire::v1::{self, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,7 +44,7 @@ const KINDS: [ProblemKind; 5] = [
 /// at a time, so that the machine thread is never blocked for long.
 #[derive(Default)]
 pub(crate) struct Casualties {
-    unread: Vec<DependencyId>,
+    unread_breakers: Vec<DependencyId>,
     by_interface: FixedMap<InterfaceId, Vec<Casualty>>,
     failing: BTreeSet<DependencyId>,
 }
@@ -63,10 +63,10 @@ pub(super) struct OutagePart {
     pub(super) dependency: DependencyId,
     /// The failure reason of each message, with a flag that is true if the reason describes how the dependency is
     /// failing now.
-    pub(super) reasons: Vec<(Reason, bool)>,
+    pub(super) reasons: Vec<(FindingReason, bool)>,
     /// The messages that wait for the circuit breaker. They are added to the finding's `members` if the dependency is
     /// failing.
-    excused: Vec<Member>,
+    excused: Vec<AffectedMessage>,
     /// Number of listed final rejections. There can be a million, so they are not among the finding's `members`.
     pub(super) rejections: u64,
     /// Number of messages parked behind keys that are held by messages which failed in this outage.
@@ -86,14 +86,14 @@ impl Casualties {
             breaker.casualties().next().is_some() || breaker.is_failing(view.cluster_time())
         });
         Self {
-            unread: listing.map(|(dependency, _)| dependency).collect(),
+            unread_breakers: listing.map(|(dependency, _)| dependency).collect(),
             ..Self::default()
         }
     }
 
     /// Collects the failed messages of the next circuit breaker. Returns false if no breaker was left.
     pub(crate) fn read_next(&mut self, view: &LeaderView<'_>) -> bool {
-        let Some(dependency) = self.unread.pop() else {
+        let Some(dependency) = self.unread_breakers.pop() else {
             return false;
         };
         let Some(breaker) = view.state.breakers().get(dependency) else {
@@ -123,18 +123,18 @@ impl Casualties {
 
 /// One interface's outage findings under construction, by dependency.
 #[derive(Default)]
-struct Parts(BTreeMap<DependencyId, (Finding, OutagePart)>);
+struct OutageFindings(BTreeMap<DependencyId, (InterfaceFinding, OutagePart)>);
 
-impl Parts {
+impl OutageFindings {
     fn of(
         &mut self,
         dependency: DependencyId,
         place: Option<DeadLetterPlace>,
-    ) -> &mut (Finding, OutagePart) {
+    ) -> &mut (InterfaceFinding, OutagePart) {
         self.0.entry(dependency).or_insert_with(|| {
-            let finding = Finding {
+            let finding = InterfaceFinding {
                 place,
-                ..Finding::new(ProblemKind::Unspecified, 0, 0)
+                ..InterfaceFinding::new(ProblemKind::Unspecified, 0, 0)
             };
             (
                 finding,
@@ -152,12 +152,12 @@ impl Parts {
     }
 }
 
-impl Examination<'_> {
+impl InterfaceExamination<'_> {
     /// Returns one finding for each dependency for which this interface has waiting, failed or finally rejected
     /// messages.
-    pub(super) fn outages(&self) -> impl Iterator<Item = Finding> {
+    pub(super) fn outages(&self) -> impl Iterator<Item = InterfaceFinding> {
         let interface = self.interface;
-        let mut parts = Parts::default();
+        let mut parts = OutageFindings::default();
         for stage in interface.stages.keys() {
             if let Some(excused) = interface.excused_in(*stage)
                 && !interface.is_work_stopped()
@@ -182,17 +182,20 @@ impl Examination<'_> {
             self.add_casualties(&mut parts, casualties);
         }
         self.add_rejections(&mut parts);
-        parts.0.into_values().map(|(finding, part)| Finding {
-            outage: Some(Box::new(part)),
-            ..finding
-        })
+        parts
+            .0
+            .into_values()
+            .map(|(finding, part)| InterfaceFinding {
+                outage: Some(Box::new(part)),
+                ..finding
+            })
     }
 
     fn add_excused(
         &self,
-        parts: &mut Parts,
+        parts: &mut OutageFindings,
         place: DeadLetterPlace,
-        (sequence, trouble): (Sequence, &Trouble),
+        (sequence, trouble): (Sequence, &UncountedFailure),
     ) {
         let (destination, last) = match place {
             DeadLetterPlace::Stage(_) => (None, self.interface.last_sequence),
@@ -212,13 +215,13 @@ impl Examination<'_> {
             } else {
                 ProblemKind::DependencyFailing
             };
-            raise(&mut part.presumed_kind, kind);
+            raise_kind(&mut part.presumed_kind, kind);
             part.has_open_tries |= self.has_open_tries(place, trouble.since);
         }
         finding.waiting += last.0.saturating_sub(sequence.0) + 1;
         part.reasons
-            .push((Reason::Text(trouble.reason.as_str().into()), true));
-        part.excused.push(Member {
+            .push((FindingReason::Text(trouble.reason.as_str().into()), true));
+        part.excused.push(AffectedMessage {
             generation: 0,
             at: DeadLetterKey {
                 sequence,
@@ -245,7 +248,7 @@ impl Examination<'_> {
             })
     }
 
-    fn add_casualties(&self, parts: &mut Parts, casualties: &[Casualty]) {
+    fn add_casualties(&self, parts: &mut OutageFindings, casualties: &[Casualty]) {
         let interface = self.interface;
         // Deduplicate: a message that was retried in place and failed again is in `casualties` twice.
         let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64, u64)> = casualties
@@ -274,20 +277,20 @@ impl Examination<'_> {
                 continue;
             };
             let (finding, part) = parts.of(casualty.dependency, Some(place));
-            raise(&mut finding.kind, ProblemKind::FailedInOutage);
+            raise_kind(&mut finding.kind, ProblemKind::FailedInOutage);
             if self.casualties.failing.contains(&casualty.dependency) {
                 finding.kind = ProblemKind::DependencyFailing;
             }
             finding.count += 1;
             part.parked += parked;
-            finding.members.push(Member { generation, at });
+            finding.members.push(AffectedMessage { generation, at });
             part.reasons.push((reason, casualty.is_current));
         }
     }
 
     /// Adds the interface's listed final rejections. A new listing is not reported yet, because it is withdrawn if the
     /// tries that were in flight pass.
-    fn add_rejections(&self, parts: &mut Parts) {
+    fn add_rejections(&self, parts: &mut OutageFindings) {
         let config = &self.interface.config;
         for (dependency, alarm) in &self.interface.final_rejections.alarms {
             let place = match &alarm.place {
@@ -300,8 +303,12 @@ impl Examination<'_> {
             };
             let (finding, part) = parts.of(*dependency, place);
             let since_ms = self.view.time_ms(alarm.since);
-            if self.has_lasted(&Finding::new(ProblemKind::ManyRejections, since_ms, 0)) {
-                raise(&mut part.presumed_kind, ProblemKind::ManyRejections);
+            if self.has_lasted(&InterfaceFinding::new(
+                ProblemKind::ManyRejections,
+                since_ms,
+                0,
+            )) {
+                raise_kind(&mut part.presumed_kind, ProblemKind::ManyRejections);
                 if self.casualties.failing.contains(dependency) {
                     part.presumed_kind = ProblemKind::DependencyFailing;
                 }
@@ -312,25 +319,25 @@ impl Examination<'_> {
             part.rejections = alarm.listed;
             let is_current =
                 [finding.kind, part.presumed_kind].contains(&ProblemKind::DependencyFailing);
-            let reason = Reason::Text(alarm.reason.as_str().into());
+            let reason = FindingReason::Text(alarm.reason.as_str().into());
             part.reasons.push((reason, is_current));
         }
     }
 
     /// Returns where and why an unresolved message failed. Returns `None` for a parked message, which is resolved
     /// together with its key.
-    fn failure_of(&self, at: DeadLetterKey) -> Option<(DeadLetterPlace, Reason)> {
+    fn failure_of(&self, at: DeadLetterKey) -> Option<(DeadLetterPlace, FindingReason)> {
         let interface = self.interface;
         let Some(dead_letter) = interface.dead_letters.get(at) else {
             let number = at.destination?;
             let reason = interface.destination(number)?.reason.as_str();
             return Some((
                 DeadLetterPlace::Destination(number),
-                Reason::Text(reason.into()),
+                FindingReason::Text(reason.into()),
             ));
         };
         let group = interface.dead_letter_group(dead_letter.group().id(&interface.config))?;
-        (!dead_letter.parked).then_some((group.place, Reason::DeadLetter(at, group.id)))
+        (!dead_letter.parked).then_some((group.place, FindingReason::DeadLetter(at, group.id)))
     }
 }
 
@@ -342,7 +349,7 @@ fn rejects_on_purpose(interface: &Interface) -> bool {
 }
 
 /// Sets `kind` to `other` if `other` comes later in [`KINDS`].
-fn raise(kind: &mut ProblemKind, other: ProblemKind) {
+fn raise_kind(kind: &mut ProblemKind, other: ProblemKind) {
     let rank = |wanted: ProblemKind| KINDS.iter().position(|kind| *kind == wanted);
     if rank(other) > rank(*kind) {
         *kind = other;
@@ -354,7 +361,7 @@ fn raise(kind: &mut ProblemKind, other: ProblemKind) {
 /// For example, interface A has waited for a minute, B for a second, and C only has a message that failed permanently.
 /// All three belong to the failing dependency. Without A, the wait of B is not a problem yet, and C's message failed in
 /// an outage that is over.
-pub(super) fn conclude(rows: &mut [Row]) {
+pub(super) fn conclude(rows: &mut [SurveyRow]) {
     let findings = rows.iter().flat_map(|row| &row.findings);
     let parts = findings.filter_map(|finding| Some((finding.kind, finding.outage.as_deref()?)));
     let open = parts.clone().filter(|(_, part)| part.has_open_tries);
@@ -362,9 +369,9 @@ pub(super) fn conclude(rows: &mut [Row]) {
     let mut kinds = BTreeMap::new();
     for (kind, part) in parts {
         let shared = kinds.entry(part.dependency).or_default();
-        raise(shared, kind);
+        raise_kind(shared, kind);
         if !undecided.contains(&part.dependency) {
-            raise(shared, part.presumed_kind);
+            raise_kind(shared, part.presumed_kind);
         }
     }
     for row in rows {

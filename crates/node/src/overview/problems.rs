@@ -1,8 +1,8 @@
 //! Groups the findings of many interfaces by their cause.
 
-use super::cause::{ProblemId, Reason};
-use super::findings::Finding;
-use super::survey::Row;
+use super::cause::{FindingReason, ProblemId};
+use super::findings::InterfaceFinding;
+use super::survey::SurveyRow;
 use crate::fixed_map::FixedMap;
 use ordo_core::{DeadLetterPlace, DependencyId, InterfaceId};
 use ordo_wire::instance::Instance;
@@ -15,18 +15,18 @@ const EXAMPLES_MAX: usize = 5;
 
 /// A problem whose reason and dead letter fields are not filled in yet, because they may have to be read from the
 /// store.
-pub(crate) struct Listed {
+pub(crate) struct ProblemDraft {
     pub(crate) problem: v1::Problem,
     /// The interface that the reason comes from. This is one of the grouped interfaces, and therefore in the caller's
     /// scope.
     pub(crate) interface: InterfaceId,
-    pub(crate) reason: Reason,
+    pub(crate) reason: FindingReason,
     pub(crate) dependency: Option<DependencyId>,
 }
 
 /// Counts the messages of an outage that have the same reason, ignoring numbers and ids.
-struct Tally<'a> {
-    example: (&'a Row, &'a Finding, &'a Reason),
+struct ReasonTally<'a> {
+    example: (&'a SurveyRow, &'a InterfaceFinding, &'a FindingReason),
     /// Number of messages whose failure is current. This count ranks first, so that failures from an earlier outage do
     /// not hide the reason for the present one.
     current: u64,
@@ -34,12 +34,12 @@ struct Tally<'a> {
 }
 
 /// Accumulates the findings that have the same problem id, across interfaces.
-struct Group<'a> {
+struct ProblemGroup<'a> {
     /// The finding whose reason is shown for the problem, with its interface.
-    shown: (&'a Row, &'a Finding),
-    examples: Vec<(&'a Row, &'a Finding)>,
+    shown: (&'a SurveyRow, &'a InterfaceFinding),
+    examples: Vec<(&'a SurveyRow, &'a InterfaceFinding)>,
     /// Example findings whose counted messages all failed in an outage. They are shown only if `examples` is empty.
-    examples_in_outage: Vec<(&'a Row, &'a Finding)>,
+    examples_in_outage: Vec<(&'a SurveyRow, &'a InterfaceFinding)>,
     in_outage: v1::OutageShare,
     first_name: &'a str,
     last_name: &'a str,
@@ -50,7 +50,7 @@ struct Group<'a> {
     parked: u64,
     since_ms: Option<u64>,
     last_failed_at_ms: u64,
-    reasons: BTreeMap<ProblemId, Tally<'a>>,
+    reasons: BTreeMap<ProblemId, ReasonTally<'a>>,
     has_answered: bool,
     is_symptom: bool,
 }
@@ -58,16 +58,16 @@ struct Group<'a> {
 /// Groups the findings of `rows`, which must be sorted by name, into problems. Returns the `limit` worst problems, and
 /// the total number of problems.
 pub(crate) fn problems_of<'a>(
-    rows: impl IntoIterator<Item = &'a Row>,
+    rows: impl IntoIterator<Item = &'a SurveyRow>,
     only: Option<ProblemId>,
     limit: usize,
-) -> (Vec<Listed>, usize) {
-    let mut groups: FixedMap<ProblemId, Group<'a>> = FixedMap::default();
+) -> (Vec<ProblemDraft>, usize) {
+    let mut groups: FixedMap<ProblemId, ProblemGroup<'a>> = FixedMap::default();
     for row in rows {
         let findings = row.findings.iter();
         for finding in findings.filter(|finding| only.is_none_or(|id| id == finding.id)) {
             let group = groups.entry(finding.id);
-            let group = group.or_insert_with(|| Group::new(row, finding));
+            let group = group.or_insert_with(|| ProblemGroup::new(row, finding));
             group.add(row, finding);
         }
     }
@@ -77,12 +77,12 @@ pub(crate) fn problems_of<'a>(
         worst.truncate(limit);
     }
     worst.sort_unstable_by_key(|(rank, _)| *rank);
-    let listed = worst.iter().map(|(_, group)| group.listed());
+    let listed = worst.iter().map(|(_, group)| group.to_draft());
     (listed.collect(), groups.len())
 }
 
 /// Sums the counters of these interfaces.
-pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
+pub(crate) fn totals_of(rows: &[&SurveyRow]) -> v1::InterfaceTotals {
     let mut totals = v1::InterfaceTotals::default();
     for row in rows {
         totals.interfaces += 1;
@@ -103,19 +103,19 @@ pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
     totals
 }
 
-impl Row {
+impl SurveyRow {
     /// Returns the problem with this id, or the worst problem if `id` is `None`, counting only this interface.
-    pub(crate) fn problem(&self, id: Option<ProblemId>) -> Option<Listed> {
+    pub(crate) fn problem(&self, id: Option<ProblemId>) -> Option<ProblemDraft> {
         let mut findings = self.findings.iter();
         let finding = findings.find(|finding| id.is_none_or(|id| id == finding.id))?;
-        let mut group = Group::new(self, finding);
+        let mut group = ProblemGroup::new(self, finding);
         group.add(self, finding);
-        Some(group.listed())
+        Some(group.to_draft())
     }
 }
 
-impl<'a> Group<'a> {
-    fn new(row: &'a Row, finding: &'a Finding) -> Self {
+impl<'a> ProblemGroup<'a> {
+    fn new(row: &'a SurveyRow, finding: &'a InterfaceFinding) -> Self {
         Self {
             shown: (row, finding),
             examples: Vec::new(),
@@ -136,17 +136,18 @@ impl<'a> Group<'a> {
         }
     }
 
-    fn add(&mut self, row: &'a Row, finding: &'a Finding) {
+    fn add(&mut self, row: &'a SurveyRow, finding: &'a InterfaceFinding) {
         // Show the shortest reason. Longer ones often quote that one, as the gateway does for interfaces that were not
         // tried.
-        if let (Reason::Text(new), Reason::Text(shown)) = (&finding.reason, &self.shown.1.reason)
+        if let (FindingReason::Text(new), FindingReason::Text(shown)) =
+            (&finding.reason, &self.shown.1.reason)
             && new.len() < shown.len()
         {
             self.shown = (row, finding);
         }
         for (reason, is_current) in finding.outage.iter().flat_map(|part| &part.reasons) {
             let tally = self.reasons.entry(ProblemId::of(finding.kind, "", reason));
-            let tally = tally.or_insert(Tally {
+            let tally = tally.or_insert(ReasonTally {
                 example: (row, finding, reason),
                 current: 0,
                 all: 0,
@@ -195,7 +196,7 @@ impl<'a> Group<'a> {
         (Reverse(size), finding.kind, finding.id)
     }
 
-    fn listed(&self) -> Listed {
+    fn to_draft(&self) -> ProblemDraft {
         let (row, finding) = self.shown;
         let commonest = self
             .reasons
@@ -203,7 +204,7 @@ impl<'a> Group<'a> {
             .max_by_key(|tally| (tally.current, tally.all));
         let (row, finding, reason) =
             commonest.map_or((row, finding, &finding.reason), |tally| tally.example);
-        let example = |(row, finding): &(&Row, &Finding)| v1::ProblemExample {
+        let example = |(row, finding): &(&SurveyRow, &InterfaceFinding)| v1::ProblemExample {
             interface: row.name.to_string(),
             sequence: finding.head.0.0,
             turn: finding.head.1,
@@ -249,7 +250,7 @@ impl<'a> Group<'a> {
             };
             place.name(&row.config).clone_into(field);
         }
-        Listed {
+        ProblemDraft {
             problem,
             interface: row.id,
             reason: reason.clone(),

@@ -1,19 +1,19 @@
 //! Filters and sorts the interfaces of a survey.
 
 use super::cause::ProblemId;
-use super::survey::Row;
+use super::survey::SurveyRow;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, InterfaceSort, InterfaceState, ProblemKind, Severity};
 
 /// A validated request to filter and sort interfaces. The caller applies the request's prefix, offset and limit.
-pub(crate) struct Query {
+pub(crate) struct SurveyQuery {
     request: v1::QueryInterfacesRequest,
     pub(crate) problem: Option<ProblemId>,
 }
 
-impl Query {
+impl SurveyQuery {
     pub(crate) fn new(request: v1::QueryInterfacesRequest) -> Result<Self, Failure> {
         for (field, value) in [
             ("prefix", &request.prefix),
@@ -38,7 +38,10 @@ impl Query {
     }
 
     /// Returns the rows that match the filters, in the requested order. `rows` must be sorted by name.
-    pub(crate) fn select<'a>(&self, rows: impl Iterator<Item = &'a Row>) -> Vec<&'a Row> {
+    pub(crate) fn select<'a>(
+        &self,
+        rows: impl Iterator<Item = &'a SurveyRow>,
+    ) -> Vec<&'a SurveyRow> {
         let sort = self.request.sort();
         let descending = self.request.descending;
         let matches = rows.filter(|row| self.matches(row)).zip(0..=u64::MAX);
@@ -64,7 +67,7 @@ impl Query {
         keyed.into_iter().map(|(_, row)| row).collect()
     }
 
-    fn matches(&self, row: &Row) -> bool {
+    fn matches(&self, row: &SurveyRow) -> bool {
         let request = &self.request;
         let config = &row.config;
         let part = request.contains.as_bytes();
@@ -93,7 +96,7 @@ impl Query {
     }
 }
 
-fn is_in(row: &Row, state: InterfaceState) -> bool {
+fn is_in(row: &SurveyRow, state: InterfaceState) -> bool {
     let has = |kinds: &[ProblemKind]| {
         row.findings
             .iter()

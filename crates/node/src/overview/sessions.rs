@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 /// The open worker and consumer streams. The node's limit on concurrent calls bounds their number.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<BTreeMap<SessionId, Session>>);
+pub(crate) struct SessionRegistry(Mutex<BTreeMap<SessionId, SessionCaller>>);
 
 /// The caller that opened a stream.
 #[derive(Clone)]
-pub(crate) struct Session {
+pub(crate) struct SessionCaller {
     pub(crate) identity: Option<Arc<str>>,
     pub(crate) address: Option<IpAddr>,
     /// When the stream was opened, in milliseconds since 1970.
@@ -22,12 +22,12 @@ pub(crate) struct Session {
 }
 
 /// A guard that keeps a stream registered, and removes the entry when dropped.
-pub(crate) struct OpenSession<'a>(&'a Sessions, SessionId);
+pub(crate) struct OpenSession<'a>(&'a SessionRegistry, SessionId);
 
-impl Sessions {
+impl SessionRegistry {
     #[must_use]
     pub(crate) fn open(&self, id: SessionId, caller: &Caller, wall_ms: u64) -> OpenSession<'_> {
-        let session = Session {
+        let session = SessionCaller {
             identity: caller.identity().cloned(),
             address: caller.address(),
             since_ms: wall_ms,
@@ -36,11 +36,11 @@ impl Sessions {
         OpenSession(self, id)
     }
 
-    pub(crate) fn get(&self, id: SessionId) -> Option<Session> {
+    pub(crate) fn get(&self, id: SessionId) -> Option<SessionCaller> {
         self.lock().get(&id).cloned()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Session>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, SessionCaller>> {
         self.0.lock()
     }
 }

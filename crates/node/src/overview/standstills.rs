@@ -8,7 +8,9 @@
 //! Lateness is timed for each stage or receiver, not for each interface. If a receiver of 25,000 quiet interfaces is
 //! five and a half minutes behind, each message is late for only 30 s, but the receiver always has late messages.
 
-use super::delays::{Delay, Head, Observed, dependency_at, heads, waits_for_deferral};
+use super::delays::{
+    HeadDelay, HeadMessage, SampledTimes, dependency_at, heads, waits_for_deferral,
+};
 use crate::config::StatusConfig;
 use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
@@ -34,18 +36,18 @@ pub(crate) struct Standstills {
     /// When each stage or receiver last finished a head message that had waited for at least half of `late_after_ms`.
     moved_slowly_at: FixedMap<DependencyId, u64>,
     /// The interfaces with waiting messages. `None` until an interface has been sampled.
-    interfaces: Option<FixedMap<InterfaceId, Watched>>,
+    interfaces: Option<FixedMap<InterfaceId, SampledHeads>>,
 }
 
 /// The sampled head messages of one interface.
-struct Watched {
+struct SampledHeads {
     heads: Vec<TimedHead>,
     watermark: Sequence,
     since_deferral_ms: u64,
 }
 
 struct TimedHead {
-    head: Head,
+    head: HeadMessage,
     /// Milliseconds for which this message has been at the head and due, not counting intended waits.
     still_ms: u64,
     released_ms: u64,
@@ -55,7 +57,7 @@ struct TimedHead {
 }
 
 /// Builds the next sample from the previous one, one interface at a time.
-pub(crate) struct Sampling {
+pub(crate) struct StandstillSampler {
     earlier: Arc<Standstills>,
     /// Milliseconds since the previous sample.
     elapsed_ms: u64,
@@ -85,11 +87,11 @@ impl Standstills {
     /// Returns the due heads that have not moved for `late_after_ms`, each with that time in milliseconds. A head is
     /// left out if its stage or receiver is finishing other messages after long waits, which shows that the head is
     /// only queued.
-    pub(super) fn stuck(
+    pub(super) fn stuck_heads(
         &self,
         interface: &Interface,
         view: &LeaderView<'_>,
-    ) -> impl Iterator<Item = (Head, u64)> {
+    ) -> impl Iterator<Item = (HeadMessage, u64)> {
         heads(interface).filter_map(|(head, is_due)| {
             let still_ms = match self.interfaces {
                 Some(_) => self.still_ms(interface.id, head)?,
@@ -103,14 +105,14 @@ impl Standstills {
 
     /// Returns the due heads that are older than `late_after_ms`, if the stage or receiver that delayed them has had
     /// such old heads for long enough.
-    pub(super) fn late(
+    pub(super) fn late_heads(
         &self,
         interface: &Interface,
         view: &LeaderView<'_>,
-    ) -> impl Iterator<Item = (Head, Delay)> {
+    ) -> impl Iterator<Item = (HeadMessage, HeadDelay)> {
         let due = heads(interface).filter(|(_, is_due)| *is_due);
         due.filter_map(|(head, _)| {
-            let delay = head.delay(interface, view, self.observed(interface, head, 0))?;
+            let delay = head.delay(interface, view, self.sampled_times(interface, head, 0))?;
             let since_ms = self
                 .late_since
                 .get(&dependency_at(interface, delay.place))?;
@@ -124,18 +126,23 @@ impl Standstills {
         self.moved_at.contains_key(&dependency)
     }
 
-    fn watched(&self, interface: InterfaceId) -> Option<&Watched> {
+    fn sampled_heads(&self, interface: InterfaceId) -> Option<&SampledHeads> {
         self.interfaces.as_ref()?.get(&interface)
     }
 
-    fn still_ms(&self, interface: InterfaceId, head: Head) -> Option<u64> {
-        let mut heads = self.watched(interface)?.heads.iter();
+    fn still_ms(&self, interface: InterfaceId, head: HeadMessage) -> Option<u64> {
+        let mut heads = self.sampled_heads(interface)?.heads.iter();
         Some(heads.find(|timed| timed.head == head)?.still_ms)
     }
 
     /// Returns what this sample says about a head's past, as of `elapsed_ms` after the sample was taken.
-    fn observed(&self, interface: &Interface, head: Head, elapsed_ms: u64) -> Observed {
-        let watched = self.watched(interface.id);
+    fn sampled_times(
+        &self,
+        interface: &Interface,
+        head: HeadMessage,
+        elapsed_ms: u64,
+    ) -> SampledTimes {
+        let watched = self.sampled_heads(interface.id);
         let released = watched.filter(|watched| head.sequence <= watched.watermark);
         let mut earlier_heads = released.into_iter().flat_map(|watched| &watched.heads);
         let earlier = earlier_heads.find(|timed| timed.head.place == head.place);
@@ -147,14 +154,14 @@ impl Standstills {
             })
         };
         let released_ms = earlier.map_or(0, |timed| timed.released_ms);
-        Observed {
+        SampledTimes {
             released_ms: released_ms.saturating_add(elapsed_ms),
             since_deferral_ms,
         }
     }
 }
 
-impl Sampling {
+impl StandstillSampler {
     pub(crate) fn new(earlier: Arc<Standstills>, elapsed_ms: u64, has_watched: bool) -> Self {
         let at_ms = earlier.at_ms + elapsed_ms;
         let within = |times: &FixedMap<DependencyId, u64>, kept_ms: u64| {
@@ -179,13 +186,13 @@ impl Sampling {
     }
 
     pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
-        let mut watched = Watched {
+        let mut watched = SampledHeads {
             heads: Vec::new(),
             watermark: interface.watermark,
             since_deferral_ms: u64::MAX,
         };
         for (head, is_due) in heads(interface) {
-            let mut observed = self.earlier.observed(interface, head, self.elapsed_ms);
+            let mut observed = self.earlier.sampled_times(interface, head, self.elapsed_ms);
             if !self.has_watched {
                 observed.released_ms = u64::MAX;
             }
@@ -224,7 +231,7 @@ impl Sampling {
                 sample.late_since.insert(dependency, since_ms);
             }
         }
-        let earlier = self.earlier.watched(interface).into_iter();
+        let earlier = self.earlier.sampled_heads(interface).into_iter();
         let moved = earlier
             .flat_map(|watched| &watched.heads)
             .filter(|earlier| heads.iter().all(|timed| timed.head != earlier.head));
@@ -237,7 +244,7 @@ impl Sampling {
     }
 }
 
-fn recorded_still_ms(head: Head, interface: &Interface, view: &LeaderView<'_>) -> u64 {
+fn recorded_still_ms(head: HeadMessage, interface: &Interface, view: &LeaderView<'_>) -> u64 {
     head.due_ms(interface, view)
         .map_or(0, |due_ms| view.wall_time.0.saturating_sub(due_ms))
 }

@@ -2,8 +2,8 @@
 //! filter, sort and group the copy, without blocking the machine thread.
 
 use super::cause::{ProblemId, severity_of};
-use super::findings::{Examination, Finding, Member};
-use super::key_holds::Parked;
+use super::findings::{AffectedMessage, InterfaceExamination, InterfaceFinding};
+use super::key_holds::ParkedSummary;
 use super::outages::{Casualties, conclude};
 use super::standstills::Standstills;
 use crate::fixed_map::FixedMap;
@@ -11,7 +11,8 @@ use crate::leader::LeaderView;
 use crate::metrics::{KeyHoldCounts, ProblemCount};
 use ordo_core::limits::DEAD_LETTER_GROUPS_LISTED;
 use ordo_core::{
-    Activity, DependencyId, Incarnation, Interface, InterfaceConfig, InterfaceId, StageNumber,
+    DependencyId, Incarnation, Interface, InterfaceActivity, InterfaceConfig, InterfaceId,
+    StageNumber,
 };
 use ordo_wire::v1::{ProblemKind, Severity};
 use std::cmp::Reverse;
@@ -28,9 +29,9 @@ const GROUPS_MIN: usize = 4;
 
 /// A summary of all interfaces and their problems. Interfaces are examined in time slices, so the rows are not from one
 /// applied index.
-pub(crate) struct Survey {
+pub(crate) struct InterfaceSurvey {
     /// One row for each interface, sorted by name.
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Vec<SurveyRow>,
     /// When the survey began, in milliseconds since 1970.
     pub(crate) at_ms: u64,
     began: Instant,
@@ -44,7 +45,7 @@ pub(crate) struct Survey {
 }
 
 /// The summary of one interface in a survey.
-pub(crate) struct Row {
+pub(crate) struct SurveyRow {
     pub(crate) id: InterfaceId,
     pub(super) incarnation: Incarnation,
     pub(crate) name: Arc<str>,
@@ -56,15 +57,15 @@ pub(crate) struct Row {
     pub(super) unreleased: u64,
     pub(super) backlog: u64,
     pub(super) dead_letters: u64,
-    pub(crate) parked: Parked,
-    pub(super) activity: Activity,
+    pub(crate) parked: ParkedSummary,
+    pub(super) activity: InterfaceActivity,
     /// When the interface's oldest undelivered message was accepted, in milliseconds since 1970.
     pub(crate) oldest_at_ms: Option<u64>,
     /// The interface's findings. `identify` sorts them worst first.
-    pub(super) findings: Vec<Finding>,
+    pub(super) findings: Vec<InterfaceFinding>,
 }
 
-impl Survey {
+impl InterfaceSurvey {
     /// Begins a survey. The cluster-wide dead letter cap halts interfaces with more than `dead_letters_allowed` dead
     /// letters.
     pub(crate) fn new(
@@ -91,7 +92,7 @@ impl Survey {
         } else {
             GROUPS_MIN
         };
-        let row = Row::examine(
+        let row = SurveyRow::examine(
             interface,
             view,
             self.dead_letters_allowed,
@@ -108,7 +109,7 @@ impl Survey {
     pub(crate) fn finish(mut self) -> Self {
         self.casualties = Casualties::default();
         conclude(&mut self.rows);
-        self.rows.iter_mut().for_each(Row::identify);
+        self.rows.iter_mut().for_each(SurveyRow::identify);
         self
     }
 
@@ -168,7 +169,7 @@ impl Survey {
     }
 }
 
-impl Row {
+impl SurveyRow {
     /// Examines one interface outside a survey.
     pub(crate) fn of(
         interface: &Interface,
@@ -198,7 +199,7 @@ impl Row {
         casualties: &Casualties,
         groups_max: usize,
     ) -> Self {
-        let examination = Examination {
+        let examination = InterfaceExamination {
             interface,
             view,
             dead_letters_allowed,
@@ -218,7 +219,7 @@ impl Row {
             unreleased: interface.window(),
             backlog: interface.backlog(),
             dead_letters: interface.dead_letters.len() as u64,
-            parked: Parked::of(interface),
+            parked: ParkedSummary::of(interface),
             activity: interface.activity,
             oldest_at_ms: oldest.map(|slot| slot.accepted_at.0),
             findings: examination.findings(),
@@ -243,11 +244,11 @@ impl Row {
     /// Returns the severity of the interface's worst problem.
     pub(super) fn severity(&self) -> Severity {
         let worst = self.findings.first();
-        worst.map_or(Severity::Unspecified, Finding::severity)
+        worst.map_or(Severity::Unspecified, InterfaceFinding::severity)
     }
 
     /// Returns the messages of this interface that a problem counts, in sorted order.
-    pub(crate) fn members(&self, id: ProblemId) -> &[Member] {
+    pub(crate) fn members(&self, id: ProblemId) -> &[AffectedMessage] {
         let finding = self.findings.iter().find(|finding| finding.id == id);
         finding.map_or(&[], |finding| &finding.members)
     }

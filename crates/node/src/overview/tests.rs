@@ -20,7 +20,7 @@ fn cluster() -> TestState {
     let mut cluster = TestState::default();
     cluster.now_ms = START_MS;
     let level = FeatureLevel::LATEST;
-    cluster.done(Command::RaiseLevel(RaiseLevel { level }));
+    cluster.apply_ok(Command::RaiseLevel(RaiseLevel { level }));
     cluster
 }
 
@@ -28,7 +28,7 @@ fn cluster() -> TestState {
 fn create_consumed(cluster: &mut TestState, name: &str, config: InterfaceConfig) {
     cluster.create(name, config);
     cluster.ingest(name, "");
-    cluster.done(Command::Grant(Grant {
+    cluster.apply_ok(Command::Grant(Grant {
         interface: id(name),
         destination: DESTINATION,
         consumer: ConsumerId(Uuid::nil()),
@@ -44,7 +44,7 @@ fn answer(cluster: &mut TestState, name: &str, kind: AnswerKind) {
     let destination = &interface.destinations[0];
     let epoch = destination.epoch;
     let sequence = destination.checkpoint.next();
-    cluster.done(Command::Answer(Answer {
+    cluster.apply_ok(Command::Answer(Answer {
         interface: id(name),
         destination: DESTINATION,
         epoch,
@@ -79,13 +79,13 @@ fn retry(reason: &str) -> Outcome {
     }
 }
 
-fn survey(cluster: &TestState) -> Survey {
+fn survey(cluster: &TestState) -> InterfaceSurvey {
     survey_with(cluster, Arc::default())
 }
 
-fn survey_with(cluster: &TestState, standstills: Arc<Standstills>) -> Survey {
+fn survey_with(cluster: &TestState, standstills: Arc<Standstills>) -> InterfaceSurvey {
     let view = cluster.view();
-    let mut survey = Survey::new(&view, u64::MAX, standstills);
+    let mut survey = InterfaceSurvey::new(&view, u64::MAX, standstills);
     survey.casualties = Casualties::begin(&view);
     while survey.casualties.read_next(&view) {}
     for interface in cluster.state.interfaces_by_name("") {
@@ -96,8 +96,8 @@ fn survey_with(cluster: &TestState, standstills: Arc<Standstills>) -> Survey {
 
 fn problems(cluster: &TestState) -> Vec<v1::Problem> {
     let (listed, _) = problems_of(&survey(cluster).rows, None, 100);
-    let with_text = |mut listed: Listed| {
-        if let Reason::Text(text) = listed.reason {
+    let with_text = |mut listed: ProblemDraft| {
+        if let FindingReason::Text(text) = listed.reason {
             listed.problem.reason = text.into();
         }
         listed.problem
@@ -173,8 +173,8 @@ fn a_lock_that_has_lost_its_holder_is_critical_and_a_shadow_without_a_consumer_i
         cluster.create(name, InterfaceConfig::default());
     }
     for name in ["marked", "jms-bridge/wards", "other"] {
-        cluster.done(ordo_test_support::commands::grant(id(name)));
-        cluster.done(Command::GrantEnd(ordo_core::GrantEnd {
+        cluster.apply_ok(ordo_test_support::commands::grant(id(name)));
+        cluster.apply_ok(Command::GrantEnd(ordo_core::GrantEnd {
             interface: id(name),
             destination: DESTINATION,
             epoch: ordo_core::Epoch(1),
@@ -195,7 +195,7 @@ fn a_lock_that_has_lost_its_holder_is_critical_and_a_shadow_without_a_consumer_i
         found(&cluster),
         [(ProblemKind::BridgeDown, v1::Severity::Critical, 2), shadow]
     );
-    cluster.done(ordo_test_support::commands::grant(id("marked")));
+    cluster.apply_ok(ordo_test_support::commands::grant(id("marked")));
     assert_eq!(found(&cluster)[0].2, 1);
 }
 
@@ -236,7 +236,7 @@ fn each_condition_has_its_kind() {
         reason: "no database".to_owned(),
     };
     cluster.report("suspended", 1, outage);
-    cluster.done(Command::UpdateInterface(Box::new(UpdateInterface {
+    cluster.apply_ok(Command::UpdateInterface(Box::new(UpdateInterface {
         interface: id("paused"),
         config_version: 1,
         config: InterfaceConfig {
@@ -335,7 +335,7 @@ fn interfaces_are_filtered_and_sorted_with_equal_ones_by_name() {
     let names = |change: &dyn Fn(&mut v1::QueryInterfacesRequest)| {
         let mut request = v1::QueryInterfacesRequest::default();
         change(&mut request);
-        let query = Query::new(request).map_err(|failure| failure.text)?;
+        let query = SurveyQuery::new(request).map_err(|failure| failure.text)?;
         let rows = query.select(survey.rows.iter());
         Ok::<_, String>(
             rows.iter()

@@ -1,6 +1,6 @@
 //! A timer with sub-millisecond precision.
 
-use ordo_storage::Driver;
+use ordo_storage::WorkDriver;
 #[cfg(target_os = "linux")]
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
@@ -22,11 +22,11 @@ pub(super) struct Alarm {
 
 impl Alarm {
     /// Creates the timer. With `Driver::Tasks`, as in simulations, the runtime's clock is used instead of a `timerfd`.
-    pub fn new(driver: Driver) -> Self {
+    pub fn new(driver: WorkDriver) -> Self {
         let timer = match driver {
             // Failure is harmless: the fallback to Tokio's timer only fires a little later.
-            Driver::Threads => timer().ok(),
-            Driver::Tasks => None,
+            WorkDriver::Threads => timer().ok(),
+            WorkDriver::Tasks => None,
         };
         Self {
             timer,
@@ -82,7 +82,7 @@ mod tests {
 
     #[tokio::test]
     async fn it_wakes_when_it_was_set_to_last() {
-        let mut alarm = Alarm::new(Driver::Threads);
+        let mut alarm = Alarm::new(WorkDriver::Threads);
         assert_eq!(alarm.timer.is_some(), cfg!(target_os = "linux"));
         let begin = Instant::now();
         let far = begin + Duration::from_secs(3_600);

@@ -12,10 +12,10 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 /// The leader's clock for cluster time: the state's time when the term's first entry was applied, plus the monotonic
 /// time since. The clock stands still while this node is not the leader, or has no quorum lease.
 #[derive(Debug, Default)]
-pub struct ClusterClock(Mutex<Reading>);
+pub struct ClusterClock(Mutex<ClusterClockReading>);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Reading {
+struct ClusterClockReading {
     time: ClusterTime,
     /// The instant that `time` corresponds to; `None` while the clock is stopped.
     at: Option<Instant>,
@@ -24,7 +24,7 @@ struct Reading {
 impl ClusterClock {
     /// Resets the clock to 0. Time that this node counted in an earlier term, and never wrote to the log, is void.
     pub(super) fn clear(&self) {
-        *self.0.lock() = Reading::default();
+        *self.0.lock() = ClusterClockReading::default();
     }
 
     /// Starts the clock at `base`.

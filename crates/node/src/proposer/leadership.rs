@@ -67,11 +67,17 @@ pub(super) enum Leadership {
     Follower,
     /// This node was elected. The term's first entry is submitted once a quorum acknowledges this leader, or at
     /// `opens_by` at the latest.
-    Elected { lead: Lead, opens_by: Instant },
+    Elected {
+        lead: LeaderTenure,
+        opens_by: Instant,
+    },
     /// The term's first entry is in flight. If that entry is lost, the state returns to `Elected`.
-    Opening { lead: Lead, opens_by: Instant },
+    Opening {
+        lead: LeaderTenure,
+        opens_by: Instant,
+    },
     /// The term's first entry is applied, and client streams are accepted.
-    Leading(Lead),
+    Leading(LeaderTenure),
     /// No quorum has acknowledged this node for too long, so all streams were closed, although openraft still considers
     /// the node the leader. After the next acknowledgement by a quorum, the node resumes with the run after `last`.
     SteppedDown { leader: LeaderId, last: RunId },
@@ -79,7 +85,7 @@ pub(super) enum Leadership {
 
 /// One uninterrupted period in which this node is the leader, with the position of its latest entry.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lead {
+pub(super) struct LeaderTenure {
     pub(super) leader: LeaderId,
     pub(super) run: RunId,
     /// The first run of this period of leadership.
@@ -88,7 +94,7 @@ pub(super) struct Lead {
     pub(super) n: u64,
 }
 
-impl Lead {
+impl LeaderTenure {
     /// Returns the status to publish once this leader is open to clients.
     pub(super) const fn status(&self) -> LeadershipStatus {
         LeadershipStatus::Leading {
@@ -101,7 +107,7 @@ impl Lead {
 impl Leadership {
     /// Returns the current period of leadership, whether or not it is open to clients yet. Returns `None` for a
     /// follower, and for a leader that has stepped down.
-    pub(super) const fn lead(&self) -> Option<&Lead> {
+    pub(super) const fn lead(&self) -> Option<&LeaderTenure> {
         match self {
             Self::Elected { lead, .. } | Self::Opening { lead, .. } | Self::Leading(lead) => {
                 Some(lead)
@@ -111,7 +117,7 @@ impl Leadership {
     }
 
     /// The mutable version of [`Leadership::lead`], used to number an entry or to begin a run.
-    pub(super) const fn lead_mut(&mut self) -> Option<&mut Lead> {
+    pub(super) const fn lead_mut(&mut self) -> Option<&mut LeaderTenure> {
         match self {
             Self::Elected { lead, .. } | Self::Opening { lead, .. } | Self::Leading(lead) => {
                 Some(lead)
@@ -134,35 +140,35 @@ pub type QuorumAge = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
 /// `raft/confirmations.rs`.
 pub struct QuorumLease {
     term: OnceLock<(Duration, QuorumAge)>,
-    awake: Awake,
+    awake: SuspensionDetector,
 }
 
 /// Detects that the machine was suspended. The clock that measures an acknowledgement's age stops during a suspension,
 /// while the followers may elect another leader. Acknowledgements from before a suspension must therefore be ignored.
-struct Awake {
+struct SuspensionDetector {
     clock: BootClock,
-    seen: Mutex<Seen>,
+    seen: Mutex<LastSuspension>,
 }
 
 /// The machine's total time in suspension, as of the last suspension that was detected.
-struct Seen {
+struct LastSuspension {
     suspended: Duration,
     /// When the last suspension was detected; `None` if there was none.
-    woken: Option<Instant>,
+    woke_at: Option<Instant>,
 }
 
 /// Shortest gap between the clocks that counts as a suspension, since they cannot be compared more precisely. No lease
 /// is this short.
 const SUSPENSION_MIN: Duration = Duration::from_millis(10);
 
-impl Awake {
+impl SuspensionDetector {
     fn new(clock: BootClock) -> Self {
         let suspended = clock.suspended();
         Self {
             clock,
-            seen: Mutex::new(Seen {
+            seen: Mutex::new(LastSuspension {
                 suspended,
-                woken: None,
+                woke_at: None,
             }),
         }
     }
@@ -173,10 +179,10 @@ impl Awake {
         let mut seen = self.seen.lock();
         if suspended > seen.suspended + SUSPENSION_MIN {
             seen.suspended = suspended;
-            seen.woken = Some(Instant::now());
+            seen.woke_at = Some(Instant::now());
             tracing::warn!("the machine was suspended: a quorum has to confirm the leader");
         }
-        seen.woken.map_or(Duration::MAX, |at| at.elapsed())
+        seen.woke_at.map_or(Duration::MAX, |at| at.elapsed())
     }
 }
 
@@ -192,7 +198,7 @@ impl QuorumLease {
     pub fn new(clock: BootClock) -> Self {
         Self {
             term: OnceLock::new(),
-            awake: Awake::new(clock),
+            awake: SuspensionDetector::new(clock),
         }
     }
 

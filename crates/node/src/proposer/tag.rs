@@ -5,7 +5,7 @@ use ordo_core::{DestinationNumber, InterfaceId, MessageId, PrefixKey, StageNumbe
 
 /// Identifies a proposal made by the leader loops, so that its result reaches the code that waits for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Tag {
+pub enum ProposalTag {
     /// `Loss` commands. Lists the assignment that each one is about, in the order of the commands.
     Losses(Vec<(MessageRef, StageNumber, Turn)>),
     /// Commands that probe suspended stages, or fail deferred messages whose deadlines have passed.
@@ -24,14 +24,14 @@ pub enum Tag {
         has_gap: bool,
     },
     /// Commands that end an expired failure hold or multipart order of this interface.
-    TimeUp(InterfaceId, Period),
+    TimeUp(InterfaceId, TimedHold),
     /// `Continue` commands, for work that earlier entries have left over.
     Continue,
 }
 
 /// A hold or multipart order of an interface that expires after a time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Period {
+pub enum TimedHold {
     /// The failure hold on the interface's first unreleased message.
     Message,
     /// The failure hold on this destination's head.

@@ -1,10 +1,11 @@
 //! The task that turns proposals into numbered entries.
 
 use super::alarm::Alarm;
-use super::leadership::{Lead, Leadership, LeadershipStatus, QuorumAge, RunId};
-use super::pace::Pace;
+use super::leadership::{LeaderTenure, Leadership, LeadershipStatus, QuorumAge, RunId};
+use super::pace::EntryPacer;
 use super::{
-    Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, Tag, notify_caller,
+    Listener, Proposal, ProposalClass, ProposalResult, ProposalTag, ProposeError, SharedProposer,
+    notify_caller,
 };
 use crate::limits::retention_interval;
 use crate::log_throttle::LogThrottle;
@@ -15,7 +16,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use openraft::vote::RaftLeaderId;
 use ordo_core::{ClusterTime, Command, Entry, FeatureLevel, RaiseLevel, Reply, RunPosition};
-use ordo_storage::Driver;
+use ordo_storage::WorkDriver;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +46,7 @@ const ENTRY_EVERY: Duration = Duration::from_millis(700);
 /// that acknowledgement, openraft refuses writes.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(1);
 /// Backoff after an entry was refused while this node is still the leader, as happens during a leadership transfer.
-const HOLD: Duration = Duration::from_millis(50);
+const REFUSAL_BACKOFF: Duration = Duration::from_millis(50);
 /// Number of lease periods without a quorum's acknowledgement after which a leader steps down and ends its streams. By
 /// then the other nodes have elected a new leader if they can, and a client with an idle stream would never notice.
 const STEP_DOWN_LEASES: u32 = 4;
@@ -76,7 +77,7 @@ pub enum SubmitError {
 }
 
 /// A future for an entry in flight, which resolves once the entry is applied or has failed.
-pub type Submitted = BoxFuture<'static, Result<Vec<Reply>, SubmitError>>;
+pub type SubmittedEntry = BoxFuture<'static, Result<Vec<Reply>, SubmitError>>;
 
 /// Identifies a leader in consensus.
 pub type LeaderId = ordo_storage::LeaderId;
@@ -85,7 +86,7 @@ pub type LeaderId = ordo_storage::LeaderId;
 pub trait Replicate: Send + Sync + 'static {
     /// Submits an entry, to be appended only if this node is still the leader with the id `leader`. Entries are
     /// appended in the order of the calls.
-    fn submit(&self, data: Bytes, leader: LeaderId) -> impl Future<Output = Submitted> + Send;
+    fn submit(&self, data: Bytes, leader: LeaderId) -> impl Future<Output = SubmittedEntry> + Send;
     /// Returns this node's leader id, or `None` while it is not the leader.
     fn leading(&self) -> Option<LeaderId>;
     /// Waits until [`Replicate::leading`] may have changed. If `quorum` is true, the wait also ends as soon as a quorum
@@ -103,7 +104,7 @@ pub trait LoopsLink: Send + Sync + 'static {
     /// Tells the loops that this node is no longer the leader.
     fn follow(&self);
     /// Passes on the result of a proposal that the loops made.
-    fn proposed(&self, tag: Tag, result: Proposed);
+    fn proposed(&self, tag: ProposalTag, result: ProposalResult);
 }
 
 /// Turns proposals into numbered entries; see [`super::Proposer::new`].
@@ -131,22 +132,22 @@ impl ProposerTask {
         self,
         raft: R,
         loops: L,
-        driver: Driver,
+        driver: WorkDriver,
         stop: CancellationToken,
     ) {
         let (lease, age) = raft.quorum_lease();
         self.shared.quorum.connect(lease, age);
-        let mut core = Core {
+        let mut core = ProposerCore {
             shared: self.shared,
             raft,
             loops,
             leadership: Leadership::Follower,
-            urgent: Queue::default(),
-            ingest: Queue::default(),
+            urgent: ProposalQueue::default(),
+            ingest: ProposalQueue::default(),
             in_flight: FuturesUnordered::new(),
             in_flight_bytes: 0,
             last_entry: Instant::now(),
-            pace: Pace::new(),
+            pace: EntryPacer::new(),
             alarm: Alarm::new(driver),
             hold_until: Instant::now(),
             lost_log: LogThrottle::default(),
@@ -156,7 +157,7 @@ impl ProposerTask {
 }
 
 #[derive(Default)]
-struct Queue {
+struct ProposalQueue {
     proposals: VecDeque<Proposal>,
     bytes: usize,
 }
@@ -170,19 +171,19 @@ struct InFlightEntry {
     at: Instant,
 }
 
-type Completed = (InFlightEntry, Result<Vec<Reply>, SubmitError>);
+type CompletedEntry = (InFlightEntry, Result<Vec<Reply>, SubmitError>);
 
-struct Core<R, L> {
+struct ProposerCore<R, L> {
     shared: Arc<SharedProposer>,
     raft: R,
     loops: L,
     leadership: Leadership,
-    urgent: Queue,
-    ingest: Queue,
-    in_flight: FuturesUnordered<BoxFuture<'static, Completed>>,
+    urgent: ProposalQueue,
+    ingest: ProposalQueue,
+    in_flight: FuturesUnordered<BoxFuture<'static, CompletedEntry>>,
     in_flight_bytes: usize,
     last_entry: Instant,
-    pace: Pace,
+    pace: EntryPacer,
     alarm: Alarm,
     /// Earliest time of the next submission, after consensus refused one.
     hold_until: Instant,
@@ -191,7 +192,7 @@ struct Core<R, L> {
     lost_log: LogThrottle,
 }
 
-impl<R: Replicate, L: LoopsLink> Core<R, L> {
+impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
     async fn run(
         &mut self,
         mut urgent_rx: mpsc::UnboundedReceiver<Proposal>,
@@ -214,14 +215,15 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 self.submit_all(now).await;
             }
             let paced = self.pace.wait(now);
-            let waits =
-                !paced.is_zero() && self.gathered() > 0 && self.in_flight.len() < IN_FLIGHT_EAGER;
+            let waits = !paced.is_zero()
+                && self.queued_bytes() > 0
+                && self.in_flight.len() < IN_FLIGHT_EAGER;
             let held_until = self.hold_until;
             let has_quorum = self.shared.quorum.is_valid();
             // The term's first entry, and proposals queued without a valid lease, wait for a quorum's acknowledgement.
             // Only in those cases does an acknowledgement need to wake the task.
             let opens = matches!(self.leadership, Leadership::Elected { .. })
-                || !has_quorum && self.gathered() > 0;
+                || !has_quorum && self.queued_bytes() > 0;
             // `biased` polls the branches in order instead of randomly, so the choice among ready branches is
             // deterministic.
             tokio::select! {
@@ -303,7 +305,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             ..last
         });
         self.leadership = Leadership::Elected {
-            lead: Lead {
+            lead: LeaderTenure {
                 leader,
                 run,
                 first: run,
@@ -320,7 +322,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     /// Makes this node a follower if it was the leader: closes the streams, and stops the cluster clock and the leader
     /// loops.
     fn end_lead(&mut self) {
-        let Some(Lead { run, .. }) = self.leadership.lead().copied() else {
+        let Some(LeaderTenure { run, .. }) = self.leadership.lead().copied() else {
             return;
         };
         self.leadership = Leadership::Follower;
@@ -346,14 +348,14 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     }
 
     fn forget_ingest(&self, proposal: &Proposal) {
-        if matches!(proposal.class, Class::Ingest(_)) {
+        if matches!(proposal.class, ProposalClass::Ingest(_)) {
             self.shared
                 .ingest_bytes
                 .fetch_sub(proposal.bytes, Ordering::Relaxed);
         }
     }
 
-    fn notify(&self, listener: Listener, result: Proposed) {
+    fn notify(&self, listener: Listener, result: ProposalResult) {
         match listener {
             Listener::Caller(sender, permits) => notify_caller(sender, permits, result),
             Listener::Loops(tag) => self.loops.proposed(tag, result),
@@ -370,7 +372,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             {
                 self.leadership = Leadership::Opening { lead, opens_by };
                 // A new cluster's first entry sets its feature level, before any other command.
-                let level = self.shared.level.unapplied();
+                let level = self.shared.level.unapplied_first_level();
                 let raise = level.map(|level| Command::RaiseLevel(RaiseLevel { level }));
                 self.submit(raise.into_iter().collect::<Vec<_>>(), Vec::new(), 0)
                     .await;
@@ -385,7 +387,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     }
 
     /// Returns the total size of the queued proposals, in bytes.
-    const fn gathered(&self) -> usize {
+    const fn queued_bytes(&self) -> usize {
         self.urgent.bytes + self.ingest.bytes
     }
 
@@ -393,7 +395,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     /// can fill one. For example, with 2 small entries in flight, 10 KiB of queued commands wait, but 32 KiB are
     /// submitted at once. With 48 entries in flight, everything waits.
     fn may_submit(&self, now: Instant) -> bool {
-        let gathered = self.gathered();
+        let gathered = self.queued_bytes();
         let entries = self.in_flight.len();
         let may_be_small = entries < IN_FLIGHT_EAGER && self.pace.wait(now).is_zero();
         let worth_it = may_be_small || gathered >= ENTRY_BYTES;
@@ -426,7 +428,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 break;
             };
             self.forget_ingest(&proposal);
-            if matches!(proposal.class, Class::Ingest(of) if Some(of) != run) {
+            if matches!(proposal.class, ProposalClass::Ingest(of) if Some(of) != run) {
                 self.notify(proposal.listener, Err(ProposeError::RunEnded));
                 continue;
             }
@@ -454,7 +456,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             return;
         };
         lead.n += 1;
-        let Lead { leader, run, n, .. } = *lead;
+        let LeaderTenure { leader, run, n, .. } = *lead;
         let entry = Entry {
             cluster_time: self.shared.clock.now(),
             wall_time: self.shared.wall_time(),
@@ -494,7 +496,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             (sent, result)
         };
         self.in_flight.push(Box::pin(completed.instrument(span)));
-        self.count();
+        self.update_gauges();
     }
 
     async fn complete(&mut self, sent: InFlightEntry, result: Result<Vec<Reply>, SubmitError>) {
@@ -513,7 +515,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
 
     /// Opens this node to clients once the term's first entry is applied: starts the leader loops and the cluster
     /// clock, and allows streams.
-    async fn open(&mut self, lead: Lead) {
+    async fn open(&mut self, lead: LeaderTenure) {
         let Some(time) = self.loops.lead(lead.run.term).await else {
             return;
         };
@@ -532,7 +534,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         };
         lead.run.run += 1;
         lead.n = 0;
-        self.hold_until = Instant::now() + HOLD;
+        self.hold_until = Instant::now() + REFUSAL_BACKOFF;
         if self.lost_log.may_log() {
             tracing::warn!(
                 term = lead.run.term,
@@ -559,7 +561,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             .metrics
             .proposal_seconds
             .observe(took.as_secs_f64());
-        self.count();
+        self.update_gauges();
         let replies = match result {
             Ok(replies) => replies,
             Err(error) => {
@@ -583,7 +585,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         }
     }
 
-    fn count(&self) {
+    fn update_gauges(&self) {
         let waiting = self.urgent.bytes + self.ingest.bytes;
         self.shared
             .metrics
@@ -602,7 +604,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     /// steps down at the first tick from 14 s on. If a quorum acknowledges it at 20 s, it reopens with the next run of
     /// the same term.
     fn check_quorum(&mut self) {
-        if let Leadership::Leading(Lead { leader, run, .. }) = self.leadership
+        if let Leadership::Leading(LeaderTenure { leader, run, .. }) = self.leadership
             && self.shared.quorum.is_lapsed_for(STEP_DOWN_LEASES)
             && !self.shared.is_link_full.load(Ordering::Relaxed)
         {
@@ -638,7 +640,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         let is_retention_due =
             idle >= retention_interval() && self.shared.level.get() >= FeatureLevel::IDLE_RETENTION;
         let due = idle >= ENTRY_EVERY
-            && (is_retention_due || self.shared.period_runs.load(Ordering::Relaxed));
+            && (is_retention_due || self.shared.needs_cluster_time.load(Ordering::Relaxed));
         let may = self.in_flight.is_empty() && self.shared.quorum.is_valid();
         if open && due && may && Instant::now() >= self.hold_until {
             self.submit(Vec::new(), Vec::new(), 0).await;
@@ -646,7 +648,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     }
 }
 
-impl Queue {
+impl ProposalQueue {
     fn push(&mut self, proposal: Proposal) {
         self.bytes += proposal.bytes;
         self.proposals.push_back(proposal);

@@ -3,7 +3,7 @@ use crate::resources::admission::{Admission, tests::permit};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_core::{ClusterTime, Entry, GrantEnd, InterfaceId, RunPosition};
-use ordo_storage::Driver;
+use ordo_storage::WorkDriver;
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl Default for Inner {
 }
 
 impl Replicate for Fake {
-    async fn submit(&self, data: Bytes, leader: LeaderId) -> Submitted {
+    async fn submit(&self, data: Bytes, leader: LeaderId) -> SubmittedEntry {
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.0.lock().unwrap();
         assert_eq!(inner.leader, Some(leader));
@@ -72,7 +72,7 @@ impl LoopsLink for Fake {
 
     fn follow(&self) {}
 
-    fn proposed(&self, _: Tag, _: Proposed) {}
+    fn proposed(&self, _: ProposalTag, _: ProposalResult) {}
 }
 
 impl Fake {
@@ -147,7 +147,7 @@ async fn started() -> Node {
     );
     let raft = Fake::default();
     let stop = CancellationToken::new();
-    tokio::spawn(task.run(raft.clone(), raft.clone(), Driver::Tasks, stop.clone()));
+    tokio::spawn(task.run(raft.clone(), raft.clone(), WorkDriver::Tasks, stop.clone()));
     let leader = openraft::vote::RaftLeaderId::new(3, 1);
     Node {
         proposer,
@@ -315,7 +315,7 @@ async fn entries_go_out_every_second_while_a_period_runs_and_not_otherwise() {
     let (node, _) = leading().await;
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(node.raft.submitted(), 0);
-    node.proposer.set_period_runs(true);
+    node.proposer.set_needs_cluster_time(true);
     let mut last = node.proposer.clock().now();
     for _ in 0..5 {
         let entry = node.raft.apply().await;

@@ -18,12 +18,12 @@ const STRETCHES_MAX: usize = 16;
 pub(super) struct WallSteps {
     /// The monotonic time of the first reading of the wall clock.
     began: Option<Instant>,
-    stretches: Vec<Stretch>,
+    stretches: Vec<ClockStretch>,
 }
 
 /// A range of wall-clock readings during which the clock did not step.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
+struct ClockStretch {
     first_ms: u64,
     last_ms: u64,
     last_at: Instant,
@@ -35,7 +35,7 @@ struct Stretch {
 pub(crate) struct WallTimes {
     /// Each stretch between clock steps, oldest first, with the offset in milliseconds that translates its times to the
     /// present clock.
-    stretches: Vec<(Stretch, i64)>,
+    stretches: Vec<(ClockStretch, i64)>,
     /// When this node became the leader, in milliseconds on the present wall clock.
     began_ms: u64,
     /// True if apply records the leader's time even after the clock steps back. Otherwise recorded times never
@@ -55,7 +55,7 @@ impl WallSteps {
                 last.first_ms = last.first_ms.min(wall_ms);
                 (last.last_ms, last.last_at) = (wall_ms, at);
             }
-            _ => self.stretches.push(Stretch {
+            _ => self.stretches.push(ClockStretch {
                 first_ms: wall_ms,
                 last_ms: wall_ms,
                 last_at: at,
@@ -72,7 +72,8 @@ impl WallSteps {
         let (Some(began), Some(now)) = (self.began, self.stretches.last()) else {
             return WallTimes::default();
         };
-        let shifted = |stretch: &Stretch| (*stretch, stretch.shift_ms(now.last_ms, now.last_at));
+        let shifted =
+            |stretch: &ClockStretch| (*stretch, stretch.shift_ms(now.last_ms, now.last_at));
         let led_ms = u64::try_from((now.last_at - began).as_millis()).unwrap_or(u64::MAX);
         WallTimes {
             stretches: self.stretches.iter().map(shifted).collect(),
@@ -82,7 +83,7 @@ impl WallSteps {
     }
 }
 
-impl Stretch {
+impl ClockStretch {
     /// Returns by how many milliseconds a later reading is ahead of what the clock would show if it had not stepped
     /// since this stretch.
     fn shift_ms(&self, wall_ms: u64, at: Instant) -> i64 {
@@ -103,7 +104,7 @@ impl WallTimes {
             return at_ms;
         }
         // Allow a tolerance, because apply may record a time that is slightly later than the leader's reading.
-        let has = |stretch: &Stretch| {
+        let has = |stretch: &ClockStretch| {
             (stretch.first_ms..=stretch.last_ms + CLOCK_TOLERANCE_MS).contains(&at_ms)
         };
         let translated_ms = match self.stretches.iter().rfind(|(stretch, _)| has(stretch)) {

@@ -1,12 +1,12 @@
 //! Lists the audit rows that a caller may see.
 
-use super::Reader;
+use super::StateReader;
 use crate::access::Caller;
 use crate::calls::arguments::{LIST_MAX, limit_of};
 use crate::calls::audit::SEARCH;
 use crate::calls::cursors;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::access::Role;
@@ -22,7 +22,7 @@ use ordo_wire::v1;
 const EXAMINED_AT_ONCE: usize = 1_000;
 const WITHHELD: &str = "(withheld)";
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn audit_rows(
         &self,
         caller: &Caller,
@@ -53,7 +53,7 @@ impl Reader {
             }
         };
         let (anchor_number, anchor_hash) = chain.anchor();
-        let mut unread = Unread::of(&request, anchor_number, chain.last);
+        let mut unread = UnreadAuditRange::of(&request, anchor_number, chain.last);
         let actor = request.actor.to_lowercase();
         let is_wanted = |row: &AuditRow| {
             concerns(
@@ -67,7 +67,7 @@ impl Reader {
         let filters = [&request.actor, &request.action, &request.interface_prefix];
         let takes_all =
             caller.may(Role::Viewer, "") && filters.iter().all(|filter| filter.is_empty());
-        let seen = Scope::seen_by(caller, "");
+        let seen = InterfaceScope::seen_by(caller, "");
         let mut rows = Vec::new();
         let mut examined = 0;
         while !unread.is_empty() && rows.len() < limit && examined < LIST_MAX as usize {
@@ -80,13 +80,13 @@ impl Reader {
             let next = self.read_store(read).await?;
             examined += count;
             if next.is_empty() {
-                unread.pass_all();
+                unread.exhaust();
             }
             for (number, mut row) in next {
                 if rows.len() == limit {
                     break;
                 }
-                unread.pass(number);
+                unread.advance_past(number);
                 let scope = scope_of(&row.interface, &row.action, &row.detail).map(str::to_owned);
                 let is_in_scope = caller.may(Role::Viewer, &row.interface);
                 // A caller whose scope overlaps that of a cross-interface list, export or search sees that the action
@@ -107,7 +107,7 @@ impl Reader {
         if ResponseSize::page().truncate(&mut rows)
             && let Some(last) = rows.last()
         {
-            unread.pass(last.number);
+            unread.advance_past(last.number);
         }
         Ok(v1::ListAuditRowsResponse {
             rows,
@@ -117,7 +117,7 @@ impl Reader {
             last_number: chain.last,
             last_hash: hash(&chain.hash),
             filtered,
-            through_number: unread.passed(),
+            through_number: unread.last_examined(),
             retention_days: chain.retention_days(),
             incarnation: incarnation.0,
         })
@@ -127,13 +127,13 @@ impl Reader {
 /// The range of audit row numbers that a request has yet to examine: above `after`, up to and including `through`. The
 /// range shrinks from the top if `newest_first` is set, and otherwise from the bottom.
 #[derive(Clone, Copy)]
-struct Unread {
+struct UnreadAuditRange {
     after: u64,
     through: u64,
     newest_first: bool,
 }
 
-impl Unread {
+impl UnreadAuditRange {
     fn of(request: &v1::SearchAuditRowsRequest, anchor: u64, last: u64) -> Self {
         let after = request.list.unwrap_or_default().after_number;
         Self {
@@ -171,7 +171,7 @@ impl Unread {
     }
 
     /// Shrinks the range so that row `number` is the last one examined.
-    const fn pass(&mut self, number: u64) {
+    const fn advance_past(&mut self, number: u64) {
         if self.newest_first {
             self.through = number - 1;
         } else {
@@ -179,7 +179,7 @@ impl Unread {
         }
     }
 
-    const fn pass_all(&mut self) {
+    const fn exhaust(&mut self) {
         if self.newest_first {
             self.through = self.after;
         } else {
@@ -188,7 +188,7 @@ impl Unread {
     }
 
     /// Returns the number of the last row that was examined.
-    const fn passed(self) -> u64 {
+    const fn last_examined(self) -> u64 {
         if self.newest_first {
             self.through + 1
         } else {

@@ -1,7 +1,7 @@
 //! Finds the delivered messages to which a receiver's reply may refer, and describes the replies that a destination is
 //! waiting for.
 
-use super::Reader;
+use super::StateReader;
 use crate::access::Caller;
 use crate::calls::ids::bytes_of;
 use crate::calls::leadership::not_leader;
@@ -24,7 +24,7 @@ const QUERIES_AT_ONCE: usize = 16;
 /// Maximum number of messages with overdue replies that an explanation lists.
 const LISTED_MAX: usize = 100;
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn awaited_replies(
         &self,
         caller: &Caller,
@@ -36,7 +36,7 @@ impl Reader {
                 format!("queries has {count} entries; at most {REPLIES_AT_ONCE} are allowed");
             return Err(Failure::field("queries", text));
         }
-        self.confirm().await?;
+        self.confirm_leadership().await?;
         let mut results = Vec::with_capacity(count);
         for queries in request.queries.chunks(QUERIES_AT_ONCE) {
             let queries = queries.to_vec();
@@ -58,7 +58,7 @@ impl Reader {
 fn find(view: &LeaderView<'_>, caller: &Caller, query: v1::ReplyQuery) -> v1::AwaitingMessages {
     let search = |terms: &[(bool, RangeInclusive<u32>)]| {
         let mut entries = terms.iter().flat_map(|(is_addressed, senders)| {
-            view.awaiting(query.id_hash, *is_addressed, senders.clone())
+            view.messages_awaiting_reply(query.id_hash, *is_addressed, senders.clone())
         });
         let messages = entries
             .by_ref()
@@ -95,7 +95,8 @@ fn message_of(
     let reply = awaited.get(sequence)?;
     let is_owed = awaited.owes(sequence);
     let name = interface.destination_name(key.destination);
-    let is_visible = !caller.is_enforced() || caller.has(Role::Consumer, &interface.name, name);
+    let is_visible =
+        !caller.is_enforced() || caller.has_role(Role::Consumer, &interface.name, name);
     is_visible.then(|| v1::AwaitingMessage {
         interface: interface.name.to_string(),
         interface_id: bytes_of(interface.id.0),
@@ -111,7 +112,7 @@ fn message_of(
 
 /// Returns human-readable sentences that say which replies of the destination `name` are overdue, and what the gateway
 /// has learned about the receiver.
-pub(super) fn sentences(
+pub(super) fn describe_awaited_replies(
     name: &str,
     destination: &Destination,
     view: &LeaderView<'_>,

@@ -1,13 +1,13 @@
 //! Reads the contents of one message, whether pending, dead-lettered or finished: the payload and headers, the
 //! original, or a receiver's reply.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::arguments::sequence_of;
 use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::{
-    BodyId, DeadLetterKey, DestinationNumber, Details, EditStart, EventKind, EventRow, Interface,
-    InterfaceId, MessageKey, Refusal, Sequence,
+    BodyId, DeadLetterKey, DestinationNumber, EditStart, EventKind, EventRow, Interface,
+    InterfaceId, MessageDetails, MessageKey, Refusal, Sequence,
 };
 use ordo_storage::{Body, StateStore, StoreError};
 use ordo_wire::convert::{headers_to_proto, key_to_proto};
@@ -16,7 +16,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MessagePart, Reason};
 
 /// Where a message's contents are stored.
-struct Location {
+struct ContentsLocation {
     body: BodyId,
     header_rows: u64,
     key: Option<MessageKey>,
@@ -24,23 +24,23 @@ struct Location {
     first_edit: Option<u16>,
 }
 
-fn first_edit(details: Option<&Details>) -> Option<u16> {
+fn first_edit(details: Option<&MessageDetails>) -> Option<u16> {
     let edit = details?.edit()?;
     (edit.start == EditStart::FirstStage).then_some(edit.number)
 }
 
 /// What the in-memory state knows about the location of a message's contents. The rest is in the stored dead letter or
 /// record.
-struct Known {
+struct ContentsLookup {
     dead_letter: Option<DeadLetterKey>,
-    unfinished: Option<Location>,
+    unfinished: Option<ContentsLocation>,
     /// True if the message is the head of the requested destination, or a dead letter there. The state then has that
     /// destination's version of the contents, which may be edited.
     is_at_destination: bool,
     keep_payload_hours: u32,
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn read_message(
         &self,
         request: &v1::ReadMessageRequest,
@@ -54,9 +54,9 @@ impl Reader {
         if part == MessagePart::Reply {
             return self.read_reply(request, sequence).await;
         }
-        let (id, destination) = self.find(name, &request.destination).await?;
+        let (id, destination) = self.resolve_names(name, &request.destination).await?;
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
-            Known::of(interface, sequence, destination)
+            ContentsLookup::of(interface, sequence, destination)
         };
         let known = self.read_interface(name, true, look).await??;
         let may_lack_edit =
@@ -120,7 +120,7 @@ impl Reader {
         at: DeadLetterKey,
     ) -> Result<Option<Bytes>, Failure> {
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
-            let known = Known::of(interface, at.sequence, at.destination);
+            let known = ContentsLookup::of(interface, at.sequence, at.destination);
             known.ok().map(|known| (interface.id, known))
         };
         let Some((id, known)) = self.read_interface(name, true, look).await? else {
@@ -150,7 +150,7 @@ impl Reader {
         sequence: Sequence,
     ) -> Result<v1::ReadMessageResponse, Failure> {
         let name = &request.interface;
-        let (id, number) = self.place(name, &request.destination).await?;
+        let (id, number) = self.resolve_destination(name, &request.destination).await?;
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
             interface.check_sequence(sequence)?;
             Ok(interface
@@ -213,7 +213,7 @@ pub(crate) fn no_original(interface: &str, sequence: Sequence) -> Failure {
     Failure::new(Reason::Trimmed, text)
 }
 
-impl Known {
+impl ContentsLookup {
     fn of(
         interface: &Interface,
         sequence: Sequence,
@@ -237,7 +237,7 @@ impl Known {
         let unfinished = interface.slot(sequence).map(|slot| {
             let edited = head_of.and_then(|destination| destination.edited);
             let contents = edited.unwrap_or_else(|| slot.contents());
-            Location {
+            ContentsLocation {
                 body: contents.body,
                 header_rows: contents.header_rows,
                 key: slot.key().cloned(),
@@ -259,7 +259,7 @@ impl Known {
         store: &StateStore,
         id: InterfaceId,
         sequence: Sequence,
-    ) -> Result<Option<(Location, Body)>, StoreError> {
+    ) -> Result<Option<(ContentsLocation, Body)>, StoreError> {
         let Some(location) = self.locate(store, id, sequence)? else {
             return Ok(None);
         };
@@ -274,11 +274,11 @@ impl Known {
         store: &StateStore,
         id: InterfaceId,
         sequence: Sequence,
-    ) -> Result<Option<Location>, StoreError> {
+    ) -> Result<Option<ContentsLocation>, StoreError> {
         if let Some(at) = self.dead_letter
             && let Some(dead_letter) = store.stored_dead_letter(id, at)?
         {
-            return Ok(Some(Location {
+            return Ok(Some(ContentsLocation {
                 body: dead_letter.body,
                 header_rows: dead_letter.header_rows,
                 key: dead_letter.key().cloned(),
@@ -288,7 +288,7 @@ impl Known {
         if self.unfinished.is_some() {
             return Ok(self.unfinished);
         }
-        Ok(store.record(id, sequence)?.map(|record| Location {
+        Ok(store.record(id, sequence)?.map(|record| ContentsLocation {
             body: record.body_of(sequence),
             header_rows: record.header_rows,
             first_edit: first_edit(record.details.as_deref()),

@@ -1,10 +1,10 @@
 //! Lists the workers and consumers that are connected to the leader.
 
-use super::Reader;
-use crate::calls::arguments::page_of;
+use super::StateReader;
+use crate::calls::arguments::page_size_of;
 use crate::calls::leadership::stopped;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::{SessionId, WorkerState};
 use ordo_core::DestinationNumber;
 use ordo_wire::status::Failure;
@@ -14,17 +14,17 @@ use std::collections::BTreeMap;
 /// Connected consumers, by the id of their stream.
 type Consumers = BTreeMap<SessionId, v1::ConnectedClient>;
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn clients(
         &self,
-        scope: Scope,
+        scope: InterfaceScope,
         request: v1::ListClientsRequest,
     ) -> Result<v1::ListClientsResponse, Failure> {
         let kind = ClientKind::try_from(request.kind).map_err(|_| {
             let text = format!("kind is {}, which is no ClientKind", request.kind);
             Failure::field("kind", text)
         })?;
-        self.confirm().await?;
+        self.confirm_leadership().await?;
         let context = &self.context;
         let workers = self.workers(scope.clone()).await;
         let consumers = self.consumers(scope).await;
@@ -49,7 +49,7 @@ impl Reader {
         let workers = workers.iter().skip(offset).map(worker_to_proto);
         let mut size = ResponseSize::page();
         for (id, mut client) in workers.chain(consumers) {
-            if response.clients.len() == page_of(request.limit) || size.is_full() {
+            if response.clients.len() == page_size_of(request.limit) || size.is_full() {
                 response.more = true;
                 break;
             }
@@ -68,7 +68,7 @@ impl Reader {
     }
 
     /// Lists the workers whose prefix overlaps `scope`. Returns `None` if the node has stopped.
-    async fn workers(&self, scope: Scope) -> Option<Vec<WorkerState>> {
+    async fn workers(&self, scope: InterfaceScope) -> Option<Vec<WorkerState>> {
         let context = &self.context;
         let mut after = SessionId(0);
         let workers = context.in_slices(Vec::new(), move |found, view, slice| {
@@ -88,7 +88,7 @@ impl Reader {
 
     /// Lists the consumers that subscribe to an interface in `scope`, counting only those subscriptions. Returns `None`
     /// if the node has stopped.
-    async fn consumers(&self, scope: Scope) -> Option<Consumers> {
+    async fn consumers(&self, scope: InterfaceScope) -> Option<Consumers> {
         let context = &self.context;
         let consumers =
             context.visit_interfaces(Consumers::new(), move |found, interface, view| {

@@ -1,13 +1,13 @@
 //! The cluster's status as this node knows it.
 
-use super::Reader;
+use super::StateReader;
 use crate::access::Caller;
 use crate::context::Context;
 use ordo_core::access::Role;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn cluster_status(
         &self,
         caller: &Caller,

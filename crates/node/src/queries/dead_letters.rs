@@ -1,10 +1,10 @@
 //! Shows one dead letter, with its contents and its history.
 
-use super::Reader;
+use super::StateReader;
 use super::messages::events_of;
 use crate::calls::arguments::sequence_of;
 use crate::calls::convert::dead_letters::dead_letter_to_proto;
-use crate::calls::convert::history::{Past, history};
+use crate::calls::convert::history::{MessageMilestones, history};
 use crate::calls::convert::interfaces::stage_names;
 use crate::calls::response_size::shorten_history;
 use crate::leader::LeaderView;
@@ -15,7 +15,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use prost::Message as _;
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn dead_letter(
         &self,
         request: v1::GetDeadLetterRequest,
@@ -51,7 +51,11 @@ impl Reader {
             payload: body.payload,
             events: Vec::new(),
         };
-        let mut events = history(&Past::of_dead_letter(key.sequence, &stored), &stages, rows);
+        let mut events = history(
+            &MessageMilestones::of_dead_letter(key.sequence, &stored),
+            &stages,
+            rows,
+        );
         shorten_history(&mut events, response.encoded_len());
         response.events = events;
         Ok(response)
@@ -66,7 +70,7 @@ impl Reader {
         destination: &str,
     ) -> Result<(InterfaceId, DeadLetterKey), Failure> {
         let sequence = sequence_of("sequence", sequence)?;
-        let (interface, destination) = self.find(interface, destination).await?;
+        let (interface, destination) = self.resolve_names(interface, destination).await?;
         let key = DeadLetterKey {
             sequence,
             destination,

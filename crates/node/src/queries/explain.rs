@@ -2,15 +2,15 @@
 
 mod failures;
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::convert::interfaces::{ahead_text, interface_to_proto, silent_for_ms};
-use crate::calls::convert::messages::unfinished;
-use crate::calls::reasons::hidden;
+use crate::calls::convert::messages::slot_to_proto;
+use crate::calls::reasons::redact_reason;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::overview::missing_text;
 use ordo_core::{
     ClusterTime, DeadLetterKey, Destination, DestinationNumber, EventKind, FailCause, Interface,
-    InterfaceId, OnFailure, Sequence, Slot, StageNumber, Status, Wait,
+    InterfaceId, OnFailure, ReleaseWait, Sequence, Slot, StageNumber, Status,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -18,17 +18,17 @@ use ordo_wire::units::counted;
 use ordo_wire::v1;
 
 /// An explanation built from the in-memory state, before the reason for the head's last failure is read from the store.
-struct Seen {
+struct DraftExplanation {
     id: InterfaceId,
     response: v1::ExplainInterfaceResponse,
     /// The index of the sentence about the head, and the head's sequence. Set only if the head has failed before, so
     /// that the last failure's reason must be appended to that sentence.
-    tried: Option<(usize, Sequence)>,
+    retried_head: Option<(usize, Sequence)>,
     /// Failure reasons from workers and receivers that the sentences may quote, kept so that they can be redacted.
     quoted: Vec<String>,
 }
 
-impl Reader {
+impl StateReader {
     /// Explains what the interface `name` is waiting for. If `hides_reasons` is true, failure reasons from workers and
     /// receivers are redacted.
     pub(crate) async fn explain(
@@ -36,12 +36,12 @@ impl Reader {
         name: &str,
         hides_reasons: bool,
     ) -> Result<v1::ExplainInterfaceResponse, Failure> {
-        let Seen {
+        let DraftExplanation {
             id,
             mut response,
-            tried,
+            retried_head: tried,
             mut quoted,
-        } = self.read_interface(name, false, look_at).await?;
+        } = self.read_interface(name, false, draft_explanation).await?;
         if let Some((at, sequence)) = tried {
             let read = move |store: &StateStore| store.events(id, sequence);
             let events = self.read_store(read).await?;
@@ -67,7 +67,7 @@ impl Reader {
         {
             for sentence in &mut response.sentences {
                 for (open, close) in [("(", ")"), (": ", ")"), (": ", ";")] {
-                    let left = format!("{open}{}{close}", hidden(reason));
+                    let left = format!("{open}{}{close}", redact_reason(reason));
                     *sentence = sentence.replace(&format!("{open}{reason}{close}"), &left);
                 }
             }
@@ -93,7 +93,7 @@ impl Reader {
     }
 }
 
-fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
+fn draft_explanation(interface: &Interface, view: &LeaderView<'_>) -> DraftExplanation {
     let mut response = v1::ExplainInterfaceResponse {
         interface: Some(interface_to_proto(interface, view)),
         ..Default::default()
@@ -126,7 +126,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
             let stage = interface.stage_name(slot.stage);
             response.workers =
                 u32::try_from(view.workers_for(stage, &interface.name)).unwrap_or(u32::MAX);
-            let message = unfinished(interface, head, slot, view);
+            let message = slot_to_proto(interface, head, slot, view);
             let is_tried = slot.status == Status::Pending && (slot.attempts > 0 || slot.losses > 0);
             tried = is_tried.then_some((response.sentences.len(), head));
             let waits = what_head_waits_for(interface, slot, &message, &response, view);
@@ -152,9 +152,9 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
         .sentences
         .extend(held_keys_sentence(interface, view));
     response.sentences.extend(expired_orders(interface));
-    response.sentences.extend(full(interface));
-    response.sentences.extend(closed(interface));
-    response.sentences.extend(silence(interface, view));
+    response.sentences.extend(full_sentence(interface));
+    response.sentences.extend(closed_sentence(interface));
+    response.sentences.extend(silence_sentence(interface, view));
     response.sentences.extend(restore_holds(interface));
     for (number, destination) in interface.numbered_destinations() {
         let hold = operator_hold(interface, number, destination, view);
@@ -188,12 +188,12 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
         .iter()
         .map(|destination| destination.reason.clone());
     let quoted = quoted.chain(outages.map(|outage| outage.reason.clone()));
-    let quoted = quoted.chain(failures::quoted(interface));
-    Seen {
+    let quoted = quoted.chain(failures::quoted_reasons(interface));
+    DraftExplanation {
         quoted: quoted.chain(failed.map(|failed| failed.reason)).collect(),
         id: interface.id,
         response,
-        tried,
+        retried_head: tried,
     }
 }
 
@@ -208,7 +208,7 @@ fn late_rejections(name: &str, destination: &Destination) -> Option<String> {
 }
 
 /// Explains that ingest is refused, if the backlog or the window is full.
-fn full(interface: &Interface) -> Option<String> {
+fn full_sentence(interface: &Interface) -> Option<String> {
     let window = interface.window();
     let backlog = interface.backlog();
     let config = &interface.config;
@@ -230,7 +230,7 @@ fn full(interface: &Interface) -> Option<String> {
 
 /// Explains that ingest is refused if the interface is switched back, waits for its first sequence, is paused or is
 /// draining. For a draining interface, also says what remains.
-fn closed(interface: &Interface) -> Option<String> {
+fn closed_sentence(interface: &Interface) -> Option<String> {
     if interface.forwarding {
         let text = "the interface is switched back: its new messages belong to another system, and ingest is refused \
                     until `ordo interface switch-over`";
@@ -269,11 +269,11 @@ fn closed(interface: &Interface) -> Option<String> {
 }
 
 /// Explains that the silence alarm is raised, if so.
-fn silence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
+fn silence_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     Some(format!(
         "the interface is silent: it has accepted no message for {}, and expects one every {}; check its senders",
-        span(silent_for_ms(interface, view)?),
-        span(interface.config.silence_ms)
+        duration_text(silent_for_ms(interface, view)?),
+        duration_text(interface.config.silence_ms)
     ))
 }
 
@@ -306,8 +306,8 @@ fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<St
         "1 key is held{place} until an operator decides with `ordo resolve`, since sequence {} failed {} ago; {} \
          parked behind it",
         held.failed,
-        span(view.age_ms(held.since)),
-        subject(parked, "message", "is", "are"),
+        duration_text(view.age_ms(held.since)),
+        count_with_verb(parked, "message", "is", "are"),
     ))
 }
 
@@ -319,7 +319,7 @@ fn expired_orders(interface: &Interface) -> Option<String> {
     (count > 0).then(|| {
         format!(
             "{} left open for too long, for an operator to finish or abandon: `ordo order list {name} --expired`",
-            subject(count, "order", "was", "were")
+            count_with_verb(count, "order", "was", "were")
         )
     })
 }
@@ -340,7 +340,7 @@ fn head_sentence(
         behind => format!("{behind} behind it, {} of them done", response.behind_ready),
     };
     let since = if message.origin == message.sequence {
-        format!(" for {}", span(response.head_waiting_ms))
+        format!(" for {}", duration_text(response.head_waiting_ms))
     } else {
         String::new()
     };
@@ -357,48 +357,48 @@ fn what_head_waits_for(
 ) -> String {
     let cluster = view.cluster_time();
     match interface.wait_of(slot) {
-        Some(Wait::Stage) => {
+        Some(ReleaseWait::Stage) => {
             let mut waits = if message.worker.is_empty() {
 waits_for_worker(interface, slot, message, response, cluster, view)
 } else {
-is_worked_on(message)
+worker_text(message)
 };
-            waits.push_str(&tries(interface, slot, message));
+            waits.push_str(&attempts_text(interface, slot, message));
             waits.push_str(chain_text(interface, slot, message));
             waits
         }
-        Some(Wait::Operator) => {
+        Some(ReleaseWait::Operator) => {
             let held = "is held until an operator decides with `ordo resolve`";
             let failed = failed_text(interface, message, view);
-            format!("{failed} and {held}{}", why_for_good(interface))
+            format!("{failed} and {held}{}", indefinite_hold_text(interface))
         }
-        Some(Wait::Until(until_ms)) => {
+        Some(ReleaseWait::Until(until_ms)) => {
             let left_ms = until_ms.saturating_sub(interface.time_ms(cluster));
             let failed = failed_text(interface, message, view);
-            let left = span(left_ms);
+            let left = duration_text(left_ms);
             format!(
                 "{failed} and is held for {left} more, unless an operator decides earlier with `ordo resolve`; then \
                  it is skipped"
             )
         }
-        Some(Wait::DeadLetters) if slot.status == Status::Ready => {
+        Some(ReleaseWait::DeadLetters) if slot.status == Status::Ready => {
             "its key is held, and there is no capacity to park it: resolve keys with `ordo resolve`, or discard or \
              redrive some dead letters"
                 .to_owned()
         }
-        Some(Wait::DeadLetters) => {
+        Some(ReleaseWait::DeadLetters) => {
             "it failed, and the interface's dead letters are at their cap: discard or redrive some"
                 .to_owned()
         }
-Some(Wait::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
+Some(ReleaseWait::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
         None => "nothing keeps it from being released".to_owned(),
     }
 }
 
-fn is_worked_on(message: &v1::Message) -> String {
+fn worker_text(message: &v1::Message) -> String {
     let mut text = format!("worker {} has it", message.worker);
     if message.worked_on_ms >= 1_000 {
-        text.push_str(&format!(" for {}", span(message.worked_on_ms)));
+        text.push_str(&format!(" for {}", duration_text(message.worked_on_ms)));
     }
     if message.lease_extensions > 0 {
         let times = counted(message.lease_extensions.into(), "time");
@@ -416,7 +416,7 @@ fn waits_for_worker(
     cluster: ClusterTime,
     view: &LeaderView<'_>,
 ) -> String {
-    let wait = span(message.retry_in_ms);
+    let wait = duration_text(message.retry_in_ms);
     if interface.config.paused {
         "it waits until the interface is no longer paused".to_owned()
     } else if interface.is_delivery_held() {
@@ -435,14 +435,14 @@ fn waits_for_worker(
     } else if response.workers == 0 {
         format!("no worker is connected for stage {}", message.stage)
     } else {
-        let workers = subject(response.workers.into(), "worker", "is", "are");
+        let workers = count_with_verb(response.workers.into(), "worker", "is", "are");
         format!("{workers} connected, and none has capacity for it yet")
     }
 }
 
 /// Describes a message's attempts, losses and deferrals as the end of a sentence. Example: ", attempt 2 of 3, 1 of 3
 /// losses, deferred 4 times and for 29 d more at most".
-fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
+fn attempts_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
     let limits = interface.config.stage(slot.stage);
     let (attempts_max, losses_max) =
         limits.map_or((0, 0), |stage| (stage.max_attempts, stage.max_losses));
@@ -452,7 +452,7 @@ fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
     }
     if message.deferrals > 0 {
         let times = counted(message.deferrals.into(), "time");
-        let left = span(message.deadline_in_ms);
+        let left = duration_text(message.deadline_in_ms);
         text.push_str(&format!(", deferred {times} and for {left} more at most"));
     }
     text
@@ -482,20 +482,22 @@ fn failed_text(interface: &Interface, message: &v1::Message, view: &LeaderView<'
     let Some(dead_letter) = view.dead_letter(interface.id, at) else {
         return "it failed".to_owned();
     };
-    let ago = span(view.age_ms(dead_letter.failed_at));
+    let ago = duration_text(view.age_ms(dead_letter.failed_at));
     format!("it failed {ago} ago{}", in_brackets(&dead_letter.reason))
 }
 
 /// Returns a remark on a failure hold that only an operator can end: that too many messages have failed in a row, or
 /// how soon a decision is expected. Empty if the failure policy alone explains the hold.
-fn why_for_good(interface: &Interface) -> String {
+fn indefinite_hold_text(interface: &Interface) -> String {
     let failures = interface.failures_in_a_row + 1;
     let config = &interface.config;
     if config.halt_after_failures > 0 && failures >= config.halt_after_failures {
         return format!(", since it is failure {failures} in a row");
     }
     match config.on_failure {
-        OnFailure::HoldThenHalt { ms } => format!(", which is expected within {}", span(ms)),
+        OnFailure::HoldThenHalt { ms } => {
+            format!(", which is expected within {}", duration_text(ms))
+        }
         OnFailure::Skip | OnFailure::Hold { .. } | OnFailure::Halt | OnFailure::HoldKey => {
             String::new()
         }
@@ -511,7 +513,7 @@ fn outage_text(
     view: &LeaderView<'_>,
 ) -> Option<String> {
     let outage = interface.outage(stage)?;
-    let since = span(view.age_ms(outage.since));
+    let since = duration_text(view.age_ms(outage.since));
     let left_ms = outage.until.0.saturating_sub(cluster.0);
     let next = match (interface.probe(stage), left_ms) {
         (Some(probe), _) => format!("is tried with sequence {probe} now"),
@@ -519,7 +521,7 @@ fn outage_text(
             "waits for a probe of the stage to pass".to_owned()
         }
         (None, 0) => "is tried with the next message that is ready".to_owned(),
-        (None, left_ms) => format!("is retried in {}", span(left_ms)),
+        (None, left_ms) => format!("is retried in {}", duration_text(left_ms)),
     };
     let reason = in_brackets(&outage.reason);
     Some(format!("has been suspended for {since}{reason} and {next}"))
@@ -545,7 +547,7 @@ fn operator_hold(
         return Some(format!(
             "destination {} is held by an unfinished repair, which `ordo repair show` explains; {}",
             interface.destination_name(number),
-            subject(
+            count_with_verb(
                 watermark.saturating_sub(checkpoint),
                 "message",
                 "waits",
@@ -556,14 +558,14 @@ fn operator_hold(
     Some(format!(
         "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
         interface.destination_name(number),
-        span(view.age_ms(hold.since)),
+        duration_text(view.age_ms(hold.since)),
         in_brackets(
             &reasons
                 .filter(|reason| !reason.is_empty())
                 .collect::<Vec<_>>()
                 .join("; ")
         ),
-        subject(
+        count_with_verb(
             watermark.saturating_sub(checkpoint),
             "message",
             "waits",
@@ -645,7 +647,7 @@ fn destination_sentence(
         };
         return format!(
             "destination {name} is suspended for {} more{attempts}{repeats}{reason}; {waits}",
-            span(suspended_ms)
+            duration_text(suspended_ms)
         );
     }
     match &destination.holder {
@@ -695,7 +697,7 @@ fn held_text(
     match interface.held_until_ms(number, refused) {
         None => format!("until an operator decides with `ordo resolve`, {what}"),
         Some(until_ms) => {
-            let left = span(until_ms.saturating_sub(interface.time_ms(cluster)));
+            let left = duration_text(until_ms.saturating_sub(interface.time_ms(cluster)));
             format!(
                 "for {left} more, unless an operator decides earlier with `ordo resolve`, {what}"
             )
@@ -711,13 +713,13 @@ fn in_brackets(reason: &str) -> String {
 }
 
 /// Formats a count with its noun and the matching verb: "1 worker is", "2 workers are".
-fn subject(count: u64, noun: &str, one: &str, many: &str) -> String {
+fn count_with_verb(count: u64, noun: &str, one: &str, many: &str) -> String {
     let verb = if count == 1 { one } else { many };
     format!("{} {verb}", counted(count, noun))
 }
 
 /// Formats a duration, rounded down: "4.2 s", "15 min", "3 h", "29 d".
-fn span(ms: u64) -> String {
+fn duration_text(ms: u64) -> String {
     const MINUTE_MS: u64 = 60_000;
     const HOUR_MS: u64 = 60 * MINUTE_MS;
     const DAY_MS: u64 = 24 * HOUR_MS;
@@ -746,7 +748,11 @@ fn relay_sentences(
         .map(|delay| format!("destination {name} is delayed: {delay}"));
     delay
         .into_iter()
-        .chain(super::awaited::sentences(name, destination, view))
+        .chain(super::awaited::describe_awaited_replies(
+            name,
+            destination,
+            view,
+        ))
 }
 
 #[cfg(test)]

@@ -4,16 +4,18 @@
 mod of_problem;
 mod rejections;
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::arguments::limit_of;
 use crate::calls::convert::interfaces::{ahead_text, ahead_to_proto, behind_to_proto, instance_of};
 use crate::calls::leadership::stopped;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
 use crate::overview::{ProblemId, missing_text};
 use bytes::Bytes;
-use ordo_core::{DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, Status, Wait};
+use ordo_core::{
+    DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, ReleaseWait, Status,
+};
 use ordo_wire::convert::key_to_proto;
 use ordo_wire::request::message_key_of;
 use ordo_wire::status::Failure;
@@ -23,14 +25,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Number of interfaces scanned in one query on the machine thread. Such a batch takes less than a millisecond.
-const LOOKED_AT_ONCE: usize = 1_000;
+const SCANNED_AT_ONCE: usize = 1_000;
 /// Number of holds listed in one query on the machine thread. It is small because each hold reads a dead letter,
 /// possibly from disk.
 const LISTED_AT_ONCE: usize = 32;
 
 /// The position at which the listing of holds continues.
 #[derive(Default)]
-struct Position {
+struct HeldListPosition {
     /// The name of the interface to continue with. If there is no such interface, the listing continues with the next
     /// name.
     interface: Arc<str>,
@@ -43,37 +45,37 @@ struct Position {
     /// may not see keys.
     after_generation: u64,
     /// Prefetched key holds that follow `after_generation`, in reverse order so that the next one can be popped.
-    next_holds: Vec<Hold>,
+    next_holds: Vec<KeyHoldRef>,
 }
 
 /// A key hold, as the hold's generation, the destination (`None` for a failure in a stage), and the key.
-type Hold = (u64, Option<DestinationNumber>, MessageKey);
+type KeyHoldRef = (u64, Option<DestinationNumber>, MessageKey);
 
 /// A page of holds that is being built.
-struct List {
-    scope: Scope,
+struct HeldListBuilder {
+    scope: InterfaceScope,
     /// The interfaces whose keys the caller may see. For all others, even the sort order of the keys is hidden.
-    readable: Scope,
+    readable: InterfaceScope,
     limit: usize,
     response: v1::ListHeldResponse,
     size: ResponseSize,
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn held(
         &self,
         request: v1::ListHeldRequest,
-        scope: Scope,
-        readable: Scope,
+        scope: InterfaceScope,
+        readable: InterfaceScope,
     ) -> Result<v1::ListHeldResponse, Failure> {
         message_key_of(&request.after_key)?;
         if let Some(id) = ProblemId::of_request(&request.problem_id)? {
             return self.held_of_problem(id, request, scope).await;
         }
         let is_first_page = request.after.is_empty();
-        let (mut list, from) = List::begin(request, scope, readable);
+        let (mut list, from) = HeldListBuilder::begin(request, scope, readable);
         let mut next = Some(from);
-        self.confirm().await?;
+        self.confirm_leadership().await?;
         if is_first_page {
             let counts = self.count_restore_holds(&list.scope).await?;
             (list.response.ingest_held, list.response.delivery_held) = counts;
@@ -81,7 +83,7 @@ impl Reader {
         }
         while let Some(from) = next {
             let look = move |view: LeaderView<'_>| {
-                let next = list.look_at_some(&view, from);
+                let next = list.scan_batch(&view, from);
                 (list, next)
             };
             (list, next) = self.read(true, look).await?;
@@ -90,7 +92,7 @@ impl Reader {
     }
 
     /// Counts the interfaces of a scope that have an operator hold.
-    async fn count_operator_holds(&self, scope: &Scope) -> Result<u64, Failure> {
+    async fn count_operator_holds(&self, scope: &InterfaceScope) -> Result<u64, Failure> {
         let scope = scope.clone();
         let mut after = Arc::<str>::from("");
         let counted = self.context.in_slices(0_u64, move |count, view, slice| {
@@ -110,16 +112,20 @@ impl Reader {
     }
 }
 
-impl List {
+impl HeldListBuilder {
     /// Returns an empty page, and the position at which the request starts.
-    fn begin(request: v1::ListHeldRequest, scope: Scope, readable: Scope) -> (Self, Position) {
+    fn begin(
+        request: v1::ListHeldRequest,
+        scope: InterfaceScope,
+        readable: InterfaceScope,
+    ) -> (Self, HeldListPosition) {
         let goes_on = !request.after.is_empty() && request.after >= request.prefix;
         let interface = if goes_on {
             &request.after
         } else {
             &request.prefix
         };
-        let from = Position {
+        let from = HeldListPosition {
             interface: interface.as_str().into(),
             after_key: goes_on.then_some(request.after_key),
             after_destination: request.after_destination,
@@ -139,19 +145,23 @@ impl List {
     /// Scans a batch of interfaces, starting at `from`, and adds their holds to the page. Returns the position for the
     /// next batch, or `None` if the page is full or the scan is complete. Allocates nothing for an interface without
     /// holds.
-    fn look_at_some(&mut self, view: &LeaderView<'_>, mut from: Position) -> Option<Position> {
+    fn scan_batch(
+        &mut self,
+        view: &LeaderView<'_>,
+        mut from: HeldListPosition,
+    ) -> Option<HeldListPosition> {
         let scope = self.scope.clone();
         let first = Arc::clone(&from.interface);
         let interfaces = scope.interfaces_from(view.state, &first);
         let enough = self.response.held.len() + LISTED_AT_ONCE;
         for (looked_at, interface) in interfaces.enumerate() {
-            let position = |after_key, after_destination: &str| Position {
+            let position = |after_key, after_destination: &str| HeldListPosition {
                 interface: Arc::clone(&interface.name),
                 after_key,
                 after_destination: after_destination.to_owned(),
-                ..Position::default()
+                ..HeldListPosition::default()
             };
-            if looked_at == LOOKED_AT_ONCE || self.response.held.len() >= enough {
+            if looked_at == SCANNED_AT_ONCE || self.response.held.len() >= enough {
                 return Some(position(None, ""));
             }
             let begun = if interface.name == from.interface {
@@ -227,12 +237,12 @@ impl List {
         interface: &Interface,
         view: &LeaderView<'_>,
         mut after_generation: u64,
-        mut next_holds: Vec<Hold>,
+        mut next_holds: Vec<KeyHoldRef>,
         enough: usize,
-    ) -> ControlFlow<Option<Position>> {
+    ) -> ControlFlow<Option<HeldListPosition>> {
         loop {
             if self.response.held.len() >= enough {
-                return ControlFlow::Break(Some(Position {
+                return ControlFlow::Break(Some(HeldListPosition {
                     interface: Arc::clone(&interface.name),
                     after_key: Some(Bytes::new()),
                     after_destination: String::new(),
@@ -270,7 +280,7 @@ impl List {
 
 /// Returns the first `count` key holds after `generation`, in reverse order. This scans all of the interface's holds,
 /// so callers fetch a whole page at once.
-fn holds_after(interface: &Interface, generation: u64, count: usize) -> Vec<Hold> {
+fn holds_after(interface: &Interface, generation: u64, count: usize) -> Vec<KeyHoldRef> {
     let mut holds = Vec::new();
     for scope in interface.hold_scopes() {
         let all = interface.holds(scope).iter();
@@ -295,12 +305,12 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     let time_ms = interface.time_ms(view.cluster_time());
     let wait = interface.wait_of(slot)?;
     let ends_in_ms = match wait {
-        Wait::Operator => 0,
-        Wait::Until(until_ms) => until_ms.saturating_sub(time_ms).max(1),
+        ReleaseWait::Operator => 0,
+        ReleaseWait::Until(until_ms) => until_ms.saturating_sub(time_ms).max(1),
         // The message failed, and there is no capacity for another dead letter. A ready message that is waiting to be
         // parked is instead listed with the held key.
-        Wait::DeadLetters if slot.status != Status::Ready => 0,
-        Wait::Stage | Wait::DeadLetters | Wait::Repair => return None,
+        ReleaseWait::DeadLetters if slot.status != Status::Ready => 0,
+        ReleaseWait::Stage | ReleaseWait::DeadLetters | ReleaseWait::Repair => return None,
     };
     let dead_letter = view.dead_letter(interface.id, DeadLetterKey::of(sequence));
     let dead_letter = dead_letter.as_ref();
@@ -310,7 +320,7 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
         since_ms: dead_letter.map_or(0, |dead_letter| dead_letter.failed_at.0),
         ends_in_ms,
         reason: match wait {
-            Wait::DeadLetters => "the interface's dead letters are at their cap".to_owned(),
+            ReleaseWait::DeadLetters => "the interface's dead letters are at their cap".to_owned(),
             _ => dead_letter.map_or_else(String::new, |dead_letter| dead_letter.reason.clone()),
         },
         behind: interface.last_sequence.0 - sequence.0,
@@ -327,7 +337,7 @@ fn held_destinations<'a>(
 ) -> impl Iterator<Item = v1::Held> + 'a {
     let destinations = (0u8..).zip(&interface.destinations);
     let held = destinations.filter(|(_, destination)| {
-        destination.is_out_of_step()
+        destination.is_ahead_or_behind()
             || destination.is_held() && destination.checkpoint < interface.watermark
     });
     held.map(|(number, destination)| {
@@ -416,11 +426,12 @@ mod tests {
         request: v1::ListHeldRequest,
     ) -> v1::ListHeldResponse {
         let view = state.view();
-        let scope = Scope::with_prefix(&request.prefix);
-        let (mut list, from) = List::begin(request, scope, Scope::with_prefix(readable));
+        let scope = InterfaceScope::with_prefix(&request.prefix);
+        let (mut list, from) =
+            HeldListBuilder::begin(request, scope, InterfaceScope::with_prefix(readable));
         let mut next = Some(from);
         while let Some(from) = next {
-            next = list.look_at_some(&view, from);
+            next = list.scan_batch(&view, from);
         }
         list.response
     }

@@ -1,10 +1,10 @@
 //! Gets and lists interfaces.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::arguments::limit_of;
 use crate::calls::convert::interfaces::interface_to_proto;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -14,7 +14,7 @@ const LISTED_AT_ONCE: usize = 200;
 /// Maximum bytes of padding that a response returns. The response has as much padding as the request, up to this limit.
 const PADDING_BYTES_MAX: usize = 16 << 10;
 
-impl Reader {
+impl StateReader {
     /// Returns the interface called `name` in its protobuf form.
     pub(crate) async fn get(&self, name: &str, stale_ok: bool) -> Result<v1::Interface, Failure> {
         self.read_interface(name, stale_ok, interface_to_proto)
@@ -37,12 +37,12 @@ impl Reader {
 
     pub(crate) async fn list(
         &self,
-        scope: Scope,
+        scope: InterfaceScope,
         request: v1::ListInterfacesRequest,
     ) -> Result<v1::ListInterfacesResponse, Failure> {
         let limit = limit_of(request.limit);
         if !request.stale_ok {
-            self.confirm().await?;
+            self.confirm_leadership().await?;
         }
         let mut all = v1::ListInterfacesResponse {
             padding: vec![0; request.padding.len().min(PADDING_BYTES_MAX)].into(),
@@ -74,7 +74,7 @@ impl Reader {
 /// Returns the first `count` interfaces in `scope` whose names sort after `after`.
 fn page(
     view: &LeaderView<'_>,
-    scope: &Scope,
+    scope: &InterfaceScope,
     after: &str,
     count: usize,
 ) -> v1::ListInterfacesResponse {

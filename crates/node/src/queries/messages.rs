@@ -1,20 +1,20 @@
 //! Describes messages, each with its complete history.
 
-use super::Reader;
-use crate::calls::convert::history::{Past, history};
+use super::StateReader;
+use crate::calls::convert::history::{MessageMilestones, history};
 use crate::calls::convert::interfaces::stage_names;
 use crate::calls::convert::interfaces::{destination_to_proto, instance_of};
 use crate::calls::convert::messages::{
-    describe_dead_letter, describe_record, unfinished, was_delivered,
+    describe_dead_letter, describe_record, slot_to_proto, was_delivered,
 };
-use crate::calls::convert::results::{Kept, Recipient};
+use crate::calls::convert::results::{DestinationAtSequence, SlotOrRecord};
 use crate::calls::response_size::shorten_history;
-use crate::calls::store::{read_ahead, store_failed};
+use crate::calls::store::{prefetch_bodies, store_failed};
 use crate::context::Context;
 use crate::leader::LeaderView;
 use ordo_core::{
-    BodyId, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details,
-    EventRow, Header, Interface, InterfaceConfig, InterfaceId, MessageId, Record, ReplyRow,
+    BodyId, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet, EventRow,
+    Header, Interface, InterfaceConfig, InterfaceId, MessageDetails, MessageId, Record, ReplyRow,
     Sequence, Slot, StageLists,
 };
 use ordo_storage::{BodyLocation, StateStore, StoreError};
@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 /// The purpose for which messages are described, which determines how much is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum DescriptionPurpose {
     /// A single message. The call fails if the message is no longer kept.
     One,
     /// The hits of a search. Messages that are no longer kept are skipped.
@@ -38,7 +38,7 @@ enum Purpose {
 }
 
 /// What the in-memory state knows about a message. The rest of the description comes from the store.
-struct Known {
+struct MessageInState {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
     stage_lists: StageLists,
@@ -51,25 +51,29 @@ struct Known {
     dead_letter: Option<DeadLetterKey>,
     /// The destinations that existed when the message was released.
     destinations: DestinationSet,
-    recipients: Vec<Recipient>,
+    recipients: Vec<DestinationAtSequence>,
     applied_index: u64,
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn message(
         &self,
         request: v1::GetMessageRequest,
     ) -> Result<v1::GetMessageResponse, Failure> {
         let name = &request.interface;
-        let wanted = Wanted::of(request.sequence, &request.message_id)?;
-        let look =
-            move |interface: &Interface, view: &LeaderView<'_>| known(interface, wanted, view);
+        let wanted = RequestedMessage::of(request.sequence, &request.message_id)?;
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
+            find_in_state(interface, wanted, view)
+        };
         let found = self.read_interface(name, request.stale_ok, look).await?;
         let known = found.ok_or_else(|| wanted.unknown(name))?;
         Ok(v1::GetMessageResponse {
             withheld: false,
             applied_index: known.applied_index,
-            message: self.describe_all(vec![known], Purpose::One).await?.pop(),
+            message: self
+                .describe_all(vec![known], DescriptionPurpose::One)
+                .await?
+                .pop(),
         })
     }
 
@@ -80,13 +84,13 @@ impl Reader {
         sequences: Vec<Sequence>,
     ) -> Result<Vec<v1::Message>, Failure> {
         let look = move |interface: &Interface, view: &LeaderView<'_>| {
-            let wanted = sequences.into_iter().map(Wanted::Sequence);
+            let wanted = sequences.into_iter().map(RequestedMessage::Sequence);
             wanted
-                .filter_map(|wanted| known(interface, wanted, view))
+                .filter_map(|wanted| find_in_state(interface, wanted, view))
                 .collect::<Vec<_>>()
         };
         let known = self.read_interface(name, true, look).await?;
-        self.describe_all(known, Purpose::Hits).await
+        self.describe_all(known, DescriptionPurpose::Hits).await
     }
 
     /// Describes the messages with the given sequences as rows of a list, omitting those that are no longer kept.
@@ -97,33 +101,38 @@ impl Reader {
         sequences: Vec<Sequence>,
     ) -> Result<Vec<v1::Message>, Failure> {
         let look = move |view: LeaderView<'_>| {
-            let known =
-                |sequence| known(view.state.interface(id)?, Wanted::Sequence(sequence), &view);
+            let known = |sequence| {
+                find_in_state(
+                    view.state.interface(id)?,
+                    RequestedMessage::Sequence(sequence),
+                    &view,
+                )
+            };
             sequences.into_iter().filter_map(known).collect::<Vec<_>>()
         };
         let known = self.read(true, look).await?;
-        self.describe_all(known, Purpose::Rows).await
+        self.describe_all(known, DescriptionPurpose::Rows).await
     }
 
     /// Completes the descriptions of messages of one interface from the store. A message that is no longer kept fails
     /// the call if `purpose` is `One`, and is otherwise skipped.
     async fn describe_all(
         &self,
-        known: Vec<Known>,
-        purpose: Purpose,
+        known: Vec<MessageInState>,
+        purpose: DescriptionPurpose,
     ) -> Result<Vec<v1::Message>, Failure> {
         let Some(id) = known.first().map(|message| message.interface) else {
             return Ok(Vec::new());
         };
         let read = move |store: &StateStore| {
             let stored = known.into_iter().map(|known| {
-                let stored = Stored::read(store, &known, purpose)?;
+                let stored = StoredMessageRows::read(store, &known, purpose)?;
                 Ok((known, stored))
             });
             stored.collect::<Result<Vec<_>, StoreError>>()
         };
         let mut messages = Vec::new();
-        let skips_forgotten = purpose != Purpose::One;
+        let skips_forgotten = purpose != DescriptionPurpose::One;
         for (known, stored) in self.read_store(read).await? {
             match describe(&self.context, known, stored, purpose).await {
                 Ok(message) => messages.push(message),
@@ -134,7 +143,7 @@ impl Reader {
         self.add_outcomes(id, &mut messages).await?;
         for message in &mut messages {
             let mut events = std::mem::take(&mut message.events);
-            if purpose == Purpose::Rows {
+            if purpose == DescriptionPurpose::Rows {
                 // Keep only the newest event of each kind and place, so that one destination's many attempts do not
                 // displace another destination's answer.
                 let mut seen = BTreeSet::new();
@@ -156,12 +165,12 @@ impl Reader {
         sequence: u64,
         message_id: &[u8],
     ) -> Result<Sequence, Failure> {
-        match Wanted::of(sequence, message_id)? {
-            Wanted::Sequence(sequence) => Ok(sequence),
-            Wanted::Id(id) => {
+        match RequestedMessage::of(sequence, message_id)? {
+            RequestedMessage::Sequence(sequence) => Ok(sequence),
+            RequestedMessage::Id(id) => {
                 let look = move |interface: &Interface, _: &LeaderView<'_>| interface.newest_of(id);
                 let found = self.read_interface(name, false, look).await?;
-                found.ok_or_else(|| Wanted::Id(id).unknown(name))
+                found.ok_or_else(|| RequestedMessage::Id(id).unknown(name))
             }
         }
     }
@@ -169,12 +178,12 @@ impl Reader {
 
 /// How a request names a message.
 #[derive(Clone, Copy)]
-enum Wanted {
+enum RequestedMessage {
     Sequence(Sequence),
     Id(MessageId),
 }
 
-impl Wanted {
+impl RequestedMessage {
     /// Parses a request's fields, of which exactly one must be set.
     fn of(sequence: u64, message_id: &[u8]) -> Result<Self, Failure> {
         match (sequence, message_id.is_empty()) {
@@ -204,17 +213,21 @@ impl Wanted {
     }
 }
 
-fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option<Known> {
+fn find_in_state(
+    interface: &Interface,
+    wanted: RequestedMessage,
+    view: &LeaderView<'_>,
+) -> Option<MessageInState> {
     let sequence = match wanted {
-        Wanted::Sequence(sequence) => sequence,
-        Wanted::Id(id) => interface.newest_of(id)?,
+        RequestedMessage::Sequence(sequence) => sequence,
+        RequestedMessage::Id(id) => interface.newest_of(id)?,
     };
     if sequence < interface.first_sequence || sequence > interface.last_sequence {
         return None;
     }
     let slot = interface.slot(sequence);
     let mut message = match slot {
-        Some(slot) => unfinished(interface, sequence, slot, view),
+        Some(slot) => slot_to_proto(interface, sequence, slot, view),
         None => v1::Message {
             interface: interface.name.to_string(),
             sequence: sequence.0,
@@ -242,7 +255,7 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
     // Skip a dead letter that is being redriven in place, since it no longer describes the message's current state.
     let dead_letter =
         dead_letters.find(|at| interface.dead_letters.redriven_as(*at) != Some(sequence));
-    Some(Known {
+    Some(MessageInState {
         interface: interface.id,
         config: Arc::clone(&interface.config),
         stage_lists: interface.stage_lists.clone(),
@@ -254,13 +267,13 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
         destinations: numbered
             .map(|(number, _)| DestinationNumber(number))
             .collect(),
-        recipients: Recipient::all(interface, sequence),
+        recipients: DestinationAtSequence::all(interface, sequence),
         applied_index: view.applied_index,
     })
 }
 
 /// The stored rows of a message, except for its body.
-struct Stored {
+struct StoredMessageRows {
     events: Vec<EventRow>,
     /// `None` if the message is not finished yet, or its record is no longer kept.
     record: Option<Record>,
@@ -270,8 +283,12 @@ struct Stored {
     replies: Vec<Option<ReplyRow>>,
 }
 
-impl Stored {
-    fn read(store: &StateStore, known: &Known, purpose: Purpose) -> Result<Self, StoreError> {
+impl StoredMessageRows {
+    fn read(
+        store: &StateStore,
+        known: &MessageInState,
+        purpose: DescriptionPurpose,
+    ) -> Result<Self, StoreError> {
         let interface = known.interface;
         let sequence = Sequence(known.message.sequence);
         let record = match known.slot {
@@ -295,7 +312,7 @@ impl Stored {
             .or(slot.map(|slot| slot.body));
         let body = body.or(record.as_ref().map(|record| record.body_of(sequence)));
         let needs_kept = match purpose {
-            Purpose::Rows => !known.config.kept_headers.is_empty(),
+            DescriptionPurpose::Rows => !known.config.kept_headers.is_empty(),
             _ => record
                 .as_ref()
                 .is_some_and(|record| record.header_rows != 0),
@@ -307,11 +324,11 @@ impl Stored {
         } else {
             Vec::new()
         };
-        if purpose == Purpose::Rows {
+        if purpose == DescriptionPurpose::Rows {
             kept_headers.retain(|header| known.config.kept_headers.contains(&header.name));
         }
-        let reply_of = |recipient: &Recipient| {
-            if purpose == Purpose::One || recipient.may_have_replied(&events) {
+        let reply_of = |recipient: &DestinationAtSequence| {
+            if purpose == DescriptionPurpose::One || recipient.may_have_replied(&events) {
                 store.reply(interface, sequence, recipient.number)
             } else {
                 Ok(None)
@@ -337,7 +354,7 @@ pub(super) fn events_of(
     store: &StateStore,
     (interface, sequence): (InterfaceId, Sequence),
     redrive_of: Option<DeadLetterKey>,
-    details: Option<&Details>,
+    details: Option<&MessageDetails>,
 ) -> Result<Vec<EventRow>, StoreError> {
     let mut events = store.events(interface, sequence)?;
     let redriven = redrive_of.map(|key| key.sequence);
@@ -359,11 +376,11 @@ pub(super) fn events_of(
 /// Combines what the state and the store know about a message into its description.
 async fn describe(
     context: &Context,
-    known: Known,
-    stored: Stored,
-    purpose: Purpose,
+    known: MessageInState,
+    stored: StoredMessageRows,
+    purpose: DescriptionPurpose,
 ) -> Result<v1::Message, Failure> {
-    let Known {
+    let MessageInState {
         interface: id,
         config,
         mut message,
@@ -373,8 +390,8 @@ async fn describe(
     let sequence = Sequence(message.sequence);
     let rows = stored.events;
     let dead_letter = stored.dead_letter.as_ref();
-    let kept = known.slot.as_ref().map(Kept::Slot);
-    if let Some(kept) = kept.or(stored.record.as_ref().map(Kept::Record)) {
+    let kept = known.slot.as_ref().map(SlotOrRecord::Slot);
+    if let Some(kept) = kept.or(stored.record.as_ref().map(SlotOrRecord::Record)) {
         let recipients = known.recipients.iter().zip(&stored.replies);
         let results = recipients
             .filter_map(|(recipient, reply)| recipient.result(kept, &rows, reply.as_ref()));
@@ -386,7 +403,7 @@ async fn describe(
     let (body, header_rows) = match &known.slot {
         Some(slot) => {
             let stages = stages_of(slot.body, slot.details.as_deref());
-            message.events = history(&Past::of_slot(sequence, slot), &stages, rows);
+            message.events = history(&MessageMilestones::of_slot(sequence, slot), &stages, rows);
             (slot.body, slot.header_rows)
         }
         None => {
@@ -403,7 +420,7 @@ async fn describe(
             if record.config_version < known.stages_known_from {
                 stages.clear();
             }
-            let past = Past::of_record(sequence, &record, was_delivered);
+            let past = MessageMilestones::of_record(sequence, &record, was_delivered);
             message.events = history(&past, &stages, rows);
             (record.body_of(sequence), record.header_rows)
         }
@@ -415,7 +432,7 @@ async fn describe(
         (body, rows) = (dead_letter.body, dead_letter.header_rows);
     }
     let all = match purpose {
-        Purpose::Rows => None,
+        DescriptionPurpose::Rows => None,
         _ => headers(context, id, body, rows).await?,
     };
     message.headers = headers_to_proto(&all.unwrap_or(stored.kept_headers));
@@ -437,7 +454,7 @@ async fn headers(
         body,
         header_rows,
     };
-    read_ahead(context, &[place]).await;
+    prefetch_bodies(context, &[place]).await;
     let body = context
         .store
         .body(interface, body, header_rows)

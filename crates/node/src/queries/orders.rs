@@ -1,6 +1,6 @@
 //! Looks up and lists multipart orders and their items.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::arguments::{limit_of, order_of};
 use crate::calls::ids::bytes_of;
 use crate::calls::response_size::ResponseSize;
@@ -20,13 +20,13 @@ const ITEMS_BYTES: usize = 1 << 20;
 
 /// The result of looking up a multipart order: the sequence of a finished order, an order that is still open, or
 /// neither.
-pub(crate) enum Found {
+pub(crate) enum OrderLookup {
     Sequence(u64),
     Open(Order),
     Unknown,
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn items(
         &self,
         request: v1::ListItemsRequest,
@@ -34,7 +34,7 @@ impl Reader {
         let order = order_of(&request.order_id)?;
         let (interface, found) = self.find_order(&request.interface, order).await?;
         let open = match found {
-            Found::Sequence(sequence) => {
+            OrderLookup::Sequence(sequence) => {
                 let state = v1::OrderState {
                     sequence,
                     ..v1::OrderState::default()
@@ -44,8 +44,8 @@ impl Reader {
                     ..v1::ListItemsResponse::default()
                 });
             }
-            Found::Open(open) => open,
-            Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
+            OrderLookup::Open(open) => open,
+            OrderLookup::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
         let after = usize::try_from(request.after).unwrap_or(usize::MAX);
         let mut response = v1::ListItemsResponse {
@@ -124,14 +124,14 @@ impl Reader {
         &self,
         name: &str,
         order: MessageId,
-    ) -> Result<(InterfaceId, Found), Failure> {
+    ) -> Result<(InterfaceId, OrderLookup), Failure> {
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
             // An order that already has a sequence is reopened while it is being corrected, so the open order takes
             // precedence.
             let found = match (interface.orders.get(&order), interface.newest_of(order)) {
-                (Some(order), _) => Found::Open(order.clone()),
-                (None, Some(sequence)) => Found::Sequence(sequence.0),
-                (None, None) => Found::Unknown,
+                (Some(order), _) => OrderLookup::Open(order.clone()),
+                (None, Some(sequence)) => OrderLookup::Sequence(sequence.0),
+                (None, None) => OrderLookup::Unknown,
             };
             (interface.id, found)
         };

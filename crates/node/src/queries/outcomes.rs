@@ -4,7 +4,7 @@
 //! contents have reached a destination. The copies are found through each message's history, which names them at every
 //! feature level.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::convert::messages::{status_of, was_delivered_to};
 use crate::leader::LeaderView;
 use ordo_core::{
@@ -21,18 +21,18 @@ const FOLLOWED_PER_ORIGIN: usize = 1_000;
 /// Maximum number of message histories that one call reads on one interface.
 const FOLLOWED_MAX: usize = 20_000;
 /// Number of sequences examined in one query on the machine thread.
-const LOOKED_AT_ONCE: usize = 500;
+const EXAMINED_AT_ONCE: usize = 500;
 
 /// An origin and all copies that were made from it.
 #[derive(Default)]
-struct Family {
+struct MessageFamily {
     /// The sequences in the family. The value is true for a correction and for copies of a correction.
     members: BTreeMap<Sequence, bool>,
     is_incomplete: bool,
 }
 
 /// The status of one sequence at each of its destinations.
-struct Standing {
+struct SequenceStatus {
     /// True if the message has passed all stages. Until then a stage may still change the destinations.
     is_routed: bool,
     /// The message's status at each destination that it is addressed to, by destination name.
@@ -41,20 +41,20 @@ struct Standing {
 
 /// What the in-memory state knows about a sequence: the status of an unfinished message, or the destinations needed to
 /// interpret a finished message's stored record.
-enum Seen {
-    Unfinished(Standing),
-    Finished(Vec<Place>),
+enum SequenceInState {
+    Unfinished(SequenceStatus),
+    Finished(Vec<DestinationAtRelease>),
 }
 
 /// A destination that existed when a sequence was released.
-struct Place {
+struct DestinationAtRelease {
     name: String,
     number_then: DestinationNumber,
     /// True if the sequence is parked behind a key hold, either at this destination or in a stage.
     is_parked: bool,
 }
 
-impl Reader {
+impl StateReader {
     /// Fills in the outcomes of `messages`, which belong to one interface. Their event histories must not have been
     /// shortened yet.
     pub(super) async fn add_outcomes(
@@ -80,9 +80,9 @@ impl Reader {
         let own = messages.iter().map(|message| Sequence(message.sequence));
         let sequences: BTreeSet<_> = own.chain(relatives).collect();
         let standings = self
-            .standings(interface, sequences.into_iter().collect::<Vec<_>>())
+            .sequence_statuses(interface, sequences.into_iter().collect::<Vec<_>>())
             .await?;
-        let alone = Family::default();
+        let alone = MessageFamily::default();
         for message in messages {
             let family = families.get(&Sequence(message.origin)).unwrap_or(&alone);
             message.outcomes = outcomes(Sequence(message.sequence), family, &standings);
@@ -98,17 +98,19 @@ impl Reader {
     }
 
     /// Returns the status of each of `sequences` that is still kept.
-    async fn standings(
+    async fn sequence_statuses(
         &self,
         id: InterfaceId,
         sequences: Vec<Sequence>,
-    ) -> Result<BTreeMap<Sequence, Standing>, Failure> {
+    ) -> Result<BTreeMap<Sequence, SequenceStatus>, Failure> {
         let mut standings = BTreeMap::new();
-        for some in sequences.chunks(LOOKED_AT_ONCE) {
+        for some in sequences.chunks(EXAMINED_AT_ONCE) {
             let some = some.to_vec();
             let look = move |view: LeaderView<'_>| {
                 let interface = view.state.interface(id)?;
-                let seen = some.into_iter().map(|at| (at, seen(interface, at)));
+                let seen = some
+                    .into_iter()
+                    .map(|at| (at, sequence_in_state(interface, at)));
                 Some(seen.collect::<Vec<_>>())
             };
             let seen = self.read(true, look).await?.unwrap_or_default();
@@ -116,8 +118,8 @@ impl Reader {
                 let mut standings = Vec::new();
                 for (at, seen) in seen {
                     let standing = match seen {
-                        Seen::Unfinished(standing) => Some(standing),
-                        Seen::Finished(places) => {
+                        SequenceInState::Unfinished(standing) => Some(standing),
+                        SequenceInState::Finished(places) => {
                             let record = store.record(id, at)?;
                             record.map(|record| of_record(&record, places))
                         }
@@ -145,8 +147,8 @@ fn families(
     store: &StateStore,
     interface: InterfaceId,
     related: &[(Sequence, Sequence)],
-) -> Result<BTreeMap<Sequence, Family>, StoreError> {
-    let mut families = BTreeMap::<Sequence, Family>::new();
+) -> Result<BTreeMap<Sequence, MessageFamily>, StoreError> {
+    let mut families = BTreeMap::<Sequence, MessageFamily>::new();
     let mut followed = 0;
     for &(origin, sequence) in related {
         let family = families.entry(origin).or_default();
@@ -170,7 +172,7 @@ fn families(
     Ok(families)
 }
 
-fn seen(interface: &Interface, sequence: Sequence) -> Seen {
+fn sequence_in_state(interface: &Interface, sequence: Sequence) -> SequenceInState {
     let places = interface
         .numbered_destinations()
         .filter_map(|(now, state)| {
@@ -184,7 +186,7 @@ fn seen(interface: &Interface, sequence: Sequence) -> Seen {
                     .get(at)
                     .is_some_and(|dead_letter| dead_letter.parked)
             });
-            let place = Place {
+            let place = DestinationAtRelease {
                 name: interface.destination_name(now).to_owned(),
                 number_then: state.number_at(sequence, now)?,
                 is_parked,
@@ -192,14 +194,14 @@ fn seen(interface: &Interface, sequence: Sequence) -> Seen {
             Some((place, state))
         });
     let Some(slot) = interface.slot(sequence) else {
-        return Seen::Finished(places.map(|(place, _)| place).collect());
+        return SequenceInState::Finished(places.map(|(place, _)| place).collect());
     };
     let meant = places.filter(|(place, _)| slot.destinations.contains(place.number_then));
     let statuses = meant.map(|(place, destination)| {
         let status = of_slot(sequence, slot, place.number_then, destination);
         (place.name, status)
     });
-    Seen::Unfinished(Standing {
+    SequenceInState::Unfinished(SequenceStatus {
         is_routed: slot.status == Status::Ready,
         statuses: statuses.collect(),
     })
@@ -218,7 +220,7 @@ fn of_slot(
     }
 }
 
-fn of_record(record: &Record, places: Vec<Place>) -> Standing {
+fn of_record(record: &Record, places: Vec<DestinationAtRelease>) -> SequenceStatus {
     let details = record.details.as_deref();
     let meant = places
         .into_iter()
@@ -238,7 +240,7 @@ fn of_record(record: &Record, places: Vec<Place>) -> Standing {
         };
         (place.name, status)
     });
-    Standing {
+    SequenceStatus {
         is_routed: record.status == Status::Ready,
         statuses: statuses.collect(),
     }
@@ -249,8 +251,8 @@ fn of_record(record: &Record, places: Vec<Place>) -> Standing {
 /// reported.
 fn outcomes(
     sequence: Sequence,
-    family: &Family,
-    standings: &BTreeMap<Sequence, Standing>,
+    family: &MessageFamily,
+    standings: &BTreeMap<Sequence, SequenceStatus>,
 ) -> Vec<v1::MessageOutcome> {
     let Some(own) = standings.get(&sequence) else {
         return Vec::new();
@@ -292,8 +294,8 @@ fn outcomes(
 fn resends(
     sequence: Sequence,
     outcomes: &[v1::MessageOutcome],
-    family: &Family,
-    standings: &BTreeMap<Sequence, Standing>,
+    family: &MessageFamily,
+    standings: &BTreeMap<Sequence, SequenceStatus>,
 ) -> Vec<v1::MessageOutcome> {
     let newest = |outcome: &v1::MessageOutcome| {
         let later = family
@@ -320,7 +322,7 @@ mod tests {
 
     /// The outcomes of one sequence of a family whose members are numbered from 1.
     fn of(sequence: u64, members: &[Member<'_>]) -> String {
-        let mut family = Family::default();
+        let mut family = MessageFamily::default();
         let mut standings = BTreeMap::new();
         for (at, &(is_routed, statuses)) in (1..).map(Sequence).zip(members) {
             let statuses = statuses.iter().map(|&(name, it)| (name.to_owned(), it));
@@ -328,7 +330,7 @@ mod tests {
             family.members.insert(at, false);
             standings.insert(
                 at,
-                Standing {
+                SequenceStatus {
                     is_routed,
                     statuses,
                 },

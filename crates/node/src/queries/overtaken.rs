@@ -1,7 +1,7 @@
 //! Counts the messages that have overtaken a message that re-enters at the tail: those with the same key and a later
 //! origin that reach one of its destinations first.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::convert::messages::was_delivered_to;
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
@@ -14,21 +14,21 @@ use std::collections::BTreeMap;
 
 /// Maximum number of messages examined for all keys together. Each key gets an equal share, but at least
 /// `EXAMINED_PER_KEY_MIN`.
-const LOOKED_AT: usize = 100_000;
-const LOOKED_AT_EACH: usize = 100;
+const EXAMINED_MAX: usize = 100_000;
+const EXAMINED_PER_KEY_MIN: usize = 100;
 /// Number of sequences whose slots are examined in one query on the machine thread. Such a batch takes less than a
 /// millisecond.
 const SLOTS_AT_ONCE: usize = 2_000;
 
 /// A message with a key that re-enters the interface at the tail, as in a redrive or resend.
 #[derive(Clone, Debug)]
-pub(crate) struct Again {
+pub(crate) struct ReenteringMessage {
     pub(crate) key: MessageKey,
     pub(crate) origin: Sequence,
     pub(crate) destinations: DestinationSet,
 }
 
-impl Again {
+impl ReenteringMessage {
     pub(crate) fn of_dead_letter(dead_letter: &DeadLetter) -> Option<Self> {
         Some(Self {
             key: dead_letter.key()?.clone(),
@@ -40,7 +40,7 @@ impl Again {
 
 /// How many messages have overtaken each re-entering message.
 #[derive(Default)]
-pub(crate) struct Overtaken {
+pub(crate) struct OvertakenCounts {
     /// The count for each re-entering message. If a key has too many messages to examine, all unexamined ones together
     /// count as one.
     pub(crate) counts: Vec<u64>,
@@ -54,28 +54,28 @@ pub(crate) struct Overtaken {
 
 /// A message that some destinations have received, or may receive, ahead of a message that re-enters at the tail.
 #[derive(Clone, Debug)]
-struct Before {
+struct PrecedingMessage {
     origin: Sequence,
     destinations: DestinationSet,
 }
 
-impl Reader {
+impl StateReader {
     /// Counts, for each message in `again`, the messages before the sequence `tail` that have overtaken it.
     pub(crate) async fn overtaken(
         &self,
         interface: InterfaceId,
-        again: Vec<Again>,
+        again: Vec<ReenteringMessage>,
         tail: Sequence,
-    ) -> Result<Overtaken, Failure> {
+    ) -> Result<OvertakenCounts, Failure> {
         let earliest = earliest_origins(again.iter().map(|again| (&again.key, again.origin)));
         let name = interface.to_string();
         let Some(first) = earliest.values().copied().min() else {
-            return Ok(Overtaken::default());
+            return Ok(OvertakenCounts::default());
         };
         let forgotten = self
             .read_again(&name, interface, |interface| interface.forgotten_through)
             .await?;
-        let limit = (LOOKED_AT / earliest.len()).max(LOOKED_AT_EACH);
+        let limit = (EXAMINED_MAX / earliest.len()).max(EXAMINED_PER_KEY_MIN);
         let find = move |store: &StateStore| {
             let mut sequences = Vec::new();
             let mut before = BTreeMap::new();
@@ -87,7 +87,7 @@ impl Reader {
                     limit + 1,
                 )?;
                 found.retain(|sequence| *sequence < tail);
-                let rest = (found.len() > limit).then_some(Before {
+                let rest = (found.len() > limit).then_some(PrecedingMessage {
                     origin: Sequence(u64::MAX),
                     destinations: DestinationSet::ALL,
                 });
@@ -104,7 +104,7 @@ impl Reader {
                 before.entry(key).or_default().push(message);
             }
         }
-        Ok(Overtaken {
+        Ok(OvertakenCounts {
             counts: count(&again, &before),
             unknown: again
                 .iter()
@@ -119,9 +119,9 @@ impl Reader {
     pub(crate) async fn overtaken_after(
         &self,
         interface: InterfaceId,
-        again: Vec<Again>,
+        again: Vec<ReenteringMessage>,
         first: Sequence,
-    ) -> Result<Overtaken, Failure> {
+    ) -> Result<OvertakenCounts, Failure> {
         self.overtaken(interface, again, first).await.map_err(|failure| {
             let text = format!(
                 "the messages were queued again from sequence {first} on, but the messages that overtook them could \
@@ -138,7 +138,7 @@ impl Reader {
         &self,
         interface: InterfaceId,
         sequences: Vec<Sequence>,
-    ) -> Result<Vec<(MessageKey, Before)>, Failure> {
+    ) -> Result<Vec<(MessageKey, PrecedingMessage)>, Failure> {
         let look = move |interface: &Interface| {
             let (unfinished, finished): (Vec<_>, Vec<_>) = sequences
                 .into_iter()
@@ -188,7 +188,7 @@ fn numbers() -> impl Iterator<Item = DestinationNumber> {
     (0..).map(DestinationNumber).take(DESTINATIONS_MAX)
 }
 
-fn of_slot(slot: &Slot, is_released: bool) -> Option<(MessageKey, Before)> {
+fn of_slot(slot: &Slot, is_released: bool) -> Option<(MessageKey, PrecedingMessage)> {
     let may_arrive = |number: &DestinationNumber| match slot.status_for(*number) {
         Status::Ready => slot.destinations.contains(*number) && !slot.rejected.contains(*number),
         // An unreleased message may still be routed to any destination by a stage, even after a failure if it is
@@ -196,15 +196,15 @@ fn of_slot(slot: &Slot, is_released: bool) -> Option<(MessageKey, Before)> {
         Status::Pending | Status::Failed(_) => !is_released,
         Status::Filtered | Status::Cancelled | Status::Parked => false,
     };
-    let before = Before {
+    let before = PrecedingMessage {
         origin: slot.origin(),
         destinations: numbers().filter(may_arrive).collect(),
     };
     Some((slot.key()?.clone(), before))
 }
 
-fn of_record(sequence: Sequence, record: &Record) -> Option<(MessageKey, Before)> {
-    let before = Before {
+fn of_record(sequence: Sequence, record: &Record) -> Option<(MessageKey, PrecedingMessage)> {
+    let before = PrecedingMessage {
         origin: record.body_of(sequence).origin(),
         destinations: numbers()
             .filter(|number| was_delivered_to(record, *number))
@@ -215,7 +215,10 @@ fn of_record(sequence: Sequence, record: &Record) -> Option<(MessageKey, Before)
 
 /// Returns, for each re-entering message, the number of later origins with the same key that reach one of its
 /// destinations first.
-fn count(again: &[Again], before: &BTreeMap<MessageKey, Vec<Before>>) -> Vec<u64> {
+fn count(
+    again: &[ReenteringMessage],
+    before: &BTreeMap<MessageKey, Vec<PrecedingMessage>>,
+) -> Vec<u64> {
     let mut sorted: BTreeMap<(&MessageKey, Vec<DestinationNumber>), Vec<Sequence>> =
         BTreeMap::new();
     let counts = again.iter().map(|message| {
@@ -241,7 +244,7 @@ fn count(again: &[Again], before: &BTreeMap<MessageKey, Vec<Before>>) -> Vec<u64
 
 /// Returns, for each message in `block`, the number of messages ahead of it in the block that have the same key and a
 /// later origin.
-pub(crate) fn overtaken_within(block: &[Again]) -> Vec<u64> {
+pub(crate) fn overtaken_within(block: &[ReenteringMessage]) -> Vec<u64> {
     let mut seen: BTreeMap<&MessageKey, Vec<Sequence>> = BTreeMap::new();
     let counts = block.iter().map(|message| {
         let origins = seen.entry(&message.key).or_default();
@@ -260,8 +263,8 @@ mod tests {
         MessageKey::new(name.as_bytes()).expect("a short key")
     }
 
-    fn again(name: &str, origin: u64, destination: u8) -> Again {
-        Again {
+    fn again(name: &str, origin: u64, destination: u8) -> ReenteringMessage {
+        ReenteringMessage {
             key: key(name),
             origin: Sequence(origin),
             destinations: [DestinationNumber(destination)].into_iter().collect(),
@@ -270,9 +273,11 @@ mod tests {
 
     #[test]
     fn only_later_origins_of_the_same_key_at_the_same_destination_have_overtaken() {
-        let before = [(2, 0), (5, 0), (5, 0), (9, 0), (7, 1)].map(|(origin, destination)| Before {
-            origin: Sequence(origin),
-            destinations: [DestinationNumber(destination)].into_iter().collect(),
+        let before = [(2, 0), (5, 0), (5, 0), (9, 0), (7, 1)].map(|(origin, destination)| {
+            PrecedingMessage {
+                origin: Sequence(origin),
+                destinations: [DestinationNumber(destination)].into_iter().collect(),
+            }
         });
         let before = BTreeMap::from([(key("k"), before.to_vec())]);
         let again = [

@@ -1,7 +1,7 @@
 //! Tells a producer which interfaces Ordo currently owns, as opposed to another system during a migration, and which of
 //! the producer's messages they have accepted.
 
-use super::Reader;
+use super::StateReader;
 use crate::access::Caller;
 use crate::calls::arguments::check_level;
 use crate::calls::ids::bytes_of;
@@ -13,7 +13,7 @@ use ordo_wire::migration::{OwnershipQuery, ownership_queries_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn ownership(
         &self,
         caller: &Caller,

@@ -1,12 +1,12 @@
 //! Counts the messages of one interface at each stage and destination.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::arguments::{PAGE_DEFAULT, unknown_interface};
 use crate::calls::convert::interfaces::interface_to_proto;
 use crate::calls::leadership::stopped;
-use crate::context::Slice;
+use crate::context::TimeSlice;
 use crate::leader::{LeaderView, MessageRef};
-use crate::overview::{Row, problems_of};
+use crate::overview::{SurveyRow, problems_of};
 use ordo_core::{Interface, Sequence, Status};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -17,39 +17,39 @@ const COUNTED_MAX: u64 = 200_000;
 const COUNTED_AT_ONCE: u64 = 1_024;
 
 /// A count of an interface's messages that continues over several time slices.
-struct Counting {
+struct PipelineCount {
     response: v1::GetPipelineResponse,
-    row: Row,
+    row: SurveyRow,
     /// The last sequence counted so far. Counting ends when this reaches `through`.
     after: u64,
     through: u64,
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn pipeline(&self, name: &str) -> Result<v1::GetPipelineResponse, Failure> {
-        self.confirm().await?;
+        self.confirm_leadership().await?;
         let context = &self.context;
         let wanted = name.to_owned();
         let allowed = context.admission.dead_letter_cap.allowed();
         let standstills = context.overview.standstills.borrow().clone();
         let casualties = context.casualties().await.ok_or_else(|| stopped(context))?;
-        let counted = context.in_slices(None::<Counting>, move |counting, view, slice| {
+        let counted = context.in_slices(None::<PipelineCount>, move |counting, view, slice| {
             let Some(interface) = view.state.interface_named(&wanted) else {
                 *counting = None;
                 return true;
             };
             counting
                 .get_or_insert_with(|| {
-                    Counting::new(
+                    PipelineCount::new(
                         interface,
                         view,
-                        Row::of(interface, view, allowed, &standstills, &casualties),
+                        SurveyRow::of(interface, view, allowed, &standstills, &casualties),
                     )
                 })
                 .count_some(interface, view, slice)
         });
         let counted = counted.await.ok_or_else(|| stopped(context))?;
-        let Counting { response, row, .. } = counted.ok_or_else(|| unknown_interface(name))?;
+        let PipelineCount { response, row, .. } = counted.ok_or_else(|| unknown_interface(name))?;
         let (listed, _) = problems_of([&row], None, PAGE_DEFAULT as usize);
         let problems = self.with_reasons(listed).await?;
         Ok(v1::GetPipelineResponse {
@@ -59,8 +59,8 @@ impl Reader {
     }
 }
 
-impl Counting {
-    fn new(interface: &Interface, view: &LeaderView<'_>, row: Row) -> Self {
+impl PipelineCount {
+    fn new(interface: &Interface, view: &LeaderView<'_>, row: SurveyRow) -> Self {
         let proto = interface_to_proto(interface, view);
         let removed = proto.removed_stages.iter().map(|stage| &stage.name);
         let names = interface
@@ -110,7 +110,12 @@ impl Counting {
     }
 
     /// Counts messages until the time slice is over. Returns true if the count is complete.
-    fn count_some(&mut self, interface: &Interface, view: &LeaderView<'_>, slice: Slice) -> bool {
+    fn count_some(
+        &mut self,
+        interface: &Interface,
+        view: &LeaderView<'_>,
+        slice: TimeSlice,
+    ) -> bool {
         while self.after < self.through {
             self.after += 1;
             self.count(interface, view, Sequence(self.after));

@@ -1,15 +1,16 @@
 //! Lists problems, and interfaces with their status, from the leader's shared survey of all interfaces.
 
-use super::Reader;
-use crate::calls::arguments::page_of;
+use super::StateReader;
+use crate::calls::arguments::page_size_of;
 use crate::calls::convert::dead_letters::cause_of;
 use crate::calls::convert::interfaces::interface_to_proto;
 use crate::calls::leadership::{not_leader, stopped};
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
 use crate::overview::{
-    Listed, Parked, ProblemId, Query, Reason, Survey, dependency_name, problems_of, totals_of,
+    FindingReason, InterfaceSurvey, ParkedSummary, ProblemDraft, ProblemId, SurveyQuery,
+    dependency_name, problems_of, totals_of,
 };
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{DeadLetterKey, FeatureLevel, InterfaceId};
@@ -20,19 +21,19 @@ use ordo_wire::v1;
 use std::sync::Arc;
 
 /// A problem, and the dead letter from which its reason must still be read, if any.
-type Located = (v1::Problem, Option<(InterfaceId, DeadLetterKey)>);
+type LocatedProblem = (v1::Problem, Option<(InterfaceId, DeadLetterKey)>);
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn problems(
         &self,
-        scope: Scope,
+        scope: InterfaceScope,
         request: v1::ListProblemsRequest,
     ) -> Result<v1::ListProblemsResponse, Failure> {
         check_bytes("prefix", &request.prefix, NAME_BYTES_MAX)?;
         let only = ProblemId::of_request(&request.problem_id)?;
         let survey = self.survey().await?;
         let surveyed_at_ms = survey.at_ms;
-        let limit = page_of(request.limit);
+        let limit = page_size_of(request.limit);
         let group = move |_: &StateStore| {
             let rows = survey.rows.iter().filter(|row| scope.contains(&row.name));
             let rows: Vec<_> = rows.collect();
@@ -51,12 +52,12 @@ impl Reader {
 
     pub(crate) async fn query_interfaces(
         &self,
-        scope: Scope,
+        scope: InterfaceScope,
         request: v1::QueryInterfacesRequest,
     ) -> Result<v1::QueryInterfacesResponse, Failure> {
         let offset = request.offset;
-        let limit = page_of(request.limit);
-        let query = Query::new(request)?;
+        let limit = page_size_of(request.limit);
+        let query = SurveyQuery::new(request)?;
         let survey = self.survey().await?;
         let select = move |_: &StateStore| {
             let rows = query.select(survey.rows.iter().filter(|row| scope.contains(&row.name)));
@@ -81,7 +82,7 @@ impl Reader {
         for ((.., status), problem) in troubled.zip(reasons) {
             status.problem = Some(problem);
         }
-        let current = |(id, parked, status): (InterfaceId, Parked, v1::InterfaceStatus),
+        let current = |(id, parked, status): (InterfaceId, ParkedSummary, v1::InterfaceStatus),
                        view: &LeaderView<'_>| {
             let interface = view.state.interface(id);
             let interface = interface.map(|interface| interface_to_proto(interface, view));
@@ -107,14 +108,14 @@ impl Reader {
     /// dead letter has been resolved in the meantime.
     pub(super) async fn with_reasons(
         &self,
-        listed: Vec<Listed>,
+        listed: Vec<ProblemDraft>,
     ) -> Result<Vec<v1::Problem>, Failure> {
         if listed.is_empty() {
             return Ok(Vec::new());
         }
         let located = self.map_in_slices(listed, locate).await?;
         let read = move |store: &StateStore| {
-            let complete = |(mut problem, dead_letter): Located| -> Result<_, StoreError> {
+            let complete = |(mut problem, dead_letter): LocatedProblem| -> Result<_, StoreError> {
                 if let Some((interface, key)) = dead_letter {
                     let dead_letter = store.stored_dead_letter(interface, key)?;
                     problem.reason = dead_letter
@@ -128,8 +129,8 @@ impl Reader {
         self.read_store(read).await
     }
 
-    pub(super) async fn survey(&self) -> Result<Arc<Survey>, Failure> {
-        self.confirm().await?;
+    pub(super) async fn survey(&self) -> Result<Arc<InterfaceSurvey>, Failure> {
+        self.confirm_leadership().await?;
         let context = &self.context;
         context.survey().await.ok_or_else(|| not_leader(context))
     }
@@ -155,7 +156,7 @@ impl Reader {
     }
 }
 
-fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
+fn locate(listed: ProblemDraft, view: &LeaderView<'_>) -> LocatedProblem {
     let mut problem = listed.problem;
     let id = listed.interface;
     problem.can_be_repaired = match problem.kind() {
@@ -172,19 +173,19 @@ fn locate(listed: Listed, view: &LeaderView<'_>) -> Located {
         problem.dependency =
             dependency_name(dependency, &problem, interface, view).unwrap_or_default();
     }
-    if let Reason::DeadLetter(_, group) | Reason::Group(group, _) = listed.reason
+    if let FindingReason::DeadLetter(_, group) | FindingReason::Group(group, _) = listed.reason
         && can_restart(&problem, id, view)
     {
         problem.restartable_group = group.to_string();
     }
     let key = match listed.reason {
-        Reason::None => None,
-        Reason::Text(text) => {
+        FindingReason::None => None,
+        FindingReason::Text(text) => {
             problem.reason = text.into();
             None
         }
-        Reason::DeadLetter(key, _) => Some(key),
-        Reason::Group(group, cause) => {
+        FindingReason::DeadLetter(key, _) => Some(key),
+        FindingReason::Group(group, cause) => {
             problem.dead_letter_group = group.to_string();
             problem.cause = cause_of(cause).into();
             let interface = view.state.interface(id);

@@ -2,10 +2,10 @@
 
 mod last;
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::leadership::stopped;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use ordo_core::Interface;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_wire::instance::Instance;
@@ -17,15 +17,15 @@ use prost::Message;
 /// Maximum number of interfaces on one page.
 const PAGE_MAX: usize = 250;
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn repairs(
         &self,
-        scope: Scope,
+        scope: InterfaceScope,
         request: v1::ListRepairsRequest,
     ) -> Result<v1::ListRepairsResponse, Failure> {
         check_bytes("prefix", &request.prefix, NAME_BYTES_MAX)?;
         check_bytes("after", &request.after, NAME_BYTES_MAX)?;
-        self.confirm().await?;
+        self.confirm_leadership().await?;
         let last = if request.with_last {
             let only = request.is_last_of_one.then_some(request.prefix);
             self.last_repair(scope.clone(), only).await?

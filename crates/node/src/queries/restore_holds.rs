@@ -1,7 +1,7 @@
 //! Counts the interfaces that have a restore hold, and previews the effect of releasing them.
 
-use super::Reader;
-use crate::calls::scope::Scope;
+use super::StateReader;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
 use ordo_core::limits::RELEASED_AT_ONCE;
 use ordo_core::{Destination, Interface, ReleaseInterfaces, State};
@@ -9,12 +9,12 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
 /// A command that releases a batch of interfaces from their restore holds, with counts of its effects.
-pub(crate) struct Batch {
+pub(crate) struct ReleaseBatch {
     pub(crate) command: ReleaseInterfaces,
     pub(crate) counts: v1::ReleaseInterfacesResponse,
 }
 
-impl Batch {
+impl ReleaseBatch {
     pub(crate) fn new(ingest: bool, delivery: bool) -> Self {
         Self {
             command: ReleaseInterfaces {
@@ -28,7 +28,7 @@ impl Batch {
 
     pub(crate) fn add(&mut self, interface: &Interface) {
         let Self { command, counts } = self;
-        if command.changes(interface) {
+        if command.affects(interface) {
             command.interfaces.push(interface.id);
         }
         let ingest = interface.is_ingest_held();
@@ -51,7 +51,7 @@ impl Batch {
     }
 
     /// Adds the interfaces in `scope` whose names sort after `after`, as many as one command may release.
-    pub(crate) fn add_after(&mut self, state: &State, scope: &Scope, after: &str) {
+    pub(crate) fn add_after(&mut self, state: &State, scope: &InterfaceScope, after: &str) {
         let mut found = scope.interfaces_after(state, after);
         let mut last = "";
         for interface in found.by_ref().take(RELEASED_AT_ONCE) {
@@ -62,13 +62,16 @@ impl Batch {
     }
 }
 
-impl Reader {
+impl StateReader {
     /// Returns the numbers of interfaces in `scope` with a restore hold on ingest and on delivery, in that order.
-    pub(super) async fn count_restore_holds(&self, scope: &Scope) -> Result<(u64, u64), Failure> {
+    pub(super) async fn count_restore_holds(
+        &self,
+        scope: &InterfaceScope,
+    ) -> Result<(u64, u64), Failure> {
         if self.context.gate.restores.held_interfaces() == 0 {
             return Ok((0, 0));
         }
-        let mut batch = Batch::new(false, false);
+        let mut batch = ReleaseBatch::new(false, false);
         loop {
             let scope = scope.clone();
             let look = move |view: LeaderView<'_>| {

@@ -1,9 +1,9 @@
 //! Polls another node for its free memory and disk, state hashes, log history and supported feature level.
 
-use super::calls::{Peers, Purpose};
+use super::calls::{ChannelPurpose, Peers};
 use super::deadlines::within;
-use super::handshake::{NodeName, addressed};
-use crate::limits::RESOURCES_ANSWERED_WITHIN;
+use super::handshake::{NodeName, addressed_request};
+use crate::limits::RESOURCE_POLL_TIMEOUT;
 use ordo_storage::Member;
 use ordo_wire::internal::v1 as proto;
 use proto::peer_service_client::PeerServiceClient;
@@ -18,43 +18,45 @@ pub(crate) async fn ask_resources(
     member: &Member,
 ) -> Result<proto::GetRoomResponse, Status> {
     let to = NodeName::of_member(node_id, member);
-    let mut client = peers.client(node_id, &member.peer, Purpose::Poll)?;
+    let mut client = peers.client(node_id, &member.peer, ChannelPurpose::Poll)?;
     // This timeout does not grow after a miss, as other deadlines do. All nodes are polled in one round, so a dead node
     // would delay the polls of the others.
     let delay = peers
         .liveness
         .round_trip(node_id)
-        .min(RESOURCES_ANSWERED_WITHIN);
+        .min(RESOURCE_POLL_TIMEOUT);
     within(
-        RESOURCES_ANSWERED_WITHIN + delay,
-        ask_over(&mut client, peers, to),
+        RESOURCE_POLL_TIMEOUT + delay,
+        ask_resources_with(&mut client, peers, to),
     )
     .await
 }
 
 /// Like `ask_resources`, but uses the given client and has no timeout.
-pub(super) async fn ask_over(
+pub(super) async fn ask_resources_with(
     client: &mut PeerServiceClient<Channel>,
     peers: &Peers,
     to: NodeName,
 ) -> Result<proto::GetRoomResponse, Status> {
-    let mut answer = exchange(client, peers, to).await?;
+    let mut answer = exchange_histories(client, peers, to).await?;
     answer.rules = answer.rules.max(1);
-    peers.levels.learn(to.node_id, answer.rules);
+    peers.levels.record_supported(to.node_id, answer.rules);
     let hashes = answer.state_hashes.take();
-    peers.divergence.learn(to.node_id, to.storage_id, hashes);
+    peers
+        .divergence
+        .record_peer_report(to.node_id, to.storage_id, hashes);
     Ok(answer)
 }
 
 /// Makes the poll call, and records only the log history and the marks of superseded clusters from the response.
 /// Suitable for nodes that are not members.
-pub(super) async fn exchange(
+pub(super) async fn exchange_histories(
     client: &mut PeerServiceClient<Channel>,
     peers: &Peers,
     to: NodeName,
 ) -> Result<proto::GetRoomResponse, Status> {
-    let history = peers.histories.account(to);
-    let request = addressed(proto::GetRoomRequest { history }, &peers.identity, to)?;
+    let history = peers.histories.report_for(to);
+    let request = addressed_request(proto::GetRoomRequest { history }, &peers.identity, to)?;
     let answer = match client.get_room(request).await {
         Ok(answer) => answer.into_inner(),
         Err(status) if status.code() == Code::Unimplemented => proto::GetRoomResponse::default(),
@@ -64,7 +66,7 @@ pub(super) async fn exchange(
         }
     };
     if let Some(history) = &answer.history {
-        peers.histories.learn_answer(to, history);
+        peers.histories.process_poll_response(to, history);
     }
     peers.marks.adopt(&peers.identity, &answer.predecessors);
     Ok(answer)

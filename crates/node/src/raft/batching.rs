@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until};
 pub(super) const COMMIT_WAIT: Duration = Duration::from_millis(10);
 /// Time within which the other nodes must commit an entry that is held back from a batched follower. Otherwise batching
 /// ends for that follower.
-const PATIENCE: Duration = Duration::from_millis(3);
+const HELD_ENTRY_COMMIT_TIMEOUT: Duration = Duration::from_millis(3);
 /// Number of consecutive acknowledgments that the quorum did not need, after which a follower is batched.
 const UNNEEDED_MIN: u32 = 3;
 /// Maximum number of entries by which a follower may trail the commit index and still be batched. A follower further
@@ -37,29 +37,29 @@ const BATCHES_MAX: u32 = 100;
 /// Size in bytes at which a batch is sent immediately, since a larger batch saves nothing.
 const BATCH_BYTES: usize = 256 << 10;
 /// Time for which batching is suspended after a leadership transfer begins.
-const TRANSFER: Duration = Duration::from_secs(5);
+const TRANSFER_SUSPENSION: Duration = Duration::from_secs(5);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// Batching state shared by the append streams to all followers.
 #[derive(Clone)]
-pub(crate) struct Batching {
+pub(crate) struct AppendBatching {
     /// Maximum time for which an entry is held back from a batched follower. Zero disables batching.
     pub(super) delay: Duration,
     /// Which followers may be batched. Any change flushes the batches that are being collected.
-    eligible: watch::Sender<Eligible>,
+    eligible: watch::Sender<BatchingEligibility>,
     /// Number of followers that are currently batched.
     batched: Arc<AtomicUsize>,
 }
 
 /// The voters that may be batched, and the earliest time at which batching may resume after a leadership transfer.
 #[derive(Default)]
-struct Eligible {
+struct BatchingEligibility {
     voters: BTreeSet<u64>,
     not_before: Option<Instant>,
 }
 
-impl Batching {
+impl AppendBatching {
     pub(crate) fn new(delay: Duration) -> Self {
         Self {
             delay,
@@ -77,14 +77,14 @@ impl Batching {
 
     /// Suspends batching for all followers for the duration of a leadership transfer.
     pub(super) fn suspend(&self) {
-        let not_before = Some(Instant::now() + TRANSFER);
+        let not_before = Some(Instant::now() + TRANSFER_SUSPENSION);
         self.eligible
             .send_modify(|eligible| eligible.not_before = not_before);
     }
 
     /// Creates the batching state for a new append stream to `node_id`.
-    pub(super) fn follower(&self, node_id: u64) -> Arc<Follower> {
-        Arc::new(Follower {
+    pub(super) fn follower(&self, node_id: u64) -> Arc<FollowerBatching> {
+        Arc::new(FollowerBatching {
             batching: self.clone(),
             node_id,
             progress: Mutex::default(),
@@ -108,14 +108,14 @@ impl Batching {
 
 /// Batching state of the append stream to one follower, shared by the code that sends requests and the code that reads
 /// responses.
-pub(super) struct Follower {
-    batching: Batching,
+pub(super) struct FollowerBatching {
+    batching: AppendBatching,
     node_id: u64,
-    progress: Mutex<Progress>,
+    progress: Mutex<FollowerProgress>,
 }
 
 #[derive(Default)]
-struct Progress {
+struct FollowerProgress {
     /// The leader's commit index, as of the latest request.
     committed: u64,
     acknowledged: u64,
@@ -125,10 +125,10 @@ struct Progress {
     batches_left: Option<u32>,
 }
 
-impl Follower {
+impl FollowerBatching {
     /// Records that the follower has acknowledged the log through `index`, and starts batching if the quorum has not
     /// needed the follower's last few acknowledgments.
-    pub(super) fn acknowledged(&self, index: u64) {
+    pub(super) fn record_acknowledgment(&self, index: u64) {
         let mut progress = self.progress();
         if index <= progress.acknowledged {
             return;
@@ -153,7 +153,7 @@ impl Follower {
         self: Arc<Self>,
         input: impl Stream<Item = Request> + Unpin,
     ) -> impl Stream<Item = Request> {
-        let batches = Batches {
+        let batches = RequestBatcher {
             input: input.fuse(),
             eligible: self.batching.eligible.subscribe(),
             follower: self,
@@ -166,7 +166,7 @@ impl Follower {
     }
 
     /// Records the commit index that `request` carries. Returns true if the follower is batched.
-    fn note(&self, request: &Request) -> bool {
+    fn record_commit_index(&self, request: &Request) -> bool {
         let mut progress = self.progress();
         progress.committed = request.leader_commit.map_or(0, |id| id.index);
         progress.batches_left.is_some()
@@ -178,11 +178,11 @@ impl Follower {
             *left
         });
         if left == Some(0) {
-            self.serve_at_once();
+            self.stop_batching();
         }
     }
 
-    fn serve_at_once(&self) {
+    fn stop_batching(&self) {
         let mut progress = self.progress();
         progress.unneeded = 0;
         if progress.batches_left.take().is_some() {
@@ -190,32 +190,32 @@ impl Follower {
         }
     }
 
-    fn progress(&self) -> MutexGuard<'_, Progress> {
+    fn progress(&self) -> MutexGuard<'_, FollowerProgress> {
         self.progress.lock()
     }
 }
 
-impl Drop for Follower {
+impl Drop for FollowerBatching {
     fn drop(&mut self) {
-        self.serve_at_once();
+        self.stop_batching();
     }
 }
 
-struct Batches<S> {
+struct RequestBatcher<S> {
     input: Fuse<S>,
-    eligible: watch::Receiver<Eligible>,
-    follower: Arc<Follower>,
+    eligible: watch::Receiver<BatchingEligibility>,
+    follower: Arc<FollowerBatching>,
     /// For each held-back request that is not committed yet: its last log index, and the deadline for the commit.
     uncommitted: VecDeque<(u64, Instant)>,
 }
 
-impl<S: Stream<Item = Request> + Unpin> Batches<S> {
+impl<S: Stream<Item = Request> + Unpin> RequestBatcher<S> {
     async fn next(&mut self) -> Option<Request> {
         let mut batch = self.input.next().await?;
         if self.eligible.borrow_and_update().has_changed() {
-            self.follower.serve_at_once();
+            self.follower.stop_batching();
         }
-        if !self.follower.note(&batch) {
+        if !self.follower.record_commit_index(&batch) {
             return Some(batch);
         }
         let mut now = Instant::now();
@@ -237,11 +237,11 @@ impl<S: Stream<Item = Request> + Unpin> Batches<S> {
                 },
             };
             let Some(next) = next else {
-                self.follower.serve_at_once();
+                self.follower.stop_batching();
                 return Some(batch);
             };
             now = Instant::now();
-            self.follower.note(&next);
+            self.follower.record_commit_index(&next);
             bytes += self.hold(&next, now);
             // The requests of one stream are contiguous in the log, so their entries can be concatenated.
             batch.entries.extend(next.entries);
@@ -256,7 +256,8 @@ impl<S: Stream<Item = Request> + Unpin> Batches<S> {
     fn hold(&mut self, request: &Request, now: Instant) -> usize {
         if let Some(last) = request.entries.last() {
             let index = last.log_id.index;
-            self.uncommitted.push_back((index, now + PATIENCE));
+            self.uncommitted
+                .push_back((index, now + HELD_ENTRY_COMMIT_TIMEOUT));
         }
         let committed = request.leader_commit.map_or(0, |id| id.index);
         self.uncommitted.retain(|(index, _)| *index > committed);
@@ -273,8 +274,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
     const DELAY: Duration = Duration::from_millis(20);
 
-    fn among(voters: u64, delay: Duration) -> Batching {
-        let batching = Batching::new(delay);
+    fn among(voters: u64, delay: Duration) -> AppendBatching {
+        let batching = AppendBatching::new(delay);
         batching.set_voters((1..=voters).collect());
         batching
     }
@@ -293,22 +294,29 @@ mod tests {
     }
 
     /// A follower that has acknowledged the entries 1 to 9, each when the commit index was `committed(index)`.
-    fn follower(batching: &Batching, node_id: u64, committed: fn(u64) -> u64) -> Arc<Follower> {
+    fn follower(
+        batching: &AppendBatching,
+        node_id: u64,
+        committed: fn(u64) -> u64,
+    ) -> Arc<FollowerBatching> {
         let follower = batching.follower(node_id);
         for index in 1..10 {
-            follower.note(&request(index, committed(index)));
-            follower.acknowledged(index);
+            follower.record_commit_index(&request(index, committed(index)));
+            follower.record_acknowledgment(index);
         }
         follower
     }
 
-    fn is_batched(follower: &Follower) -> bool {
+    fn is_batched(follower: &FollowerBatching) -> bool {
         follower.progress().batches_left.is_some()
     }
 
     /// The first requests that go out, and when, if there is an entry every millisecond from 10 on, and each is committed
     /// with the next, up to `committed_max`.
-    async fn sent(follower: &Arc<Follower>, committed_max: u64) -> Vec<(Request, Duration)> {
+    async fn sent(
+        follower: &Arc<FollowerBatching>,
+        committed_max: u64,
+    ) -> Vec<(Request, Duration)> {
         let input = stream::iter(10..).then(move |index: u64| async move {
             tokio::time::sleep(MS).await;
             request(index, committed_max.min(index - 1))
@@ -377,7 +385,11 @@ mod tests {
         let batching = among(3, DELAY);
         let batched = follower(&batching, 2, |index| index);
         let sent = sent(&batched, 9).await;
-        assert!(sent[0].1 <= 2 * MS + PATIENCE, "{:?}", sent[0].1);
+        assert!(
+            sent[0].1 <= 2 * MS + HELD_ENTRY_COMMIT_TIMEOUT,
+            "{:?}",
+            sent[0].1
+        );
         assert!(sent[1..].iter().all(|(it, _)| it.entries.len() == 1));
         assert!(is_batched(&follower(&batching, 3, |index| index)));
     }

@@ -1,24 +1,24 @@
 //! gRPC channels to the other nodes. Each node has one channel per purpose, which outlives changes of term.
 
-use super::batching::Batching;
+use super::batching::AppendBatching;
 use super::candidacy::Candidacy;
 use super::confirmations::Confirmations;
 use super::convert;
-use super::deadlines::{Deadline, Deadlines, within};
-use super::fence::Fences;
+use super::deadlines::{AdaptiveDeadline, PeerDeadlines, within};
+use super::fence::PeerFences;
 use super::handshake::NodeName;
 use super::histories::Histories;
-use super::levels::Levels;
+use super::levels::PeerLevels;
 use super::liveness::Liveness;
 use super::marks::Marks;
-use crate::checks::Checks;
+use crate::checks::NodeHealthChecks;
 use crate::config::PeerConfig;
-use crate::divergence::{Divergence, Rebuilding};
-use crate::identity::Identity;
+use crate::divergence::{Divergence, LocalRebuild};
+use crate::identity::NodeIdentity;
 use crate::identity::markers::RebuildRecord;
 use crate::level::{BASE, ClusterLevel};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
-use crate::transport::keep_alive::{Arrivals, KeptAlive, PING_AFTER, PING_TIMEOUT};
+use crate::transport::keep_alive::{KeepAliveIo, PING_AFTER, PING_TIMEOUT, ReceivedBytes};
 use crate::transport::net::Io;
 use crate::transport::peer_dialer::PeerDialer;
 use futures_util::future::BoxFuture;
@@ -48,7 +48,7 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The kind of traffic on a channel to a peer. Each kind has its own connection, so that a snapshot, a full append
 /// window or a lost large packet cannot delay a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Purpose {
+pub(crate) enum ChannelPurpose {
     Log,
     /// Heartbeats and other small calls, such as votes, leadership transfers and small probes.
     Heartbeat,
@@ -59,33 +59,33 @@ pub(crate) enum Purpose {
 
 /// Key of a cached channel: node id, address and purpose. The node id is included because an address may pass to
 /// another node: see [`channel`].
-type ChannelKey = (u64, String, Purpose);
+type ChannelKey = (u64, String, ChannelPurpose);
 
 /// The channels to the other nodes, and the shared state that this node keeps about those nodes.
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) dialer: Arc<PeerDialer>,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<NodeIdentity>,
     /// The highest vote and log index that each peer is known to have stored, used to detect a peer that lost data.
-    pub(crate) fences: Fences,
+    pub(crate) fences: PeerFences,
     pub(crate) histories: Arc<Histories>,
     pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) confirmations: Confirmations,
-    pub(crate) batching: Batching,
-    pub(crate) levels: Levels,
+    pub(crate) batching: AppendBatching,
+    pub(crate) levels: PeerLevels,
     pub(crate) divergence: Arc<Divergence>,
-    pub(crate) rebuilding: Arc<Rebuilding>,
-    pub(crate) checks: Arc<Checks>,
+    pub(crate) rebuilding: Arc<LocalRebuild>,
+    pub(crate) checks: Arc<NodeHealthChecks>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) marks: Arc<Marks>,
-    pub(crate) cut: LogCut,
+    pub(crate) replication_cutoff: ReplicationCutoff,
     /// Number of connections that this node's public port has accepted. The leader uses the count to verify the public
     /// address: see `membership/public_address.rs`.
     pub(crate) public_connections: Arc<AtomicU64>,
-    pub(super) deadlines: Arc<Deadlines>,
+    pub(super) deadlines: Arc<PeerDeadlines>,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Peer addresses from the current membership, by node id and storage id.
-    places: Arc<Mutex<BTreeMap<(u64, Uuid), String>>>,
+    member_addresses: Arc<Mutex<BTreeMap<(u64, Uuid), String>>>,
     /// Peer addresses from this node's `[[peers]]` configuration, by node id. They are a fallback for a node that has
     /// moved, because the membership cannot be updated without a leader.
     pub(super) configured: Arc<BTreeMap<u64, String>>,
@@ -94,21 +94,21 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(
         dialer: Arc<PeerDialer>,
-        identity: Arc<Identity>,
+        identity: Arc<NodeIdentity>,
         configured: &[PeerConfig],
-        batching: Batching,
+        batching: AppendBatching,
     ) -> Self {
         let configured = configured
             .iter()
             .map(|peer| (peer.node_id, peer.peer.clone()));
-        let fences = Fences::default();
+        let fences = PeerFences::default();
         Self {
             configured: Arc::new(configured.collect()),
             dialer,
-            levels: Levels::new(Arc::new(ClusterLevel::new(Arc::clone(&identity)))),
+            levels: PeerLevels::new(Arc::new(ClusterLevel::new(Arc::clone(&identity)))),
             divergence: Arc::new(Divergence::new(Arc::clone(&identity))),
-            rebuilding: Arc::new(Rebuilding::new(Arc::clone(&identity))),
-            checks: Arc::new(Checks::new(identity.node_id())),
+            rebuilding: Arc::new(LocalRebuild::new(Arc::clone(&identity))),
+            checks: Arc::new(NodeHealthChecks::new(identity.node_id())),
             liveness: Arc::new(Liveness::new(identity.node_id())),
             candidacy: Arc::new(Candidacy::new(NodeName::of(&identity))),
             histories: Arc::new(Histories::new(Arc::clone(&identity), fences.clone())),
@@ -117,27 +117,30 @@ impl Peers {
             confirmations: Confirmations::default(),
             batching,
             marks: Arc::default(),
-            cut: LogCut::default(),
+            replication_cutoff: ReplicationCutoff::default(),
             public_connections: Arc::default(),
             deadlines: Arc::default(),
             channels: Arc::default(),
-            places: Arc::default(),
+            member_addresses: Arc::default(),
         }
     }
 
     /// Updates the peer addresses from the membership. Connections look their address up here, because openraft keeps
     /// using the old address when a member moves.
-    pub(crate) fn set_places<'a>(&self, members: impl Iterator<Item = (&'a u64, &'a Member)>) {
+    pub(crate) fn set_member_addresses<'a>(
+        &self,
+        members: impl Iterator<Item = (&'a u64, &'a Member)>,
+    ) {
         let places = members.map(|(node_id, member)| {
             let name = (*node_id, member.storage_id);
             (name, member.peer.clone())
         });
-        *self.places() = places.collect();
+        *self.lock_member_addresses() = places.collect();
     }
 
     /// Returns the node's peer address in the current membership, or `address` if the node is not a member.
-    pub(crate) fn place_of(&self, node: NodeName, address: &str) -> String {
-        let places = self.places();
+    pub(crate) fn address_of(&self, node: NodeName, address: &str) -> String {
+        let places = self.lock_member_addresses();
         let place = places.get(&(node.node_id, node.storage_id));
         place.map_or_else(|| address.to_owned(), String::clone)
     }
@@ -145,11 +148,11 @@ impl Peers {
     /// Returns true if the membership lists this node with its current storage id.
     pub(crate) fn is_member(&self) -> bool {
         let own = (self.identity.node_id(), self.identity.storage_id());
-        self.places().contains_key(&own)
+        self.lock_member_addresses().contains_key(&own)
     }
 
-    fn places(&self) -> MutexGuard<'_, BTreeMap<(u64, Uuid), String>> {
-        self.places.lock()
+    fn lock_member_addresses(&self) -> MutexGuard<'_, BTreeMap<(u64, Uuid), String>> {
+        self.member_addresses.lock()
     }
 
     /// Returns a client for a node, which connects to `address` or, if the node is not found there, to the node's
@@ -158,7 +161,7 @@ impl Peers {
         &self,
         node_id: u64,
         address: &str,
-        purpose: Purpose,
+        purpose: ChannelPurpose,
     ) -> Result<PeerServiceClient<Channel>, Status> {
         let mut channels = self.channels.lock();
         let key = (node_id, address.to_owned(), purpose);
@@ -172,7 +175,7 @@ impl Peers {
                 channel
             }
         };
-        Ok(over(channel))
+        Ok(peer_client(channel))
     }
 
     /// Drops the cached channels to `node_id` that use a host name, if `status` shows that the callee refused the call.
@@ -187,7 +190,11 @@ impl Peers {
     }
 
     /// Asks the node at `address` for its identity. With TLS, that node must present the certificate of `node_id`.
-    pub(crate) async fn identify(&self, node_id: u64, address: &str) -> Result<Identified, Status> {
+    pub(crate) async fn identify(
+        &self,
+        node_id: u64,
+        address: &str,
+    ) -> Result<PeerIdentity, Status> {
         identify(&self.dialer, node_id, address).await
     }
 
@@ -196,7 +203,7 @@ impl Peers {
         let plain = Arc::clone(&self.dialer.plain);
         let first_address = address.to_owned();
         let mut client =
-            AdminServiceClient::new(lazy(address, move |_| plain.dial(&first_address))?);
+            AdminServiceClient::new(lazy_channel(address, move |_| plain.dial(&first_address))?);
         let call = client.get_cluster_status(Request::new(GetClusterStatusRequest::default()));
         let response = within(CALL_TIMEOUT, call).await?.into_inner();
         Ok(convert::uuid(&response.storage_id)?)
@@ -220,7 +227,7 @@ impl Peers {
         name: NodeName,
         cluster_id: Uuid,
     ) -> Result<(), Status> {
-        let mut client = over(channel(&self.dialer, name.node_id, address, None)?);
+        let mut client = peer_client(channel(&self.dialer, name.node_id, address, None)?);
         let call = client.adopt(Request::new(proto::AdoptRequest {
             cluster_id: convert::bytes_of(cluster_id),
             node_id: name.node_id,
@@ -230,7 +237,7 @@ impl Peers {
     }
 }
 
-fn over(channel: Channel) -> PeerServiceClient<Channel> {
+fn peer_client(channel: Channel) -> PeerServiceClient<Channel> {
     PeerServiceClient::new(channel)
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -248,13 +255,15 @@ fn channel(
     let dialer = Arc::clone(dialer);
     let first = address.to_owned();
     let elsewhere = elsewhere.cloned();
-    lazy(address, move |limit| {
+    lazy_channel(address, move |limit| {
         let dialer = Arc::clone(&dialer);
         let first = first.clone();
         let elsewhere = elsewhere.clone();
         Box::pin(async move {
             let place = match elsewhere {
-                Some(second) => find(&dialer, node_id, [first, second], limit * 2 / 5).await?,
+                Some(second) => {
+                    find_address(&dialer, node_id, [first, second], limit * 2 / 5).await?
+                }
                 None => first,
             };
             // The handshake's timeout is shorter than the overall limit, so that a stalled handshake is reported as the
@@ -266,7 +275,7 @@ fn channel(
 
 /// Creates a channel that calls `connect` on first use and whenever the connection is lost. `connect` receives the
 /// current connect timeout.
-fn lazy(
+fn lazy_channel(
     address: &str,
     connect: impl Fn(Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> + Send + 'static,
 ) -> Result<Channel, Status> {
@@ -279,7 +288,7 @@ fn lazy(
         .http2_keep_alive_interval(PING_AFTER)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
-    let deadline = Deadline::new(CONNECT_TIMEOUT);
+    let deadline = AdaptiveDeadline::new(CONNECT_TIMEOUT);
     let connector = tower::service_fn(move |_| {
         let deadline = deadline.clone();
         let connecting = connect(deadline.limit());
@@ -287,14 +296,14 @@ fn lazy(
             let connected = deadline.run(async { Ok(connecting.await) }).await;
             let io = connected
                 .map_err(|missed| io::Error::new(io::ErrorKind::TimedOut, missed.message()))??;
-            io::Result::Ok(TokioIo::new(KeptAlive::new(io, Arrivals::default())))
+            io::Result::Ok(TokioIo::new(KeepAliveIo::new(io, ReceivedBytes::default())))
         }
     });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 /// Returns the first of two addresses at which `node_id` answers. `each_within` is the timeout per address.
-async fn find(
+async fn find_address(
     dialer: &Arc<PeerDialer>,
     node_id: u64,
     places: [String; 2],
@@ -314,9 +323,9 @@ pub(crate) async fn identify(
     dialer: &Arc<PeerDialer>,
     node_id: u64,
     address: &str,
-) -> Result<Identified, Status> {
+) -> Result<PeerIdentity, Status> {
     // The channel is not cached, because the node at this address may never become a member.
-    let mut client = over(channel(dialer, node_id, address, None)?);
+    let mut client = peer_client(channel(dialer, node_id, address, None)?);
     let call = client.identify(Request::new(proto::IdentifyRequest {}));
     let response = within(CALL_TIMEOUT, call).await?.into_inner();
     let cluster_id = if response.cluster_id.is_empty() {
@@ -324,7 +333,7 @@ pub(crate) async fn identify(
     } else {
         Some(convert::uuid(&response.cluster_id)?)
     };
-    Ok(Identified {
+    Ok(PeerIdentity {
         name: NodeName {
             node_id: response.node_id,
             storage_id: convert::uuid(&response.storage_id)?,
@@ -343,16 +352,16 @@ pub(crate) async fn identify(
 /// A log index below which this leader no longer replicates entries, so that slow followers cannot keep the log from
 /// being purged. A follower that needs such an entry gets a snapshot instead.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogCut(Arc<AtomicU64>);
+pub(crate) struct ReplicationCutoff(Arc<AtomicU64>);
 
-impl LogCut {
+impl ReplicationCutoff {
     /// Stops the replication of all entries up to and including `index`.
-    pub(crate) fn through(&self, index: u64) {
+    pub(crate) fn cut_off_through(&self, index: u64) {
         self.0.fetch_max(index + 1, Ordering::AcqRel);
     }
 
     /// Returns true if `request` contains an entry that must no longer be replicated.
-    pub(crate) fn has(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    pub(crate) fn blocks(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         let first = request.entries.first();
         first.is_some_and(|first| first.log_id.index < self.0.load(Ordering::Acquire))
     }
@@ -360,7 +369,7 @@ impl LogCut {
 
 /// A node's response to the `Identify` call.
 #[derive(Clone, Debug)]
-pub(crate) struct Identified {
+pub(crate) struct PeerIdentity {
     pub(crate) name: NodeName,
     pub(crate) cluster_id: Option<Uuid>,
     pub(crate) initialized: bool,
@@ -379,9 +388,9 @@ pub(crate) struct Identified {
 #[cfg(test)]
 mod tests {
 
-    use super::{Batching, Duration, PeerDialer, Peers, Purpose};
+    use super::{AppendBatching, ChannelPurpose, Duration, PeerDialer, Peers};
     use crate::config::{Config, PeerConfig};
-    use crate::identity::Identity;
+    use crate::identity::NodeIdentity;
     use crate::transport::net::{Dial, Io};
     use futures_util::future::BoxFuture;
     use ordo_wire::internal::v1 as proto;
@@ -406,7 +415,7 @@ mod tests {
     async fn a_node_is_sought_where_the_membership_has_it_and_then_where_the_configuration_does() {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::local(1, directory.path().to_owned());
-        let identity = Identity::open(&config, || Uuid::from_u128(1)).unwrap();
+        let identity = NodeIdentity::open(&config, || Uuid::from_u128(1)).unwrap();
         let configured = PeerConfig {
             node_id: 2,
             peer: "configured:1".to_owned(),
@@ -423,14 +432,14 @@ mod tests {
             dialer,
             Arc::new(identity),
             &[configured],
-            Batching::new(Duration::ZERO),
+            AppendBatching::new(Duration::ZERO),
         );
-        let mut client = peers.client(2, "member:1", Purpose::Log).unwrap();
+        let mut client = peers.client(2, "member:1", ChannelPurpose::Log).unwrap();
         let call = client.identify(proto::IdentifyRequest {});
         assert!(call.await.is_err());
         assert_eq!(*nobody.0.lock().unwrap(), ["member:1", "configured:1"]);
         // Another node may be at that address by now.
-        let mut client = peers.client(3, "member:1", Purpose::Log).unwrap();
+        let mut client = peers.client(3, "member:1", ChannelPurpose::Log).unwrap();
         assert!(client.identify(proto::IdentifyRequest {}).await.is_err());
         assert_eq!(nobody.0.lock().unwrap()[2..], ["member:1"]);
     }

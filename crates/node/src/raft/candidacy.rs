@@ -30,13 +30,18 @@ impl Candidacy {
     /// Keeps this node from standing for election until it has the membership at `index` or a later one. Called before
     /// Raft starts, if a peer has committed a newer membership than this node has. Without that membership, this node
     /// could win only with the votes of nodes that were removed or reverted to old data.
-    pub(crate) fn awaits(&self, index: u64) {
+    pub(crate) fn require_membership_at(&self, index: u64) {
         *self.lock() = index.checked_sub(1);
     }
 
     /// Disables elections if `membership` lists this node's id with another storage id. Must be called before openraft
     /// receives that membership from the leader.
-    pub(super) fn receives(&self, raft: &Raft, index: u64, membership: &Membership) {
+    pub(super) fn inspect_incoming_membership(
+        &self,
+        raft: &Raft,
+        index: u64,
+        membership: &Membership,
+    ) {
         if membership.get_node(&self.own.node_id).is_some() && !self.own.is_in(membership) {
             let mut foreign_index = self.lock();
             *foreign_index = foreign_index.max(Some(index));

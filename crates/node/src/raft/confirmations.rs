@@ -26,7 +26,7 @@ pub(crate) struct Confirmations {
     /// node sent the request, and the time of sending.
     latest: watch::Sender<BTreeMap<NodeName, (LeaderId, Instant)>>,
     /// When the last extra heartbeat was triggered to confirm the leadership. All waiters share one heartbeat.
-    asked: watch::Sender<Option<Instant>>,
+    last_heartbeat_at: watch::Sender<Option<Instant>>,
 }
 
 impl Confirmations {
@@ -47,7 +47,7 @@ impl Confirmations {
 
     /// Returns true if this node is the leader and a quorum has acknowledged requests sent at or after `at`. No newer
     /// leader can then have been elected before `at`.
-    pub(crate) fn reach(&self, raft: &Raft, at: Instant) -> bool {
+    pub(crate) fn is_confirmed_since(&self, raft: &Raft, at: Instant) -> bool {
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
@@ -58,8 +58,8 @@ impl Confirmations {
     /// Never completes on a node that has lost leadership. Cancel safe.
     pub(crate) async fn wait(&self, raft: &Raft, at: Instant) {
         let mut changes = self.latest.subscribe();
-        while !self.reach(raft, at) {
-            let asked = *self.asked.borrow();
+        while !self.is_confirmed_since(raft, at) {
+            let asked = *self.last_heartbeat_at.borrow();
             let since = asked.filter(|asked| *asked > at);
             let ask_at = since.map_or(at + ASK_AFTER, |asked| asked + ASK_EVERY);
             if Instant::now() < ask_at {
@@ -69,7 +69,7 @@ impl Confirmations {
             }
             // Fails only if Raft has stopped.
             let _ = raft.trigger().heartbeat().await;
-            self.asked.send_replace(Some(Instant::now()));
+            self.last_heartbeat_at.send_replace(Some(Instant::now()));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Adapts openraft to the `Replicate` trait, through which the proposer submits log entries.
 
 use super::handle::Raft;
-use crate::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, Submitted};
+use crate::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, SubmittedEntry};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::alias::WatchReceiverOf;
@@ -40,7 +40,7 @@ impl Clone for RaftConsensus {
 }
 
 impl Replicate for RaftConsensus {
-    async fn submit(&self, data: Bytes, leader: LeaderId) -> Submitted {
+    async fn submit(&self, data: Bytes, leader: LeaderId) -> SubmittedEntry {
         let (responder, applied) = ProgressResponder::complete_only();
         let request = self
             .raft

@@ -16,7 +16,7 @@ pub(super) const FACTOR_MAX: u32 = 4;
 
 /// The kinds of request to a peer. Each kind has its own adaptive deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Call {
+pub(super) enum PeerCallKind {
     /// A vote request or a leadership transfer.
     Vote,
     PreVote,
@@ -31,26 +31,26 @@ pub(super) enum Call {
 
 /// The adaptive deadlines of all requests to peers, by node id and kind of request.
 #[derive(Default)]
-pub(super) struct Deadlines(Mutex<BTreeMap<(u64, Call), Deadline>>);
+pub(super) struct PeerDeadlines(Mutex<BTreeMap<(u64, PeerCallKind), AdaptiveDeadline>>);
 
 /// A timeout that grows and shrinks with the duration of recent requests. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Deadline {
+pub(super) struct AdaptiveDeadline {
     base: Duration,
     factor: Arc<AtomicU32>,
 }
 
-impl Deadlines {
+impl PeerDeadlines {
     /// Returns the deadline for requests of kind `call` to `node_id`, creating it with the value `base` on first use.
-    pub(super) fn of(&self, node_id: u64, call: Call, base: Duration) -> Deadline {
+    pub(super) fn of(&self, node_id: u64, call: PeerCallKind, base: Duration) -> AdaptiveDeadline {
         let mut all = self.0.lock();
         all.entry((node_id, call))
-            .or_insert_with(|| Deadline::new(base))
+            .or_insert_with(|| AdaptiveDeadline::new(base))
             .clone()
     }
 }
 
-impl Deadline {
+impl AdaptiveDeadline {
     pub(super) fn new(base: Duration) -> Self {
         Self {
             base,
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_deadline_grows_to_its_cap_and_shrinks_again() {
-        let deadline = Deadline::new(Duration::from_secs(1));
+        let deadline = AdaptiveDeadline::new(Duration::from_secs(1));
         for (takes, is_met, next) in [
             (3, false, 2),
             (3, false, 4),

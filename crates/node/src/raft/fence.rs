@@ -30,14 +30,14 @@ const PROCESSES_MAX: usize = 4;
 
 /// The `PeerFence` of every peer, by node id and storage id.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fences(Arc<Mutex<ByNode>>);
+pub(crate) struct PeerFences(Arc<Mutex<ByNode>>);
 
-type ByNode = BTreeMap<(u64, Uuid), Arc<Fence>>;
+type ByNode = BTreeMap<(u64, Uuid), Arc<PeerFence>>;
 
 /// Remembers the highest vote and log index that one peer is known to have stored, in order to detect that the peer has
 /// lost data.
 #[derive(Debug)]
-pub(crate) struct Fence {
+pub(crate) struct PeerFence {
     node_id: u64,
     state: Mutex<State>,
 }
@@ -48,14 +48,14 @@ struct State {
     /// list is full, the two oldest elements are merged, so the first element also covers all earlier processes.
     shown: Vec<(u64, LogPosition)>,
     /// The id of the process that last answered a poll at the peer's address.
-    answering: Option<u64>,
+    answering_process: Option<u64>,
     /// Set once this node, as the leader, has found that the peer lost acknowledged entries.
-    closed: Option<Lost>,
+    detected_loss: Option<LostEntries>,
 }
 
 impl State {
     /// Returns the index of `process_id` in `shown`, adding the process if it is new.
-    fn place_of(&mut self, process_id: u64) -> usize {
+    fn index_of_process(&mut self, process_id: u64) -> usize {
         if let Some(place) = self.shown.iter().position(|(id, _)| *id == process_id) {
             return place;
         }
@@ -146,19 +146,19 @@ impl fmt::Display for LogPosition {
      with `ordo cluster add --replace`",
     leader.term
 )]
-pub(crate) struct Lost {
+pub(crate) struct LostEntries {
     node_id: u64,
     leader: LeaderId,
     acknowledged: u64,
     found: u64,
 }
 
-impl Fences {
-    pub(crate) fn of(&self, node_id: u64, storage_id: Uuid) -> Arc<Fence> {
+impl PeerFences {
+    pub(crate) fn of(&self, node_id: u64, storage_id: Uuid) -> Arc<PeerFence> {
         let mut fences = self.0.lock();
         let fence = fences.entry((node_id, storage_id));
         Arc::clone(fence.or_insert_with(|| {
-            Arc::new(Fence {
+            Arc::new(PeerFence {
                 node_id,
                 state: Mutex::default(),
             })
@@ -166,20 +166,20 @@ impl Fences {
     }
 }
 
-impl Fence {
+impl PeerFence {
     /// Fails if the leader `vote` has found that the peer lost entries, and must therefore not replicate to the peer. A
     /// later leader, even on the same node, is not blocked, because it relies on none of the lost acknowledgments.
-    pub(crate) fn check(&self, vote: LeaderId) -> Result<(), Lost> {
-        let closed = self.state().closed;
+    pub(crate) fn check(&self, vote: LeaderId) -> Result<(), LostEntries> {
+        let closed = self.state().detected_loss;
         closed
             .filter(|lost| lost.leader == vote)
             .map_or(Ok(()), Err)
     }
 
     /// Records that the peer's process `process_id` has stored `vote`, and under that vote the log through `index`.
-    pub(crate) fn has(&self, process_id: u64, vote: LeaderId, index: u64) {
+    pub(crate) fn record_position(&self, process_id: u64, vote: LeaderId, index: u64) {
         let mut state = self.state();
-        let place = state.place_of(process_id);
+        let place = state.index_of_process(process_id);
         let (_, shown) = &mut state.shown[place];
         // Positions compare by vote first. A higher vote wins even with a lower index, because the new leader may have
         // truncated the peer's log.
@@ -188,21 +188,21 @@ impl Fence {
 
     /// Records that `process_id` answered at the peer's address, and so is the real peer. Processes that first made
     /// contact after that process must be running on clones of the peer's disk, so their positions are discarded.
-    pub(crate) fn answered_by(&self, process_id: u64) {
+    pub(crate) fn record_answering_process(&self, process_id: u64) {
         let mut state = self.state();
-        let place = state.place_of(process_id);
+        let place = state.index_of_process(process_id);
         state.shown.truncate(place + 1);
-        state.answering = Some(process_id);
+        state.answering_process = Some(process_id);
     }
 
     /// Returns true if `process_id` is the process that answers at the peer's address, and so not a clone. Also true
     /// for 0, because versions before 0.6 send no process id.
     pub(crate) fn is_at_its_address(&self, process_id: u64) -> bool {
-        process_id == 0 || self.state().answering == Some(process_id)
+        process_id == 0 || self.state().answering_process == Some(process_id)
     }
 
     /// Returns the highest log position that any of the peer's processes has shown.
-    pub(crate) fn shown(&self) -> LogPosition {
+    pub(crate) fn highest_position(&self) -> LogPosition {
         highest(&self.state().shown)
     }
 
@@ -223,7 +223,7 @@ impl Fence {
     /// false loss.
     pub(crate) fn shown_before(&self, process_id: u64) -> LogPosition {
         let mut state = self.state();
-        let place = state.place_of(process_id);
+        let place = state.index_of_process(process_id);
         highest(&state.shown[..place])
     }
 
@@ -235,7 +235,7 @@ impl Fence {
     /// # Errors
     /// Fails if the peer had acknowledged that entry to this leader, or if this leader has already found a loss. The
     /// loss is logged once.
-    pub(crate) fn conflict(&self, vote: LeaderId, index: u64) -> Result<(), Lost> {
+    pub(crate) fn check_conflict(&self, vote: LeaderId, index: u64) -> Result<(), LostEntries> {
         self.check(vote)?;
         let mut state = self.state();
         let shown = highest(&state.shown);
@@ -244,13 +244,13 @@ impl Fence {
         if vote != shown.vote || shown.index == 0 || index > shown.index {
             return Ok(());
         }
-        let lost = Lost {
+        let lost = LostEntries {
             node_id: self.node_id,
             leader: vote,
             acknowledged: shown.index,
             found: index,
         };
-        state.closed = Some(lost);
+        state.detected_loss = Some(lost);
         tracing::error!(node_id = self.node_id, log_index = index, "{lost}");
         Err(lost)
     }
@@ -262,7 +262,7 @@ impl Fence {
 
 #[cfg(test)]
 mod tests {
-    use super::{Fences, LogPosition};
+    use super::{LogPosition, PeerFences};
     use openraft::vote::RaftLeaderId;
     use ordo_storage::LeaderId;
     use uuid::Uuid;
@@ -273,20 +273,20 @@ mod tests {
 
     #[test]
     fn a_peer_that_lost_acknowledged_entries_is_closed_for_that_leader_only() {
-        let fences = Fences::default();
+        let fences = PeerFences::default();
         let fence = fences.of(2, Uuid::from_u128(1));
-        fence.has(1, leader(3), 10);
-        fence.has(1, leader(3), 8);
+        fence.record_position(1, leader(3), 10);
+        fence.record_position(1, leader(3), 8);
         assert_eq!(
-            fence.conflict(leader(3), 11),
+            fence.check_conflict(leader(3), 11),
             Ok(()),
             "one past what is acknowledged may differ"
         );
-        let lost = fence.conflict(leader(3), 10);
+        let lost = fence.check_conflict(leader(3), 10);
         assert!(lost.is_err());
         assert!(fences.of(2, Uuid::from_u128(1)).check(leader(3)).is_err());
-        assert_eq!(fence.conflict(leader(3), 20), lost);
-        assert_eq!(fence.conflict(leader(4), 20), Ok(()));
+        assert_eq!(fence.check_conflict(leader(3), 20), lost);
+        assert_eq!(fence.check_conflict(leader(4), 20), Ok(()));
         assert_eq!(fence.check(leader(4)), Ok(()));
         assert!(
             fences.of(2, Uuid::from_u128(5)).check(leader(3)).is_ok(),
@@ -297,24 +297,28 @@ mod tests {
 
     #[test]
     fn acknowledgements_to_an_earlier_leader_do_not_count() {
-        let fence = Fences::default().of(2, Uuid::from_u128(1));
-        fence.has(1, leader(3), 10);
-        assert_eq!(fence.conflict(leader(4), 5), Ok(()));
-        fence.has(1, leader(4), 0);
-        assert_eq!(fence.conflict(leader(4), 0), Ok(()), "it has only voted");
-        fence.has(1, leader(4), 6);
-        fence.has(1, leader(3), 100);
-        assert_eq!(fence.conflict(leader(4), 7), Ok(()));
-        assert!(fence.conflict(leader(4), 6).is_err());
+        let fence = PeerFences::default().of(2, Uuid::from_u128(1));
+        fence.record_position(1, leader(3), 10);
+        assert_eq!(fence.check_conflict(leader(4), 5), Ok(()));
+        fence.record_position(1, leader(4), 0);
+        assert_eq!(
+            fence.check_conflict(leader(4), 0),
+            Ok(()),
+            "it has only voted"
+        );
+        fence.record_position(1, leader(4), 6);
+        fence.record_position(1, leader(3), 100);
+        assert_eq!(fence.check_conflict(leader(4), 7), Ok(()));
+        assert!(fence.check_conflict(leader(4), 6).is_err());
     }
 
     #[test]
     fn a_late_answer_has_what_earlier_processes_showed_and_nothing_else() {
-        let fence = Fences::default().of(2, Uuid::from_u128(1));
-        fence.has(1, leader(3), 10);
-        fence.has(2, leader(4), 50);
+        let fence = PeerFences::default().of(2, Uuid::from_u128(1));
+        fence.record_position(1, leader(3), 10);
+        fence.record_position(2, leader(4), 50);
         // A response of the first process was still on its way.
-        fence.has(1, leader(3), 11);
+        fence.record_position(1, leader(3), 11);
         assert_eq!(fence.shown_before(1), LogPosition::default());
         assert_eq!(fence.shown_before(2), [3, 1, 11].into());
         for process_id in 3..20 {
@@ -324,23 +328,23 @@ mod tests {
 
     #[test]
     fn what_a_clone_has_shown_is_not_held_against_the_node() {
-        let fence = Fences::default().of(2, Uuid::from_u128(1));
-        fence.has(1, leader(3), 10);
-        fence.has(2, leader(9), 0);
-        fence.answered_by(1);
-        assert_eq!(fence.shown(), [3, 1, 10].into());
+        let fence = PeerFences::default().of(2, Uuid::from_u128(1));
+        fence.record_position(1, leader(3), 10);
+        fence.record_position(2, leader(9), 0);
+        fence.record_answering_process(1);
+        assert_eq!(fence.highest_position(), [3, 1, 10].into());
         assert!(fence.is_at_its_address(1) && !fence.is_at_its_address(2));
     }
 
     #[test]
     fn of_two_leaders_of_one_term_the_later_one_counts() {
-        let fence = Fences::default().of(2, Uuid::from_u128(1));
-        fence.has(1, LeaderId::new(3, 1), 10);
-        fence.has(1, LeaderId::new(3, 3), 7);
+        let fence = PeerFences::default().of(2, Uuid::from_u128(1));
+        fence.record_position(1, LeaderId::new(3, 1), 10);
+        fence.record_position(1, LeaderId::new(3, 3), 7);
         let shown = LogPosition {
             vote: LeaderId::new(3, 3),
             index: 7,
         };
-        assert_eq!(fence.shown(), shown);
+        assert_eq!(fence.highest_position(), shown);
     }
 }

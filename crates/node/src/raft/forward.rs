@@ -1,10 +1,10 @@
 //! Forwards requests from any node to the leader: to commit audit rows and recovery tokens, to get a confirmed read
 //! index, and to transfer leadership.
 
-use super::calls::{Peers, Purpose};
-use super::deadlines::{Call, FACTOR_MAX, within};
+use super::calls::{ChannelPurpose, Peers};
+use super::deadlines::{FACTOR_MAX, PeerCallKind, within};
 use super::handle::Raft;
-use super::handshake::{NodeName, addressed, membership};
+use super::handshake::{NodeName, addressed_request, membership};
 use crate::proposer::Proposer;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -35,17 +35,17 @@ impl Forwarder {
     /// acknowledged before this call. After an error, the commands may or may not have been committed.
     pub(crate) async fn forward(&self, commands: Vec<Command>) -> Result<u64, Status> {
         let leader = self.raft.metrics().borrow_watched().current_leader;
-        let deadline = self
-            .peers
-            .deadlines
-            .of(leader.unwrap_or(0), Call::Forward, FORWARD_WITHIN);
+        let deadline =
+            self.peers
+                .deadlines
+                .of(leader.unwrap_or(0), PeerCallKind::Forward, FORWARD_WITHIN);
         if leader == Some(self.peers.identity.node_id()) {
             return deadline.run(self.commit(commands)).await;
         }
         let (to, mut client) = self.leader()?;
-        let request = addressed(self.encode(commands), &self.peers.identity, to)?;
+        let request = addressed_request(self.encode(commands), &self.peers.identity, to)?;
         let response = deadline.run(client.forward(request)).await;
-        let response = response.map_err(|status| explained(to.node_id, status))?;
+        let response = response.map_err(|status| explain_unimplemented(to.node_id, status))?;
         Ok(response.into_inner().applied_index)
     }
 
@@ -55,7 +55,7 @@ impl Forwarder {
         let (to, mut client) = self.leader()?;
         let audit = Some(self.encode(vec![audit]));
         let request = proto::HandOverRequest { audit, node_id };
-        let request = addressed(request, &self.peers.identity, to)?;
+        let request = addressed_request(request, &self.peers.identity, to)?;
         let response = within(HAND_OVER_WITHIN, client.hand_over(request)).await?;
         Ok(response.into_inner().leader_id)
     }
@@ -69,7 +69,9 @@ impl Forwarder {
             node_id,
             storage_id: member.storage_id,
         };
-        let client = self.peers.client(node_id, &member.peer, Purpose::Heartbeat);
+        let client = self
+            .peers
+            .client(node_id, &member.peer, ChannelPurpose::Heartbeat);
         Ok((to, client?))
     }
 
@@ -127,7 +129,7 @@ impl Forwarder {
 
 /// Replaces the `Unimplemented` status of a version 0.1 leader, which lacks the `Forward` call, with advice for the
 /// operator.
-fn explained(leader: u64, status: Status) -> Status {
+fn explain_unimplemented(leader: u64, status: Status) -> Status {
     match status.code() {
         Code::Unimplemented => Status::unimplemented(format!(
             "the leader, node {leader}, runs version 0.1; move leadership to an upgraded node with `ordo cluster \
@@ -155,7 +157,9 @@ mod tests {
 
     #[test]
     fn a_backup_says_that_the_leader_is_too_old() {
-        let text = |status| BackupError::not_forwarded(&explained(2, status)).to_string();
+        let text = |status| {
+            BackupError::from_forward_failure(&explain_unimplemented(2, status)).to_string()
+        };
         let too_old = text(Status::unimplemented(""));
         assert!(too_old.starts_with("the leader, node 2, runs version 0.1; move leadership"));
         let unavailable = text(Status::unavailable("timeout"));

@@ -2,9 +2,9 @@
 //! their cluster, and the highest feature level that the caller supports.
 
 use super::handle::Raft;
-use super::levels::{Levels, check_level};
+use super::levels::{PeerLevels, check_level};
 use crate::config::TlsConfig;
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use crate::level::{BASE, SUPPORTED};
 use ordo_storage::{Member, Membership, StoredMembership, Vote};
 use ordo_tls::{Certificate, Mode};
@@ -58,7 +58,7 @@ impl FromStr for NodeName {
 }
 
 impl NodeName {
-    pub(crate) fn of(identity: &Identity) -> Self {
+    pub(crate) fn of(identity: &NodeIdentity) -> Self {
         Self {
             node_id: identity.node_id(),
             storage_id: identity.storage_id(),
@@ -81,9 +81,9 @@ impl NodeName {
 
 /// Wraps `message` in a request to the node `to`, with the metadata that every peer call needs. Fails if this node does
 /// not belong to a cluster yet.
-pub(crate) fn addressed<T>(
+pub(crate) fn addressed_request<T>(
     message: T,
-    identity: &Identity,
+    identity: &NodeIdentity,
     to: NodeName,
 ) -> Result<Request<T>, Status> {
     let no_cluster = || Status::failed_precondition("this node is not a member of a cluster yet");
@@ -106,7 +106,7 @@ pub(crate) fn addressed<T>(
 
 /// Wraps `message` in a response that carries this node's process id. Used for responses that acknowledge a vote or log
 /// entries, which the caller records per process (`fence.rs`).
-pub(super) fn signed<T>(message: T, identity: &Identity) -> Response<T> {
+pub(super) fn response_with_process_id<T>(message: T, identity: &NodeIdentity) -> Response<T> {
     let mut response = Response::new(message);
     response
         .metadata_mut()
@@ -124,17 +124,17 @@ pub(super) fn process_of(metadata: &MetadataMap) -> u64 {
 
 /// Flags a vote request to say that the candidate's own membership lists the candidate with its current storage id.
 pub(crate) fn as_member<T>(request: Request<T>) -> Request<T> {
-    flagged(request, MEMBER)
+    with_flag(request, MEMBER)
 }
 
-pub(super) fn flagged<T>(mut request: Request<T>, key: &'static str) -> Request<T> {
+pub(super) fn with_flag<T>(mut request: Request<T>, key: &'static str) -> Request<T> {
     let value = MetadataValue::from_static("true");
     request.metadata_mut().insert(key, value);
     request
 }
 
 /// Checks that a call is for this cluster and addressed to this node and storage id. Returns the caller's name.
-pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeName, Status> {
+pub(crate) fn check(metadata: &MetadataMap, identity: &NodeIdentity) -> Result<NodeName, Status> {
     let text = |key: &'static str| {
         let value = metadata.get(key).and_then(|value| value.to_str().ok());
         value.ok_or_else(|| Status::unauthenticated(format!("the call lacks the metadata {key}")))
@@ -205,12 +205,12 @@ pub(super) fn check_vote(from: NodeName, vote: &Vote) -> Result<(), Status> {
 pub(super) fn check_caller_level(
     from: NodeName,
     metadata: &MetadataMap,
-    levels: &Levels,
+    levels: &PeerLevels,
 ) -> Result<(), Status> {
     let said = metadata.get(LEVEL_MAX);
     let said = said.and_then(|value| value.to_str().ok()?.parse().ok());
     if let Some(supported) = said {
-        levels.learn(from.node_id, supported);
+        levels.record_supported(from.node_id, supported);
     }
     check_level(from.node_id, said.unwrap_or(BASE), levels.cluster.get().0)
         .map_err(|error| refused(error.to_string()))
@@ -256,10 +256,10 @@ pub(crate) fn membership(raft: &Raft) -> StoredMembership {
 #[cfg(test)]
 mod tests {
 
-    use super::{LEVEL_MAX, Levels, NodeName, addressed, as_member};
+    use super::{LEVEL_MAX, NodeName, PeerLevels, addressed_request, as_member};
     use super::{check, check_caller_level, check_candidate};
     use crate::config::Config;
-    use crate::identity::Identity;
+    use crate::identity::NodeIdentity;
     use ordo_storage::{Member, Membership, StoredMembership};
     use std::collections::{BTreeMap, BTreeSet};
     use tonic::Request;
@@ -269,10 +269,10 @@ mod tests {
         node_id: u64,
         storage_id: u128,
         cluster_id: Option<u128>,
-    ) -> (tempfile::TempDir, Identity) {
+    ) -> (tempfile::TempDir, NodeIdentity) {
         let directory = tempfile::tempdir().unwrap();
         let config = Config::local(node_id, directory.path().to_owned());
-        let identity = Identity::open(&config, || Uuid::from_u128(storage_id)).unwrap();
+        let identity = NodeIdentity::open(&config, || Uuid::from_u128(storage_id)).unwrap();
         if let Some(cluster_id) = cluster_id {
             identity.adopt(Uuid::from_u128(cluster_id)).unwrap();
         }
@@ -283,7 +283,7 @@ mod tests {
     fn a_call_is_taken_from_the_cluster_and_for_oneself_only() {
         let (_a, one) = node(1, 11, Some(9));
         let (_b, two) = node(2, 22, Some(9));
-        let request = addressed((), &one, NodeName::of(&two)).unwrap();
+        let request = addressed_request((), &one, NodeName::of(&two)).unwrap();
         assert_eq!(check(request.metadata(), &two).unwrap(), NodeName::of(&one));
 
         let (_c, wiped) = node(2, 23, None);
@@ -312,19 +312,19 @@ mod tests {
             tonic::Code::Unauthenticated
         );
         let (_e, pristine) = node(3, 33, None);
-        assert!(addressed((), &pristine, NodeName::of(&two)).is_err());
+        assert!(addressed_request((), &pristine, NodeName::of(&two)).is_err());
     }
 
     #[test]
     fn a_caller_of_version_0_1_0_is_refused_once_the_level_is_raised() {
         let (_directory, one) = node(1, 11, Some(9));
         let from = NodeName::of(&one);
-        let current = addressed((), &one, from).unwrap();
+        let current = addressed_request((), &one, from).unwrap();
         let mut earlier = current.metadata().clone();
         earlier.remove(LEVEL_MAX);
-        let levels = Levels::new(std::sync::Arc::default());
+        let levels = PeerLevels::new(std::sync::Arc::default());
         assert!(check_caller_level(from, &earlier, &levels).is_ok());
-        levels.cluster.applied(ordo_core::FeatureLevel::LATEST);
+        levels.cluster.set_applied(ordo_core::FeatureLevel::LATEST);
         let error = check_caller_level(from, &earlier, &levels).unwrap_err();
         assert!(error.message().contains("upgrade node 1"), "{error}");
         assert!(check_caller_level(from, current.metadata(), &levels).is_ok());

@@ -24,13 +24,13 @@ pub(crate) use findings::Findings;
 pub(super) use following::check_leader;
 
 use super::convert;
-use super::fence::{Fences, LogPosition};
+use super::fence::{LogPosition, PeerFences};
 use super::handshake::NodeName;
 use crate::identity::markers::Marker;
-use crate::identity::{Identity, IdentityError};
+use crate::identity::{IdentityError, NodeIdentity};
 use findings::{Conflict, OlderCopy};
 use ordo_storage::log::Log;
-use ordo_storage::{LogId, Membership, StateStore, last_of};
+use ordo_storage::{LogId, Membership, StateStore, last_log_id_of};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use outsiders::Outsider;
@@ -42,14 +42,14 @@ use tonic::Status;
 
 /// Compares this node's log history with those of other nodes, and tracks conflicts and reverted disks.
 pub(crate) struct Histories {
-    identity: Arc<Identity>,
-    fences: Fences,
-    disk: OnceLock<Disk>,
+    identity: Arc<NodeIdentity>,
+    fences: PeerFences,
+    disk: OnceLock<LocalStorage>,
     state: Mutex<State>,
 }
 
 /// This node's log and state store, and the log position that they had when this process started.
-struct Disk {
+struct LocalStorage {
     log: Log,
     store: StateStore,
     started_at: LogPosition,
@@ -63,10 +63,10 @@ struct State {
     /// When the latest conflict was added, or else when the stored findings were loaded.
     noticed_at: Option<Instant>,
     /// The ids of peers that started with a lower log position than they had earlier shown to this node.
-    reverted: BTreeSet<u64>,
+    reverted_nodes: BTreeSet<u64>,
     /// This node's last log entry, if a leader wanted to overwrite it, and the time of the first attempt. Cleared when
     /// the former leader that wrote the entry proves not to have been reverted.
-    doubted: Option<(LogId, Instant)>,
+    contested_log_end: Option<(LogId, Instant)>,
     /// The highest committed entry that any leader has announced. openraft is told only of commits within this node's
     /// log.
     announced_commit: Option<LogId>,
@@ -85,7 +85,7 @@ fn position(log: &Log, store: &StateStore) -> LogPosition {
 
 /// Returns true if the membership reported in `history` is an earlier membership of this node's own history, as opposed
 /// to one that exists only in another history. A non-member that reports such a membership has missed its own removal.
-fn was_removed(disk: &Disk, history: &proto::History) -> bool {
+fn was_removed(disk: &LocalStorage, history: &proto::History) -> bool {
     let applied = disk.store.applied();
     let set_by = history.membership.map(convert::log_id);
     set_by.is_some_and(|set_by| {
@@ -94,7 +94,7 @@ fn was_removed(disk: &Disk, history: &proto::History) -> bool {
 }
 
 impl Histories {
-    pub(super) fn new(identity: Arc<Identity>, fences: Fences) -> Self {
+    pub(super) fn new(identity: Arc<NodeIdentity>, fences: PeerFences) -> Self {
         Self {
             identity,
             fences,
@@ -113,7 +113,7 @@ impl Histories {
         recalled: Option<(u64, LogPosition)>,
     ) -> Result<(), IdentityError> {
         let found = position(&log, &store);
-        self.disk.get_or_init(|| Disk {
+        self.disk.get_or_init(|| LocalStorage {
             log,
             store,
             started_at: found,
@@ -158,9 +158,9 @@ impl Histories {
     }
 
     /// Builds the report of this node's history for the peer `to`. Returns `None` before the storage is attached.
-    pub(super) fn account(&self, to: NodeName) -> Option<proto::History> {
+    pub(super) fn report_for(&self, to: NodeName) -> Option<proto::History> {
         let disk = self.disk.get()?;
-        let kept = self.kept(disk);
+        let kept = self.last_protected_entry(disk);
         let applied = disk.store.applied();
         let findings = &self.lock().findings;
         Some(proto::History {
@@ -185,18 +185,18 @@ impl Histories {
     }
 
     /// Processes the history report in a caller's poll, and returns this node's report.
-    pub(super) fn answer(
+    pub(super) fn answer_poll(
         &self,
         from: NodeName,
         history: &proto::History,
     ) -> Option<proto::History> {
         let disk = self.disk.get()?;
-        let found = if self.believes(disk, from, history.process_id) {
-            self.learn(disk, from, history)
+        let found = if self.trusts_caller(disk, from, history.process_id) {
+            self.process_trusted_report(disk, from, history)
         } else {
             self.compare(disk, from, history)
         };
-        let mut account = self.account(from)?;
+        let mut account = self.report_for(from)?;
         // Add the conflict just found explicitly, because a conflict with a caller that is a member only in the other
         // history is not stored.
         account.conflicts.extend(found.map(Conflict::to_proto));
@@ -205,18 +205,18 @@ impl Histories {
 
     /// Processes the history report in a peer's response to a poll. The responding process is trusted, because it
     /// answered at the peer's address.
-    pub(super) fn learn_answer(&self, from: NodeName, history: &proto::History) {
+    pub(super) fn process_poll_response(&self, from: NodeName, history: &proto::History) {
         let fence = self.fences.of(from.node_id, from.storage_id);
-        fence.answered_by(history.process_id);
+        fence.record_answering_process(history.process_id);
         if let Some(disk) = self.disk.get() {
-            self.learn(disk, from, history);
+            self.process_trusted_report(disk, from, history);
         }
     }
 
     /// Returns true if a caller's report is trusted enough to stop a node. Normally the caller must be the process that
     /// answers at its address. A sole voter also trusts nodes outside its membership: a sole voter that was reverted to
     /// before they joined has no address for them, and would otherwise keep leading alongside them.
-    fn believes(&self, disk: &Disk, from: NodeName, process_id: u64) -> bool {
+    fn trusts_caller(&self, disk: &LocalStorage, from: NodeName, process_id: u64) -> bool {
         let fence = self.fences.of(from.node_id, from.storage_id);
         fence.is_at_its_address(process_id) || {
             let members = disk.store.applied().membership;
@@ -226,7 +226,12 @@ impl Histories {
 
     /// Marks this node as an older copy if its disk has less than the log positions that the peer `from` remembers of
     /// it.
-    fn check_own_past(&self, disk: &Disk, from: NodeName, remembered: &[proto::ShownByProcess]) {
+    fn check_own_past(
+        &self,
+        disk: &LocalStorage,
+        from: NodeName,
+        remembered: &[proto::ShownByProcess],
+    ) {
         let findings = &mut self.lock().findings;
         // If this node already conflicts with that peer, this node has begun another history. Stopping now is too late,
         // and that history may depend on this node.
@@ -261,18 +266,23 @@ impl Histories {
     /// Processes the history report of a trusted peer: records whether the peer was reverted, merges the conflicts and
     /// outsiders that the peer knows, and checks this node's own disk. Returns the conflict between the two nodes, if
     /// the report reveals one.
-    fn learn(&self, disk: &Disk, from: NodeName, history: &proto::History) -> Option<Conflict> {
+    fn process_trusted_report(
+        &self,
+        disk: &LocalStorage,
+        from: NodeName,
+        history: &proto::History,
+    ) -> Option<Conflict> {
         let shown = self
             .fences
             .of(from.node_id, from.storage_id)
             .shown_before(history.process_id);
         let mut state = self.lock();
         if shown > history.started_at.unwrap_or_default().into() {
-            state.reverted.insert(from.node_id);
+            state.reverted_nodes.insert(from.node_id);
         } else {
-            state.reverted.remove(&from.node_id);
+            state.reverted_nodes.remove(&from.node_id);
             state
-                .doubted
+                .contested_log_end
                 .take_if(|(last, _)| last.leader_id.node_id == from.node_id);
         }
         drop(state);
@@ -300,7 +310,12 @@ impl Histories {
 
     /// Returns the conflict between this node's log and the history that `from` reports, if there is one. A conflicting
     /// node that is not a member is recorded as an outsider, which raises a problem but stops no member.
-    fn compare(&self, disk: &Disk, from: NodeName, history: &proto::History) -> Option<Conflict> {
+    fn compare(
+        &self,
+        disk: &LocalStorage,
+        from: NodeName,
+        history: &proto::History,
+    ) -> Option<Conflict> {
         let applied = disk.store.applied();
         let pair = [NodeName::of(&self.identity), from];
         let kept = history.kept.map(convert::log_id);
@@ -322,7 +337,12 @@ impl Histories {
         found
     }
 
-    fn learn_outsiders(&self, disk: &Disk, from_witness: bool, outsiders: &[proto::Outsider]) {
+    fn learn_outsiders(
+        &self,
+        disk: &LocalStorage,
+        from_witness: bool,
+        outsiders: &[proto::Outsider],
+    ) {
         let members = disk.store.applied().membership;
         let findings = &mut self.lock().findings;
         for outsider in outsiders.iter().filter_map(Outsider::from_proto) {
@@ -357,7 +377,7 @@ impl Histories {
 
     /// Returns the node ids and peer addresses of recently removed members.
     pub(super) fn former_members(&self) -> Vec<(u64, String)> {
-        self.lock().findings.former_members.places()
+        self.lock().findings.former_members.addresses()
     }
 
     /// Returns true if `node` is known to have a log that conflicts with another node's.
@@ -365,7 +385,7 @@ impl Histories {
         self.lock().findings.involves(node)
     }
 
-    fn add(&self, disk: &Disk, conflict: Conflict) {
+    fn add(&self, disk: &LocalStorage, conflict: Conflict) {
         let members = disk.store.applied().membership;
         if !conflict.is_open(NodeName::of(&self.identity), members.membership()) {
             return;
@@ -381,22 +401,26 @@ impl Histories {
     /// Returns the last log entry that no leader may overwrite. Normally that is the last applied entry. If the log
     /// ends with entries from a leader that has since been reverted, those are protected too: that leader may have
     /// acknowledged them to clients before telling this node of the commit.
-    fn kept(&self, disk: &Disk) -> Option<LogId> {
+    fn last_protected_entry(&self, disk: &LocalStorage) -> Option<LogId> {
         let applied = disk.store.last_applied();
         let state = self.lock();
-        if state.reverted.is_empty() {
+        if state.reverted_nodes.is_empty() {
             return applied;
         }
-        let last = last_of(&disk.log).ok().flatten().max(applied);
-        let mut ends = state.doubted.map(|(last, _)| last).into_iter().chain(last);
-        ends.find(|end| state.reverted.contains(&end.leader_id.node_id))
+        let last = last_log_id_of(&disk.log).ok().flatten().max(applied);
+        let mut ends = state
+            .contested_log_end
+            .map(|(last, _)| last)
+            .into_iter()
+            .chain(last);
+        ends.find(|end| state.reverted_nodes.contains(&end.leader_id.node_id))
             .or(applied)
     }
 
     /// Drops the conflicts that an operator has resolved, and decides this node's own conflicts in its favor if it
     /// leads. `leads_since` tells whether a quorum has confirmed this node as the leader since the given time, which is
     /// when the latest conflict was found. If so, the other node of each such conflict has to stop.
-    pub(crate) fn review(&self, leads_since: impl FnOnce(Instant) -> bool) {
+    pub(crate) fn review_conflicts(&self, leads_since: impl FnOnce(Instant) -> bool) {
         let own = NodeName::of(&self.identity);
         let Some(disk) = self.disk.get() else {
             return;
@@ -422,8 +446,8 @@ impl Histories {
             return Ok(());
         }
         findings.write(self.identity.data_dir())?;
-        let sentences = findings.sentences();
-        let logged = std::mem::replace(&mut self.lock().stored, findings).sentences();
+        let sentences = findings.problem_texts();
+        let logged = std::mem::replace(&mut self.lock().stored, findings).problem_texts();
         for sentence in sentences.difference(&logged) {
             tracing::error!("{sentence}");
         }
@@ -454,7 +478,7 @@ impl Histories {
 
     /// Returns a status problem for each conflict that an operator has to resolve.
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
-        let sentences = self.lock().findings.sentences();
+        let sentences = self.lock().findings.problem_texts();
         sentences
             .into_iter()
             .map(|text| Kind::HistoryConflict.problem(text))

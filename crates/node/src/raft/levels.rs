@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Error for a node that does not support a required feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unsupported {
+pub(crate) enum UnsupportedLevel {
     #[error(
         "node {node_id} runs the first release of Ordo (feature level 1), which cannot follow a leader of this version: \
          stop all nodes, then start them with this version"
@@ -32,11 +32,15 @@ pub(crate) enum Unsupported {
 }
 
 /// Fails if `supported`, the highest feature level of `node_id`, is below `needed`.
-pub(crate) fn check_level(node_id: u64, supported: u32, needed: u32) -> Result<(), Unsupported> {
+pub(crate) fn check_level(
+    node_id: u64,
+    supported: u32,
+    needed: u32,
+) -> Result<(), UnsupportedLevel> {
     match supported {
         _ if supported >= needed => Ok(()),
-        ..BASE => Err(Unsupported::FirstRelease { node_id }),
-        _ => Err(Unsupported::Level {
+        ..BASE => Err(UnsupportedLevel::FirstRelease { node_id }),
+        _ => Err(UnsupportedLevel::Level {
             node_id,
             supported,
             needed,
@@ -46,7 +50,7 @@ pub(crate) fn check_level(node_id: u64, supported: u32, needed: u32) -> Result<(
 
 /// The cluster's feature level, and the highest level that each peer last reported supporting.
 #[derive(Clone)]
-pub(crate) struct Levels {
+pub(crate) struct PeerLevels {
     pub(crate) cluster: Arc<ClusterLevel>,
     nodes: Arc<Mutex<BTreeMap<u64, NodeLevel>>>,
 }
@@ -59,7 +63,7 @@ struct NodeLevel {
     withheld: Option<(LeaderId, u32)>,
 }
 
-impl Levels {
+impl PeerLevels {
     pub(super) fn new(cluster: Arc<ClusterLevel>) -> Self {
         Self {
             cluster,
@@ -72,7 +76,7 @@ impl Levels {
     }
 
     /// Records the highest feature level that a peer supports, and logs an error if that is below the cluster's level.
-    pub(super) fn learn(&self, node_id: u64, supported: u32) {
+    pub(super) fn record_supported(&self, node_id: u64, supported: u32) {
         let mut nodes = self.nodes();
         if nodes.get(&node_id).map(|node| node.supported) == Some(supported) {
             return;
@@ -97,7 +101,7 @@ impl Levels {
     }
 
     /// Fails if the peer is known not to support the cluster's feature level.
-    pub(crate) fn check(&self, node_id: u64) -> Result<(), Unsupported> {
+    pub(crate) fn check(&self, node_id: u64) -> Result<(), UnsupportedLevel> {
         self.supported(node_id).map_or(Ok(()), |supported| {
             check_level(node_id, supported, self.cluster.get().0)
         })
@@ -105,7 +109,11 @@ impl Levels {
 
     /// Fails if the peer is known not to support the cluster's feature level, or the level of an entry that `leader`
     /// had to withhold from the peer.
-    pub(super) fn check_follower(&self, node_id: u64, leader: LeaderId) -> Result<(), Unsupported> {
+    pub(super) fn check_follower(
+        &self,
+        node_id: u64,
+        leader: LeaderId,
+    ) -> Result<(), UnsupportedLevel> {
         self.check(node_id)?;
         match self.nodes().get(&node_id) {
             Some(&NodeLevel {
@@ -123,7 +131,7 @@ impl Levels {
         node_id: u64,
         supported: u32,
         request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<(), Unsupported> {
+    ) -> Result<(), UnsupportedLevel> {
         if supported >= SUPPORTED {
             return Ok(());
         }
@@ -168,15 +176,15 @@ mod tests {
 
     #[test]
     fn a_node_is_refused_from_the_moment_the_cluster_is_above_its_level_until_it_is_upgraded() {
-        let levels = Levels::new(Arc::default());
-        levels.learn(2, 1);
-        levels.learn(3, 2);
+        let levels = PeerLevels::new(Arc::default());
+        levels.record_supported(2, 1);
+        levels.record_supported(3, 2);
         assert_eq!(
             levels.check(2),
-            Err(Unsupported::FirstRelease { node_id: 2 })
+            Err(UnsupportedLevel::FirstRelease { node_id: 2 })
         );
         assert_eq!((levels.check(3), levels.check(4)), (Ok(()), Ok(())));
-        levels.cluster.applied(FeatureLevel(3));
+        levels.cluster.set_applied(FeatureLevel(3));
         assert_eq!(
             levels.check(3).map_err(|error| error.to_string()),
             Err(
@@ -184,25 +192,25 @@ mod tests {
                     .to_owned()
             )
         );
-        levels.learn(3, 3);
+        levels.record_supported(3, 3);
         assert_eq!(levels.check(3), Ok(()));
     }
 
     #[test]
     fn a_node_that_was_rolled_back_gets_neither_the_raise_nor_heartbeats_of_the_leader_that_has_it()
     {
-        let levels = Levels::new(Arc::default());
+        let levels = PeerLevels::new(Arc::default());
         let leader = LeaderId::new(5, 1);
         let later = LeaderId::new(7, 1);
-        levels.learn(2, 2);
+        levels.record_supported(2, 2);
         assert_eq!(levels.check_entries(2, 2, &request(5, 2)), Ok(()));
         assert_eq!(levels.check_follower(2, leader), Ok(()));
         assert!(levels.check_entries(2, 2, &request(5, 3)).is_err());
-        levels.learn(2, 2);
+        levels.record_supported(2, 2);
         assert!(levels.check_follower(2, leader).is_err());
         // By then the raise may be gone from the log.
         assert_eq!(levels.check_follower(2, later), Ok(()));
-        levels.learn(2, 3);
+        levels.record_supported(2, 3);
         assert_eq!(levels.check_follower(2, leader), Ok(()));
         assert_eq!(levels.check_entries(2, 3, &request(5, 3)), Ok(()));
     }

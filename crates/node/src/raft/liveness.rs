@@ -9,7 +9,7 @@ mod elections;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decisions::{is_flawless, is_storing};
+pub(crate) use decisions::{reports_no_faults, reports_working_disk};
 
 use ordo_storage::log::WriteLatency;
 use ordo_storage::{LogId, Vote};
@@ -37,7 +37,7 @@ pub(crate) const LARGE_PROBE_EVERY: Duration = Duration::from_secs(2);
 /// that a node whose process was suspended does not blame its links.
 const FAILURES_MAX: u32 = 3;
 /// Age at which a peer's last probe response is stale and ignored.
-const RESPONSE_OLD: Duration = Duration::from_secs(3);
+const RESPONSE_STALE_AFTER: Duration = Duration::from_secs(3);
 /// Initial length of the backoff after this node steps down because of a fault. During the backoff, another leader
 /// transfers leadership to this node only if that leader's own fault is proven, and this node stands for election
 /// `CANDIDACY_DELAY` later than the others. Both times double if this node soon steps down again.
@@ -50,13 +50,13 @@ const CANDIDACY_DELAY_MAX: Duration = Duration::from_secs(8);
 pub(crate) struct Liveness {
     state: Mutex<State>,
     /// When the last request from a leader arrived, or when this node was last the leader itself.
-    led_at: Mutex<Instant>,
+    leader_contact_at: Mutex<Instant>,
     has_had_leader: AtomicBool,
 }
 
 /// A sample of this node's Raft and disk state, taken twice a second.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Observation {
+pub(crate) struct LivenessSample {
     pub(crate) vote: Option<Vote>,
     pub(crate) leads: bool,
     pub(crate) avoids_leadership: bool,
@@ -80,18 +80,18 @@ pub(crate) struct Observation {
 #[derive(Default)]
 struct State {
     node_id: u64,
-    own: Observation,
-    links: BTreeMap<u64, Link>,
-    commits: Stall,
-    apply: Stall,
-    flushes: Stall,
+    own: LivenessSample,
+    links: BTreeMap<u64, PeerHealth>,
+    commits: StallTimer,
+    apply: StallTimer,
+    flushes: StallTimer,
     /// The durations of recent log writes, one sample per observation.
-    writes: Recent,
+    writes: RecentDurations,
     /// Samples of this leader's last log index, oldest first. Of the samples that are at least [`STALLED_AFTER`] old,
     /// only the newest is kept. That sample is the index that a healthy follower should have stored by now.
     appended: VecDeque<(Instant, u64)>,
     /// When this node last stepped down because of a fault, and how many times the resulting backoff was doubled.
-    gave_way: Option<(Instant, u32)>,
+    last_step_down: Option<(Instant, u32)>,
     /// The vote of the last leader that began a leadership transfer.
     transferred: Option<Vote>,
     election: Option<elections::Election>,
@@ -104,33 +104,33 @@ struct State {
 
 /// The probe results and replication progress of one peer.
 #[derive(Default)]
-struct Link {
+struct PeerHealth {
     /// The time and contents of the last response to a small probe. The contents are `None` if the peer's version does
     /// not implement probes.
     response: Option<(Instant, Option<ProbeResponse>)>,
     small_failures: u32,
     /// The round-trip times of recent small probes.
-    round_trips: Recent,
+    round_trips: RecentDurations,
     /// When a large request, either a probe or an append, last reached the peer.
     large_at: Option<Instant>,
     large_failures: u32,
-    replication: Stall,
+    replication: StallTimer,
     /// When the peer last reported progress in receiving a snapshot or a long append.
     transfer_at: Option<Instant>,
 }
 
 /// Measures how long a position, such as the commit index, has not advanced although work is pending.
 #[derive(Default)]
-struct Stall {
+struct StallTimer {
     position: u64,
     since: Option<Instant>,
 }
 
 /// The most recent samples of a duration, newest first.
 #[derive(Default)]
-struct Recent(VecDeque<Duration>);
+struct RecentDurations(VecDeque<Duration>);
 
-impl Recent {
+impl RecentDurations {
     const KEPT: usize = 11;
 
     fn add(&mut self, measured: Duration) {
@@ -149,7 +149,7 @@ impl Recent {
     }
 }
 
-impl Stall {
+impl StallTimer {
     fn update(&mut self, position: u64, has_work: bool) {
         let has_moved = std::mem::replace(&mut self.position, position) != position;
         let since = if has_moved { None } else { self.since };
@@ -168,13 +168,13 @@ impl Liveness {
                 node_id,
                 ..State::default()
             }),
-            led_at: Mutex::new(Instant::now()),
+            leader_contact_at: Mutex::new(Instant::now()),
             has_had_leader: AtomicBool::new(false),
         }
     }
 
     /// Records an observation, and updates the stall timers of replication, commits and apply.
-    pub(crate) fn observe(&self, mut seen: Observation) {
+    pub(crate) fn observe(&self, mut seen: LivenessSample) {
         let state = &mut *self.lock();
         let now = Instant::now();
         // A leader whose disk hangs cannot save its successor's vote, so openraft keeps reporting this node as the
@@ -205,16 +205,16 @@ impl Liveness {
         // Leading counts as contact with a leader, but not once this node has begun a leadership transfer: openraft
         // keeps reporting this node as the leader until the transfer succeeds or a new election starts.
         if seen.leads && seen.vote != state.transferred {
-            self.led();
+            self.record_leader_contact();
         }
         state.writes.add(seen.writes.last);
-        state.committed_in(seen.committed_term);
+        state.record_committed_term(seen.committed_term);
         state.own = seen;
         state.splits = state.find_splits();
     }
 
     /// Updates the stall timer of state flushes, given the bytes written so far and whether more wait to be written.
-    pub(crate) fn flushed(&self, bytes: u64, has_work: bool) {
+    pub(crate) fn record_flush_progress(&self, bytes: u64, has_work: bool) {
         self.lock().flushes.update(bytes, has_work);
     }
 
@@ -225,7 +225,7 @@ impl Liveness {
 
     /// Records the result of a small probe. `response` is `None` if the probe failed or is overdue, and `Some(None)` if
     /// the peer's version does not implement probes.
-    pub(crate) fn probed(
+    pub(crate) fn record_small_probe(
         &self,
         node_id: u64,
         response: Option<Option<ProbeResponse>>,
@@ -250,11 +250,11 @@ impl Liveness {
         self.lock()
             .links
             .get(&node_id)
-            .map_or(Duration::ZERO, Link::round_trip)
+            .map_or(Duration::ZERO, PeerHealth::round_trip)
     }
 
     /// Records whether a large request, either a probe or an append, reached the peer.
-    pub(crate) fn sent_large(&self, node_id: u64, has_arrived: bool) {
+    pub(crate) fn record_large_request(&self, node_id: u64, has_arrived: bool) {
         self.update(node_id, |link| {
             if has_arrived {
                 (link.large_at, link.large_failures) = (Some(Instant::now()), 0);
@@ -269,7 +269,7 @@ impl Liveness {
     /// packets at the start of a transfer also pass a link with a wrong MTU, at every retry.
     pub(crate) fn transfer_advanced(&self, node_id: u64, arrived_bytes: u64) {
         if arrived_bytes >= LARGE_BYTES as u64 {
-            self.sent_large(node_id, true);
+            self.record_large_request(node_id, true);
         }
         self.update(node_id, |link| {
             link.replication.since = None;
@@ -288,8 +288,8 @@ impl Liveness {
     }
 
     /// Records contact with a leader: a leader's request has arrived, or this node is leading.
-    pub(crate) fn led(&self) {
-        *self.led_at.lock() = Instant::now();
+    pub(crate) fn record_leader_contact(&self) {
+        *self.leader_contact_at.lock() = Instant::now();
         self.has_had_leader.store(true, Ordering::Relaxed);
     }
 
@@ -299,19 +299,20 @@ impl Liveness {
     }
 
     /// Returns the time since this node last received a leader's request or was the leader itself.
-    pub(crate) fn unled_for(&self) -> Duration {
-        let at = self.led_at.lock();
+    pub(crate) fn time_without_leader(&self) -> Duration {
+        let at = self.leader_contact_at.lock();
         at.elapsed()
     }
 
     /// Starts a backoff because this node steps down. The length doubles if the previous backoff began less than twice
     /// its own length ago. For example, stepping down at 0 s starts a backoff of 120 s. Stepping down again starts a
     /// backoff of 240 s if that happens at 200 s, but of 120 s if that happens at 300 s.
-    pub(crate) fn gives_way(&self) {
+    pub(crate) fn start_backoff(&self) {
         let mut state = self.lock();
-        let last = (state.gave_way).filter(|(at, n)| at.elapsed() < 2 * BACKOFF_PERIOD * (1 << n));
+        let last =
+            (state.last_step_down).filter(|(at, n)| at.elapsed() < 2 * BACKOFF_PERIOD * (1 << n));
         let doublings = last.map_or(0, |(_, n)| BACKOFF_DOUBLINGS_MAX.min(n + 1));
-        state.gave_way = Some((Instant::now(), doublings));
+        state.last_step_down = Some((Instant::now(), doublings));
     }
 
     /// Returns true while this node lets the others stand for election first, because this node is backing off or has a
@@ -329,10 +330,10 @@ impl Liveness {
         let delay = backoff
             .max(slow)
             .map(|delay| delay.min(CANDIDACY_DELAY_MAX));
-        delay.is_some_and(|delay| self.unled_for() < election + delay)
+        delay.is_some_and(|delay| self.time_without_leader() < election + delay)
     }
 
-    fn update(&self, node_id: u64, change: impl FnOnce(&mut Link)) {
+    fn update(&self, node_id: u64, change: impl FnOnce(&mut PeerHealth)) {
         self.lock().links.get_mut(&node_id).map(change);
     }
 
@@ -373,14 +374,14 @@ impl State {
 
     /// Returns how many times the current backoff was doubled, or `None` if this node is not backing off.
     fn backoff(&self) -> Option<u32> {
-        let (at, doublings) = self.gave_way?;
+        let (at, doublings) = self.last_step_down?;
         (at.elapsed() < BACKOFF_PERIOD * (1 << doublings)).then_some(doublings)
     }
 }
 
-impl Link {
+impl PeerHealth {
     fn responds(&self) -> bool {
-        matches!(self.response, Some((at, _)) if at.elapsed() < RESPONSE_OLD)
+        matches!(self.response, Some((at, _)) if at.elapsed() < RESPONSE_STALE_AFTER)
     }
 
     fn round_trip(&self) -> Duration {

@@ -7,8 +7,8 @@
 
 use crate::backup_status::{mark_from_proto, mark_to_proto};
 use crate::identity::markers::Marker;
-use crate::identity::{Identity, IdentityError};
-use ordo_backup::Mark;
+use crate::identity::{IdentityError, NodeIdentity};
+use ordo_backup::SupersededMark;
 use ordo_wire::internal::v1::ClusterMark;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// The file SUPERSEDES, with the marks of the clusters that a restore or recovery has superseded.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Predecessors {
-    pub(crate) marks: Vec<Mark>,
+    pub(crate) marks: Vec<SupersededMark>,
 }
 
 impl Marker for Predecessors {
@@ -30,12 +30,12 @@ pub(crate) struct Marks(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    predecessors: Vec<Mark>,
-    heard: Option<Mark>,
+    predecessors: Vec<SupersededMark>,
+    superseded_by: Option<SupersededMark>,
 }
 
 impl Marks {
-    pub(crate) fn load(&self, identity: &Identity) -> Result<(), IdentityError> {
+    pub(crate) fn load(&self, identity: &NodeIdentity) -> Result<(), IdentityError> {
         let stored = Predecessors::read(identity.data_dir())?;
         self.keep_own(identity, stored.into_iter().flat_map(|file| file.marks));
         Ok(())
@@ -46,13 +46,13 @@ impl Marks {
     }
 
     /// Copies the marks of superseded clusters from another member's poll response, unless this node already has marks.
-    pub(super) fn adopt(&self, identity: &Identity, marks: &[ClusterMark]) {
+    pub(super) fn adopt(&self, identity: &NodeIdentity, marks: &[ClusterMark]) {
         self.keep_own(identity, marks.iter().filter_map(mark_from_proto));
     }
 
     /// Stores those `marks` that name this node's cluster as the successor, unless marks are already stored. Other
     /// marks can be left in the file, because a recovery gives the data directory a new cluster id.
-    fn keep_own(&self, identity: &Identity, marks: impl Iterator<Item = Mark>) {
+    fn keep_own(&self, identity: &NodeIdentity, marks: impl Iterator<Item = SupersededMark>) {
         let own = marks.filter(|mark| mark.successor_id == identity.cluster_id());
         let predecessors = &mut self.lock().predecessors;
         if predecessors.is_empty() {
@@ -62,10 +62,10 @@ impl Marks {
 
     /// Checks the marks reported by a node of any cluster for one that supersedes this node's cluster, and keeps the
     /// newest such mark.
-    pub(crate) fn hear(&self, identity: &Identity, marks: &[ClusterMark]) {
+    pub(crate) fn check_for_own_mark(&self, identity: &NodeIdentity, marks: &[ClusterMark]) {
         let mut marks = marks.iter().filter_map(mark_from_proto);
         let own = marks.find(|mark| Some(mark.cluster_id) == identity.cluster_id());
-        let heard = &mut self.lock().heard;
+        let heard = &mut self.lock().superseded_by;
         *heard = own
             .into_iter()
             .chain(*heard)
@@ -73,8 +73,8 @@ impl Marks {
     }
 
     /// Returns the newest mark by which another cluster has reported superseding this node's cluster.
-    pub(crate) fn heard(&self) -> Option<Mark> {
-        self.lock().heard
+    pub(crate) fn superseding_mark(&self) -> Option<SupersededMark> {
+        self.lock().superseded_by
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

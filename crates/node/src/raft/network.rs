@@ -1,14 +1,16 @@
 //! Implements openraft's network traits: the outgoing Raft calls to other nodes.
 
-use super::ask_resources::ask_over;
-use super::batching::{COMMIT_WAIT, Follower};
-use super::calls::{Peers, Purpose};
+use super::ask_resources::ask_resources_with;
+use super::batching::{COMMIT_WAIT, FollowerBatching};
+use super::calls::{ChannelPurpose, Peers};
 use super::confirmations::Confirmations;
 use super::convert;
-use super::deadlines::{Call, Deadline};
-use super::fence::Fence;
-use super::handshake::{ARRIVALS, HEARTBEAT, NodeName, addressed, as_member, flagged, process_of};
-use super::levels::Unsupported;
+use super::deadlines::{AdaptiveDeadline, PeerCallKind};
+use super::fence::PeerFence;
+use super::handshake::{
+    ARRIVALS, HEARTBEAT, NodeName, addressed_request, as_member, process_of, with_flag,
+};
+use super::levels::UnsupportedLevel;
 use super::liveness::{LARGE_BYTES, Liveness, STALLED_AFTER};
 use super::snapshot;
 use crate::config::RaftTiming;
@@ -27,7 +29,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use ordo_storage::log::Log;
 use ordo_storage::{
-    Driver, LeaderId, LogId, Member, Snapshot, SnapshotDirectory, StateStore, TypeConfig, Vote,
+    LeaderId, LogId, Member, Snapshot, SnapshotDirectory, StateStore, TypeConfig, Vote, WorkDriver,
     entry_bytes,
 };
 use ordo_wire::internal::v1 as proto;
@@ -46,17 +48,17 @@ use tonic::{Code, Status, Streaming};
 
 /// Initial value of the adaptive deadline for a follower's next response on an append stream. A report that bytes are
 /// still arriving counts as a response.
-const STALL: Duration = Duration::from_secs(10);
+const APPEND_DEADLINE_BASE: Duration = Duration::from_secs(10);
 
 /// Minimum initial value of the adaptive deadlines for calls other than appends. A vote may have to wait for three
 /// syncs and a new connection.
-const RESPONSE: Duration = Duration::from_millis(2_500);
+const CALL_DEADLINE_BASE_MIN: Duration = Duration::from_millis(2_500);
 
 /// Minimum interval between updates of the commit index sent to a follower, even if requests with entries could carry
 /// an update sooner.
 const COMMIT_EVERY: Duration = Duration::from_millis(5);
 
-type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Creates the connections that openraft uses.
 #[derive(Clone)]
@@ -64,8 +66,8 @@ pub(crate) struct PeerNetwork {
     peers: Peers,
     log: Log,
     store: StateStore,
-    reach: Arc<Mutex<BTreeMap<u64, Arc<Reach>>>>,
-    driver: Driver,
+    reach: Arc<Mutex<BTreeMap<u64, Arc<Reachability>>>>,
+    driver: WorkDriver,
     election: Duration,
 }
 
@@ -82,7 +84,7 @@ impl PeerNetwork {
         }
     }
 
-    fn link(&self, target: u64, member: &Member, purpose: Purpose) -> PeerLink {
+    fn link(&self, target: u64, member: &Member, purpose: ChannelPurpose) -> PeerLink {
         PeerLink {
             peers: self.peers.clone(),
             driver: self.driver,
@@ -105,39 +107,39 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     type Network = PeerLink;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, Purpose::Log)
+        self.link(target, node, ChannelPurpose::Log)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, Purpose::Heartbeat)
+        self.link(target, node, ChannelPurpose::Heartbeat)
     }
 
     async fn new_snapshot_client(&mut self, target: u64, node: &Member) -> PeerLink {
-        self.link(target, node, Purpose::Snapshot)
+        self.link(target, node, ChannelPurpose::Snapshot)
     }
 }
 
 /// openraft's connection to one peer, for one kind of traffic.
 pub(crate) struct PeerLink {
     peers: Peers,
-    driver: Driver,
+    driver: WorkDriver,
     /// The longest time from a leader's last request until a follower stands for election.
     election: Duration,
-    purpose: Purpose,
+    purpose: ChannelPurpose,
     address: String,
     to: NodeName,
-    fence: Arc<Fence>,
+    fence: Arc<PeerFence>,
     log: Log,
     store: StateStore,
-    reach: Arc<Reach>,
+    reach: Arc<Reachability>,
 }
 
 /// True while a peer is unreachable. Ensures that only changes are logged, and not every failed attempt.
 #[derive(Debug, Default)]
-pub(crate) struct Reach(AtomicBool);
+pub(crate) struct Reachability(AtomicBool);
 
-impl Reach {
-    fn lost(&self, node_id: u64, address: &str, status: &Status) {
+impl Reachability {
+    fn mark_unreachable(&self, node_id: u64, address: &str, status: &Status) {
         if !self.0.swap(true, Ordering::AcqRel) {
             tracing::warn!(
                 node_id,
@@ -148,7 +150,7 @@ impl Reach {
         }
     }
 
-    fn found(&self, node_id: u64) {
+    fn mark_reachable(&self, node_id: u64) {
         // This runs for every response, so do a cheap load before the swap.
         if self.0.load(Ordering::Acquire) && self.0.swap(false, Ordering::AcqRel) {
             tracing::info!(node_id, "a node answers again");
@@ -157,26 +159,30 @@ impl Reach {
 }
 
 impl PeerLink {
-    fn client(&self, purpose: Purpose) -> Result<PeerServiceClient<Channel>, RPCError<TypeConfig>> {
-        let place = self.peers.place_of(self.to, &self.address);
+    fn client(
+        &self,
+        purpose: ChannelPurpose,
+    ) -> Result<PeerServiceClient<Channel>, RPCError<TypeConfig>> {
+        let place = self.peers.address_of(self.to, &self.address);
         self.peers
             .client(self.to.node_id, &place, purpose)
-            .map_err(|status| self.failed(&status))
+            .map_err(|status| self.to_rpc_error(&status))
     }
 
     fn request<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
         self.peers
             .histories
             .check(self.to)
-            .map_err(|status| self.failed(&status))?;
-        addressed(message, &self.peers.identity, self.to).map_err(|status| self.failed(&status))
+            .map_err(|status| self.to_rpc_error(&status))?;
+        addressed_request(message, &self.peers.identity, self.to)
+            .map_err(|status| self.to_rpc_error(&status))
     }
 
-    fn deadline(&self, call: Call) -> Deadline {
-        let base = if call == Call::Append {
-            STALL
+    fn deadline(&self, call: PeerCallKind) -> AdaptiveDeadline {
+        let base = if call == PeerCallKind::Append {
+            APPEND_DEADLINE_BASE
         } else {
-            RESPONSE.max(self.election / 2)
+            CALL_DEADLINE_BASE_MIN.max(self.election / 2)
         };
         self.peers.deadlines.of(self.to.node_id, call, base)
     }
@@ -189,7 +195,7 @@ impl PeerLink {
 
     /// Fails if this node should not start an election yet, because another election may still succeed or other nodes
     /// should stand first.
-    fn check_turn(&self) -> Result<(), RPCError<TypeConfig>> {
+    fn check_may_start_election(&self) -> Result<(), RPCError<TypeConfig>> {
         let liveness = &self.peers.liveness;
         if liveness.awaits_leader() || liveness.delays_candidacy(self.election) {
             let text = "this node does not stand for election yet";
@@ -200,7 +206,7 @@ impl PeerLink {
 
     /// Builds a vote or Pre-Vote request, unless this node has diverged or the peer does not support the feature level.
     /// Every such request passes through here, whatever started the election.
-    fn candidacy<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
+    fn candidate_request<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
         self.check_own_state()?;
         let supports = self.peers.levels.check(self.to.node_id);
         supports.map_err(unsupported)?;
@@ -214,7 +220,7 @@ impl PeerLink {
 
     /// Converts a gRPC status to an openraft error. A peer that is down or is not the expected node yields
     /// `Unreachable`, so that openraft backs off before retrying.
-    fn failed(&self, status: &Status) -> RPCError<TypeConfig> {
+    fn to_rpc_error(&self, status: &Status) -> RPCError<TypeConfig> {
         let text = format!(
             "node {} at {}: {}",
             self.to.node_id,
@@ -236,23 +242,24 @@ impl PeerLink {
         client: &mut PeerServiceClient<Channel>,
     ) -> Result<u32, RPCError<TypeConfig>> {
         let answer = self
-            .deadline(Call::Open)
-            .run(ask_over(client, &self.peers, self.to))
+            .deadline(PeerCallKind::Open)
+            .run(ask_resources_with(client, &self.peers, self.to))
             .await;
-        let answer = answer.map_err(|status| self.lost(&status))?;
+        let answer = answer.map_err(|status| self.report_unreachable(&status))?;
         let supports = self.peers.levels.check(self.to.node_id);
         supports.map(|()| answer.rules).map_err(unsupported)
     }
 
-    fn lost(&self, status: &Status) -> RPCError<TypeConfig> {
-        self.reach.lost(self.to.node_id, &self.address, status);
-        self.failed(status)
+    fn report_unreachable(&self, status: &Status) -> RPCError<TypeConfig> {
+        self.reach
+            .mark_unreachable(self.to.node_id, &self.address, status);
+        self.to_rpc_error(status)
     }
 
     async fn append_stream<S>(
         &self,
         mut input: S,
-    ) -> Result<BoxStream<'static, Appended>, RPCError<TypeConfig>>
+    ) -> Result<BoxStream<'static, AppendOutcome>, RPCError<TypeConfig>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -266,7 +273,7 @@ impl PeerLink {
             .map_err(|lost| RPCError::Unreachable(Unreachable::new(&lost)))?;
         // Failing the stream ends this follower's reads of the log, so that openraft can purge the entries and send a
         // snapshot instead.
-        if self.peers.cut.has(&first) {
+        if self.peers.replication_cutoff.blocks(&first) {
             let node_id = self.to.node_id;
             tracing::info!(
                 node_id,
@@ -282,7 +289,7 @@ impl PeerLink {
         let node_id = self.to.node_id;
         let levels = self.peers.levels.clone();
         let supported = match self.purpose {
-            Purpose::Heartbeat => levels.check_follower(node_id, vote).map(|()| SUPPORTED),
+            ChannelPurpose::Heartbeat => levels.check_follower(node_id, vote).map(|()| SUPPORTED),
             _ => Ok(self.ask_level(&mut client).await?),
         };
         let supported = supported.map_err(unsupported)?;
@@ -293,13 +300,13 @@ impl PeerLink {
         let requests = {
             let batches = Box::pin(Arc::clone(&follower).batches(input));
             let log = self.log.clone();
-            let cut = self.peers.cut.clone();
+            let cut = self.peers.replication_cutoff.clone();
             stream::once(async { first })
-                .chain(LateCommits::stream(
+                .chain(CommitIndexThrottle::stream(
                     batches,
                     COMMIT_EVERY.max(batching.delay),
                 ))
-                .take_while(move |request| ready(!cut.has(request) && readable(request).is_ok()))
+                .take_while(move |request| ready(!cut.blocks(request) && readable(request).is_ok()))
                 .map(move |request| {
                     let bytes: usize = request.entries.iter().map(entry_bytes).sum();
                     // The send fails only if the `AppendSession` is gone, and then nobody waits for the response.
@@ -310,21 +317,21 @@ impl PeerLink {
         let (requests, guard) = until_dropped(requests);
         let request = self.request(requests)?;
         let (flag, call) = match self.purpose {
-            Purpose::Heartbeat => (HEARTBEAT, Call::Heartbeat),
-            _ => (ARRIVALS, Call::Append),
+            ChannelPurpose::Heartbeat => (HEARTBEAT, PeerCallKind::Heartbeat),
+            _ => (ARRIVALS, PeerCallKind::Append),
         };
         let answers = self
-            .deadline(Call::Open)
-            .run(client.append(flagged(request, flag)))
+            .deadline(PeerCallKind::Open)
+            .run(client.append(with_flag(request, flag)))
             .await
-            .map_err(|status| self.lost(&status))?;
-        let session = Session {
+            .map_err(|status| self.report_unreachable(&status))?;
+        let session = AppendSession {
             deadline: self.deadline(call),
             process_id: process_of(answers.metadata()),
             answers: answers.into_inner(),
             unanswered,
             follower,
-            log: (call == Call::Append).then(|| self.log.clone()),
+            log: (call == PeerCallKind::Append).then(|| self.log.clone()),
             matched: None,
             confirmations: self.peers.confirmations.clone(),
             liveness: Arc::clone(&self.peers.liveness),
@@ -349,7 +356,7 @@ impl PeerLink {
     }
 }
 
-fn unsupported(error: Unsupported) -> RPCError<TypeConfig> {
+fn unsupported(error: UnsupportedLevel) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
@@ -364,17 +371,17 @@ fn until_dropped<S: Stream>(requests: S) -> (impl Stream<Item = S::Item>, DropGu
 /// Adapter for a stream of append requests that delays updates of the commit index, so that a follower applies several
 /// entries at once and gets few empty requests. Dropping a request is safe because openraft treats the response to a
 /// later request as covering all earlier ones.
-struct LateCommits<S> {
+struct CommitIndexThrottle<S> {
     input: Fuse<S>,
     /// Minimum interval between updates of the commit index in requests that carry entries.
     every: Duration,
     /// The commit index last sent to the follower, and the time until which that index need not be updated.
     sent: Option<(Option<LogId>, Instant)>,
     /// A held-back request that has no entries and only updates the commit index, and the deadline for sending it.
-    later: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+    held_update: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
 }
 
-impl<S> LateCommits<S>
+impl<S> CommitIndexThrottle<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
@@ -383,7 +390,7 @@ where
             input: input.fuse(),
             every,
             sent: None,
-            later: None,
+            held_update: None,
         };
         stream::unfold(commits, |mut commits| async move {
             let request = commits.next().await?;
@@ -393,15 +400,17 @@ where
 
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         loop {
-            let next = match &self.later {
+            let next = match &self.held_update {
                 None => self.input.next().await,
                 Some((_, due)) => timeout_at(*due, self.input.next()).await.ok().flatten(),
             };
             let now = Instant::now();
-            let later = self.later.take();
+            let later = self.held_update.take();
             let due = later.as_ref().map_or(now + COMMIT_WAIT, |(_, due)| *due);
             match next {
-                Some(request) if request.entries.is_empty() => self.later = Some((request, due)),
+                Some(request) if request.entries.is_empty() => {
+                    self.held_update = Some((request, due))
+                }
                 Some(request) => return Some(self.with_entries(request, now)),
                 None => {
                     let (request, _) = later?;
@@ -428,7 +437,7 @@ where
                     entries: Vec::new(),
                     leader_commit: request.leader_commit,
                 };
-                self.later = Some((later, now + COMMIT_WAIT));
+                self.held_update = Some((later, now + COMMIT_WAIT));
                 request.leader_commit = *sent;
             }
             _ => self.sent = Some((request.leader_commit, now + self.every)),
@@ -438,14 +447,14 @@ where
 }
 
 /// The response side of one append stream to a follower.
-struct Session {
-    deadline: Deadline,
+struct AppendSession {
+    deadline: AdaptiveDeadline,
     process_id: u64,
     answers: Streaming<proto::AppendResponse>,
     /// For each request in flight, the time of sending and whether the request is large (at least `LARGE_BYTES`).
     /// Responses arrive in the same order.
     unanswered: mpsc::UnboundedReceiver<(Instant, bool)>,
-    follower: Arc<Follower>,
+    follower: Arc<FollowerBatching>,
     /// The leader's log, used to tell whether the follower lags; `None` on a heartbeat stream.
     log: Option<Log>,
     /// The last log index that the follower has acknowledged on this stream.
@@ -453,16 +462,16 @@ struct Session {
     confirmations: Confirmations,
     liveness: Arc<Liveness>,
     vote: LeaderId,
-    fence: Arc<Fence>,
-    reach: Arc<Reach>,
+    fence: Arc<PeerFence>,
+    reach: Arc<Reachability>,
     to: NodeName,
     from: u64,
     address: String,
     _guard: DropGuard,
 }
 
-impl Session {
-    async fn next(&mut self) -> Option<Appended> {
+impl AppendSession {
+    async fn next(&mut self) -> Option<AppendOutcome> {
         let mut arrived_bytes = 0;
         let answer = loop {
             let is_due = !self.unanswered.is_empty();
@@ -521,19 +530,19 @@ impl Session {
             }
         };
         let sent = self.unanswered.try_recv();
-        self.reach.found(self.to.node_id);
+        self.reach.mark_reachable(self.to.node_id);
         Some(match convert::appended(answer) {
             Ok(result) => {
                 let follows = !matches!(result, Err(AppendError::HigherVote(_)));
-                let result = self.fenced(result);
+                let result = self.check_against_fence(result);
                 if let Ok(Ok(Some(matched))) = &result {
-                    self.follower.acknowledged(matched.index);
+                    self.follower.record_acknowledgment(matched.index);
                     self.matched = Some(matched.index);
                 }
                 if let (Ok((sent, is_large)), true) = (sent, follows && result.is_ok()) {
                     self.confirmations.record(self.to, self.vote, sent);
                     if is_large {
-                        self.liveness.sent_large(self.to.node_id, true);
+                        self.liveness.record_large_request(self.to.node_id, true);
                     }
                 }
                 result
@@ -544,12 +553,15 @@ impl Session {
 
     /// Records the follower's acknowledgment in its fence (`fence.rs`). Turns a conflict into an error that ends the
     /// stream if the follower has lost entries that it had acknowledged.
-    fn fenced(&self, result: AppendResult<TypeConfig>) -> Appended {
+    fn check_against_fence(&self, result: AppendResult<TypeConfig>) -> AppendOutcome {
         match &result {
-            Ok(Some(LogId { index, .. })) => self.fence.has(self.process_id, self.vote, *index),
+            Ok(Some(LogId { index, .. })) => {
+                self.fence
+                    .record_position(self.process_id, self.vote, *index)
+            }
             Err(AppendError::Conflict { log_id: at, .. }) => {
                 self.fence
-                    .conflict(self.vote, at.index)
+                    .check_conflict(self.vote, at.index)
                     .map_err(|lost| RPCError::Unreachable(Unreachable::new(&lost)))?;
             }
             Ok(None) | Err(AppendError::HigherVote(_)) => {}
@@ -568,7 +580,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let mut answers = self.append_stream(stream::iter([rpc])).await?;
         let unanswered =
-            || Err(self.failed(&Status::cancelled("it ended the call without an answer")));
+            || Err(self.to_rpc_error(&Status::cancelled("it ended the call without an answer")));
         answers.next().await.unwrap_or_else(unanswered)
     }
 
@@ -576,12 +588,12 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         &'s mut self,
         input: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let answers: BoxStream<'s, Appended> = self.append_stream(input).await?;
+            let answers: BoxStream<'s, AppendOutcome> = self.append_stream(input).await?;
             Ok(answers)
         })
     }
@@ -591,19 +603,22 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         rpc: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.peers.liveness.election_begins(rpc.vote.leader_id);
-        let mut client = self.client(Purpose::Heartbeat)?;
-        let request = self.candidacy(convert::vote_request_to_proto(&rpc))?;
+        self.peers
+            .liveness
+            .record_election_start(rpc.vote.leader_id);
+        let mut client = self.client(ChannelPurpose::Heartbeat)?;
+        let request = self.candidate_request(convert::vote_request_to_proto(&rpc))?;
         let answer = self
-            .deadline(Call::Vote)
+            .deadline(PeerCallKind::Vote)
             .run(client.vote(request))
             .await
-            .map_err(|status| self.failed(&status))?;
+            .map_err(|status| self.to_rpc_error(&status))?;
         let process_id = process_of(answer.metadata());
         let answer = convert::vote_response(answer.into_inner())
-            .map_err(|error| self.failed(&error.into()))?;
+            .map_err(|error| self.to_rpc_error(&error.into()))?;
         if answer.vote_granted {
-            self.fence.has(process_id, rpc.vote.leader_id, 0);
+            self.fence
+                .record_position(process_id, rpc.vote.leader_id, 0);
         }
         Ok(answer)
     }
@@ -613,20 +628,20 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         rpc: VoteRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.check_turn()?;
+        self.check_may_start_election()?;
         let request = proto::PreVoteRequest {
             vote: Some(convert::vote_to_proto(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(convert::log_id_to_proto),
         };
-        let mut client = self.client(Purpose::Heartbeat)?;
-        let request = self.candidacy(request)?;
+        let mut client = self.client(ChannelPurpose::Heartbeat)?;
+        let request = self.candidate_request(request)?;
         let answer = self
-            .deadline(Call::PreVote)
+            .deadline(PeerCallKind::PreVote)
             .run(client.pre_vote(request))
             .await
-            .map_err(|status| self.failed(&status))?;
+            .map_err(|status| self.to_rpc_error(&status))?;
         // Another node's election may have begun while the call was in flight.
-        self.check_turn()?;
+        self.check_may_start_election()?;
         let proto::PreVoteResponse {
             vote,
             granted,
@@ -637,7 +652,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             granted,
             last_log_id,
         };
-        convert::vote_response(answer).map_err(|error| self.failed(&error.into()))
+        convert::vote_response(answer).map_err(|error| self.to_rpc_error(&error.into()))
     }
 
     async fn transfer_leader(
@@ -646,22 +661,22 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.peers.batching.suspend();
-        self.peers.liveness.transfer_begins(&req);
+        self.peers.liveness.record_transfer_start(&req);
         let mut request = convert::transfer_to_proto(&req);
         // Commits are stalled, so the successor would wait in vain for entries that this leader cannot replicate. Drop
         // that requirement; the voters decide whether the successor's log is long enough.
         if self.peers.liveness.commit_wait() >= STALLED_AFTER / 2 {
             request.last_log_id = None;
         }
-        let mut client = self.client(Purpose::Heartbeat)?;
+        let mut client = self.client(ChannelPurpose::Heartbeat)?;
         let request = self.request(request)?;
         let call = client.transfer_leader(request);
         let answer = self
-            .deadline(Call::Vote)
+            .deadline(PeerCallKind::Vote)
             .run(call)
             .await
-            .map_err(|status| self.failed(&status))?;
-        convert::transferred(answer.into_inner()).map_err(|error| self.failed(&error.into()))
+            .map_err(|status| self.to_rpc_error(&status))?;
+        convert::transferred(answer.into_inner()).map_err(|error| self.to_rpc_error(&error.into()))
     }
 
     async fn full_snapshot(
@@ -689,7 +704,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let opened = tokio::time::timeout(silence, client.install_snapshot(request));
             let opened = opened
                 .await
-                .map_err(|_| snapshot::silent("receiver", silence));
+                .map_err(|_| snapshot::inactivity_error("receiver", silence));
             let liveness = &self.peers.liveness;
             let node_id = self.to.node_id;
             let opened = opened??;
@@ -707,20 +722,22 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             });
             // Mark the snapshot as being sent only now that the stream is open, so that an unreachable peer cannot
             // delay this node's next snapshot.
-            let _sending = self.store.sending();
-            snapshot::follow(answers, held, silence).await
+            let _sending = self.store.begin_sending_snapshot();
+            snapshot::await_installation(answers, held, silence).await
         };
         let answer = tokio::select! {
             biased;
             closed = cancel => return Err(closed.into()),
             answer = call => answer,
         };
-        let answer = answer.map_err(|status| StreamingError::from(self.failed(&status)))?;
-        let voted = convert::vote(Some(answer)).map_err(|error| self.failed(&error.into()))?;
+        let answer = answer.map_err(|status| StreamingError::from(self.to_rpc_error(&status)))?;
+        let voted =
+            convert::vote(Some(answer)).map_err(|error| self.to_rpc_error(&error.into()))?;
         if let Some(last) = &snapshot.meta.last_log_id
             && voted == vote
         {
-            self.fence.has(process_id, vote.leader_id, last.index);
+            self.fence
+                .record_position(process_id, vote.leader_id, last.index);
         }
         Ok(SnapshotResponse::new(voted))
     }
@@ -749,12 +766,12 @@ mod tests {
         let peers = context.peers.clone();
         let store = context.store.clone();
         let network = PeerNetwork::new(peers, node.log.clone(), store, &context.config.raft);
-        let link = network.link(3 - leader, member, Purpose::Log);
+        let link = network.link(3 - leader, member, ChannelPurpose::Log);
 
         // The follower's log grows between the opening of a stream and its first request.
         let (sender, requests) = mpsc::channel(1);
         let call = link.request(ReceiverStream::new(requests)).unwrap();
-        let opened = link.client(Purpose::Log).unwrap().append(call).await;
+        let opened = link.client(ChannelPurpose::Log).unwrap().append(call).await;
         cluster.write().await;
         let last = cluster.write().await;
         let log_id = |index| LogId::new(metrics.vote.leader_id, index);
@@ -817,7 +834,7 @@ mod tests {
             index
         });
         let began = Instant::now();
-        let output = LateCommits::stream(
+        let output = CommitIndexThrottle::stream(
             Box::pin(input.map(sent).chain(stream::pending())),
             COMMIT_EVERY,
         );

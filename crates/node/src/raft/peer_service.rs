@@ -3,26 +3,26 @@
 mod append;
 
 use super::candidacy::may_stand;
-use super::fence::Fences;
+use super::fence::PeerFences;
 use super::forward::Forwarder;
 use super::handle::Raft;
 use super::handshake::{
     self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
-    process_of, signed,
+    process_of, response_with_process_id,
 };
 use super::histories::check_leader;
-use super::levels::Levels;
+use super::levels::PeerLevels;
 use super::succession::Succession;
 use super::{convert, rebuild, snapshot};
 use crate::backup_status::BackupStatus;
 use crate::config::TlsConfig;
-use crate::identity::{Identity, IdentityError};
+use crate::identity::{IdentityError, NodeIdentity};
 use crate::level::SUPPORTED;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::log_throttle::LogThrottle;
 use crate::resources::cluster::ClusterResources;
-use crate::transport::keep_alive::Arrivals;
-use crate::transport::net::Remote;
+use crate::transport::keep_alive::ReceivedBytes;
+use crate::transport::net::RemoteInfo;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
@@ -55,27 +55,27 @@ pub(crate) struct PeerService {
     hand_over: HandOver,
     succession: Succession,
     forwarder: Forwarder,
-    identity: Arc<Identity>,
+    identity: Arc<NodeIdentity>,
     tls: TlsConfig,
-    fences: Fences,
-    levels: Levels,
+    fences: PeerFences,
+    levels: PeerLevels,
     store: StateStore,
     public: String,
     resources: Arc<ClusterResources>,
     backups: Option<Arc<BackupStatus>>,
     /// The text of the last refusal that was logged, and a rate limit. Both are needed because a refused node retries
     /// constantly, and an unknown caller may cause a different text each time.
-    refused: parking_lot::Mutex<(String, LogThrottle)>,
+    refusal_log: parking_lot::Mutex<(String, LogThrottle)>,
     /// Rate limit for logging failed snapshot transfers. A leader retries every second for as long as this node's disk
     /// is full.
-    unreceived: Arc<parking_lot::Mutex<LogThrottle>>,
+    snapshot_failure_log: Arc<parking_lot::Mutex<LogThrottle>>,
 }
 
 impl PeerService {
     /// Creates the service; `public` is the address at which clients reach this node.
     pub(crate) fn server(
         forwarder: Forwarder,
-        identity: Arc<Identity>,
+        identity: Arc<NodeIdentity>,
         store: StateStore,
         public: String,
         backups: Option<Arc<BackupStatus>>,
@@ -97,8 +97,8 @@ impl PeerService {
             public,
             backups,
             resources,
-            refused: parking_lot::Mutex::default(),
-            unreceived: Arc::default(),
+            refusal_log: parking_lot::Mutex::default(),
+            snapshot_failure_log: Arc::default(),
         })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -106,24 +106,24 @@ impl PeerService {
 
     /// Validates a call that peers make only to members, and records that a member has reached this node. Returns the
     /// caller's name.
-    fn check<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
-        let from = self.caller(request)?;
-        self.resources.was_called();
+    fn check_member_call<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
+        let from = self.check_caller(request)?;
+        self.resources.note_member_call();
         Ok(from)
     }
 
     /// Validates a call's cluster, addressee, certificate and feature level, and returns the caller's name. A refusal
     /// is logged because an operator has to act: the caller has another cluster's data, was set up again, has the wrong
     /// certificate, or needs an upgrade.
-    fn caller<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
+    fn check_caller<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let metadata = request.metadata();
-        let remote = request.extensions().get::<Remote>();
+        let remote = request.extensions().get::<RemoteInfo>();
         let certificate = remote.and_then(|remote| remote.session.certificate.as_deref());
         let from = check(metadata, &self.identity)
             .and_then(|from| check_certificate(from, certificate, &self.tls).map(|()| from))
             .and_then(|from| check_caller_level(from, metadata, &self.levels).map(|()| from));
         from.inspect_err(|status| {
-            let mut refused = self.refused.lock();
+            let mut refused = self.refusal_log.lock();
             let (last, throttle) = &mut *refused;
             if last != status.message() && throttle.may_log() {
                 status.message().clone_into(last);
@@ -135,8 +135,8 @@ impl PeerService {
     /// Validates a vote or Pre-Vote request, including the candidate's storage id against the membership. Appends and
     /// snapshots skip that comparison: a quorum has already checked their sender, and this node may have missed a
     /// membership change.
-    fn candidate<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
-        let from = self.check(request)?;
+    fn check_candidate_call<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
+        let from = self.check_member_call(request)?;
         self.forwarder.peers.histories.check(from)?;
         let membership = handshake::membership(&self.raft);
         check_candidate(from, request.metadata(), &membership).inspect_err(|status| {
@@ -163,7 +163,7 @@ impl PeerService {
     ) -> Result<mpsc::Receiver<Result<proto::InstallSnapshotResponse, Status>>, Status> {
         let silence = self.raft.config().install_snapshot_timeout();
         let first = tokio::time::timeout(silence, parts.message()).await;
-        let first = first.map_err(|_| snapshot::silent("sender", silence))??;
+        let first = first.map_err(|_| snapshot::inactivity_error("sender", silence))??;
         let Some(Part::Head(head)) = first.and_then(|first| first.part) else {
             return Err(Status::invalid_argument(
                 "a snapshot must begin with its header",
@@ -186,9 +186,11 @@ impl PeerService {
             check_leader(&peers, &raft, (from, process_id), vote, ids, true).await?;
             let members = &meta.last_membership;
             if let Some(set_by) = members.log_id() {
-                peers
-                    .candidacy
-                    .receives(&raft, set_by.index, members.membership());
+                peers.candidacy.inspect_incoming_membership(
+                    &raft,
+                    set_by.index,
+                    members.membership(),
+                );
             }
             let installed = raft.install_full_snapshot(vote, snapshot).await;
             let voted = installed.map_err(stopped)?.vote;
@@ -210,8 +212,8 @@ impl PeerService {
     }
 }
 
-fn arrivals_of<T>(request: &Request<T>) -> Arrivals {
-    let remote = request.extensions().get::<Remote>();
+fn arrivals_of<T>(request: &Request<T>) -> ReceivedBytes {
+    let remote = request.extensions().get::<RemoteInfo>();
     remote
         .map(|remote| remote.arrivals.clone())
         .unwrap_or_default()
@@ -235,29 +237,32 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<Response<AppendStream>, Status> {
-        Ok(signed(self.follow(request)?, &self.identity))
+        Ok(response_with_process_id(
+            self.follow(request)?,
+            &self.identity,
+        ))
     }
 
     async fn vote(
         &self,
         request: Request<proto::VoteRequest>,
     ) -> Result<Response<proto::VoteResponse>, Status> {
-        let from = self.candidate(&request)?;
+        let from = self.check_candidate_call(&request)?;
         let process_id = process_of(request.metadata());
         let request = convert::vote_request(request.into_inner(), self.own_vote())?;
         check_vote(from, &request.vote)?;
         // A candidate saves its own vote before requesting votes, so the request proves that this vote is on the
         // candidate's disk.
         let fence = self.fences.of(from.node_id, from.storage_id);
-        fence.has(process_id, request.vote.leader_id, 0);
+        fence.record_position(process_id, request.vote.leader_id, 0);
         let answer = self.raft.vote(request).await.map_err(stopped)?;
         if answer.vote_granted {
             self.forwarder
                 .peers
                 .liveness
-                .election_begins(answer.vote.leader_id);
+                .record_election_start(answer.vote.leader_id);
         }
-        Ok(signed(
+        Ok(response_with_process_id(
             convert::vote_response_to_proto(&answer),
             &self.identity,
         ))
@@ -267,7 +272,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::PreVoteRequest>,
     ) -> Result<Response<proto::PreVoteResponse>, Status> {
-        let from = self.candidate(&request)?;
+        let from = self.check_candidate_call(&request)?;
         let proto::PreVoteRequest { vote, last_log_id } = request.into_inner();
         let request = proto::VoteRequest {
             vote,
@@ -276,7 +281,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         };
         let request = convert::vote_request(request, self.own_vote())?;
         check_vote(from, &request.vote)?;
-        self.succession.asked_by(from.node_id, request.last_log_id);
+        self.succession
+            .handle_pre_vote(from.node_id, request.last_log_id);
         let mut answer = self.raft.pre_vote(request).await.map_err(stopped)?;
         answer.vote_granted &= !self.forwarder.peers.liveness.awaits_leader();
         let proto::VoteResponse {
@@ -295,7 +301,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::TransferLeaderRequest>,
     ) -> Result<Response<proto::TransferLeaderResponse>, Status> {
-        let from = self.check(&request)?;
+        let from = self.check_member_call(&request)?;
         let request = convert::transfer(request.into_inner())?;
         check_vote(from, request.from_leader())?;
         if *request.to_node_id() == self.identity.node_id() {
@@ -312,7 +318,7 @@ impl proto::peer_service_server::PeerService for PeerService {
             }
         }
         let liveness = &self.forwarder.peers.liveness;
-        liveness.transfer_begins(&request);
+        liveness.record_transfer_start(&request);
         // openraft waits only one election timeout for the successor to store the leader's entries, so retry for
         // longer.
         let retry_until = tokio::time::Instant::now() + TRANSFER_STORED_WITHIN;
@@ -335,8 +341,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<Streaming<proto::InstallSnapshotRequest>>,
     ) -> Result<Response<SnapshotStream>, Status> {
-        let from = self.check(&request)?;
-        let unreceived = Arc::clone(&self.unreceived);
+        let from = self.check_member_call(&request)?;
+        let unreceived = Arc::clone(&self.snapshot_failure_log);
         let report = move |status: &Status| {
             let mut throttle = unreceived.lock();
             if throttle.may_log() {
@@ -351,10 +357,10 @@ impl proto::peer_service_server::PeerService for PeerService {
         let sender = (from, process_of(request.metadata()));
         let answers = self.receive(sender, request.into_inner()).await;
         let answers = ReceiverStream::new(answers.inspect_err(&report)?);
-        let answers = arrivals.reported_in(answers, |_| {
+        let answers = arrivals.interleave_reports(answers, |_| {
             Some(Ok(proto::InstallSnapshotResponse::default()))
         });
-        Ok(signed(
+        Ok(response_with_process_id(
             Box::pin(answers.inspect_err(report)),
             &self.identity,
         ))
@@ -424,7 +430,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::RebuildRequest>,
     ) -> Result<Response<proto::RebuildResponse>, Status> {
-        let from = self.check(&request)?;
+        let from = self.check_member_call(&request)?;
         rebuild::accept(
             &self.raft,
             &self.forwarder.peers,
@@ -438,8 +444,11 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::RecallRequest>,
     ) -> Result<Response<proto::RecallResponse>, Status> {
-        let from = self.check(&request)?;
-        let shown = self.fences.of(from.node_id, from.storage_id).shown();
+        let from = self.check_member_call(&request)?;
+        let shown = self
+            .fences
+            .of(from.node_id, from.storage_id)
+            .highest_position();
         Ok(Response::new(shown.into()))
     }
 
@@ -447,7 +456,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::ForwardRequest>,
     ) -> Result<Response<proto::ForwardResponse>, Status> {
-        let from = self.check(&request)?;
+        let from = self.check_member_call(&request)?;
         let applied_index = self.forwarder.serve(from, request.into_inner()).await?;
         Ok(Response::new(proto::ForwardResponse { applied_index }))
     }
@@ -456,7 +465,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::HandOverRequest>,
     ) -> Result<Response<proto::HandOverResponse>, Status> {
-        let from = self.check(&request)?;
+        let from = self.check_member_call(&request)?;
         let proto::HandOverRequest { audit, node_id } = request.into_inner();
         self.forwarder
             .serve(from, audit.unwrap_or_default())
@@ -470,7 +479,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::ProbeRequest>,
     ) -> Result<Response<proto::ProbeResponse>, Status> {
-        self.check(&request)?;
+        self.check_member_call(&request)?;
         Ok(Response::new(self.forwarder.peers.liveness.report()))
     }
 
@@ -478,16 +487,16 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::GetRoomRequest>,
     ) -> Result<Response<proto::GetRoomResponse>, Status> {
-        let from = self.caller(&request)?;
+        let from = self.check_caller(&request)?;
         let histories = &self.forwarder.peers.histories;
         let history = request.into_inner().history;
         // Only a poll without a history proves that the caller regards this node as a member. Versions that send a
         // history also poll non-members.
         if history.is_none() {
-            self.resources.was_called();
+            self.resources.note_member_call();
         }
         Ok(Response::new(proto::GetRoomResponse {
-            history: history.and_then(|history| histories.answer(from, &history)),
+            history: history.and_then(|history| histories.answer_poll(from, &history)),
             backup: self.backups.as_ref().map(|backups| backups.report()),
             room: Some(self.resources.own().to_proto()),
             state_hashes: self.forwarder.peers.divergence.report(),

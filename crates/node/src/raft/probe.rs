@@ -1,8 +1,8 @@
 //! Sends a liveness probe to another node.
 
-use super::calls::{Peers, Purpose};
-use super::deadlines::Call;
-use super::handshake::{NodeName, addressed};
+use super::calls::{ChannelPurpose, Peers};
+use super::deadlines::PeerCallKind;
+use super::handshake::{NodeName, addressed_request};
 use super::liveness::{LARGE_BYTES, LARGE_PROBE_EVERY, SMALL_PROBE_EVERY};
 use bytes::Bytes;
 use ordo_storage::Member;
@@ -33,22 +33,22 @@ pub(crate) async fn probe(
 ) -> Result<Option<ProbeResponse>, Status> {
     let (purpose, call, base, padding) = if is_large {
         (
-            Purpose::LargeProbe,
-            Call::LargeProbe,
+            ChannelPurpose::LargeProbe,
+            PeerCallKind::LargeProbe,
             LARGE_PROBE_EVERY,
             &PADDING[..],
         )
     } else {
         (
-            Purpose::Heartbeat,
-            Call::SmallProbe,
+            ChannelPurpose::Heartbeat,
+            PeerCallKind::SmallProbe,
             SMALL_PROBE_EVERY,
             &[][..],
         )
     };
     let to = NodeName::of_member(node_id, member);
     let padding = Bytes::from_static(padding);
-    let request = addressed(ProbeRequest { padding }, &peers.identity, to)?;
+    let request = addressed_request(ProbeRequest { padding }, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, purpose)?;
     let deadline = peers.deadlines.of(node_id, call, base);
     match deadline.run(client.probe(request)).await {

@@ -1,10 +1,10 @@
 //! The peer call with which the leader sends a node the record of that node's rebuild.
 
-use super::calls::{CALL_TIMEOUT, Peers, Purpose};
+use super::calls::{CALL_TIMEOUT, ChannelPurpose, Peers};
 use super::convert;
 use super::deadlines::within;
 use super::handle::Raft;
-use super::handshake::{NodeName, addressed, membership};
+use super::handshake::{NodeName, addressed_request, membership};
 use crate::identity::markers::RebuildRecord;
 use openraft::async_runtime::WatchReceiver;
 use ordo_wire::internal::v1 as proto;
@@ -23,8 +23,8 @@ pub(crate) async fn send_rebuild_record(
         storage_id: record.storage_id,
     };
     let record = Some(convert::rebuild_record_to_proto(record));
-    let request = addressed(proto::RebuildRequest { record }, &peers.identity, to)?;
-    let mut client = peers.client(node_id, address, Purpose::Heartbeat)?;
+    let request = addressed_request(proto::RebuildRequest { record }, &peers.identity, to)?;
+    let mut client = peers.client(node_id, address, ChannelPurpose::Heartbeat)?;
     within(CALL_TIMEOUT, client.rebuild(request))
         .await
         .map(drop)

@@ -1,9 +1,9 @@
 //! Asks the peers at startup which log position they remember for this node, to detect a reverted disk: see `fence.rs`.
 
-use super::calls::{Peers, Purpose};
+use super::calls::{ChannelPurpose, Peers};
 use super::deadlines::within;
 use super::fence::LogPosition;
-use super::handshake::{NodeName, addressed};
+use super::handshake::{NodeName, addressed_request};
 use futures_util::future::join_all;
 use ordo_storage::{Member, StoredMembership};
 use ordo_wire::internal::v1 as proto;
@@ -43,7 +43,7 @@ pub(crate) async fn recall(
 
 async fn ask(peers: &Peers, node_id: u64, member: &Member) -> Result<LogPosition, Status> {
     let to = NodeName::of_member(node_id, member);
-    let request = addressed(proto::RecallRequest {}, &peers.identity, to)?;
-    let mut client = peers.client(node_id, &member.peer, Purpose::Heartbeat)?;
+    let request = addressed_request(proto::RecallRequest {}, &peers.identity, to)?;
+    let mut client = peers.client(node_id, &member.peer, ChannelPurpose::Heartbeat)?;
     Ok(client.recall(request).await?.into_inner().into())
 }

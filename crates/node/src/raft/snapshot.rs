@@ -16,8 +16,8 @@ mod tests;
 
 use futures_util::{Stream, StreamExt};
 use ordo_storage::{
-    Driver, ReceivedSnapshot, Snapshot, SnapshotChunk, SnapshotDirectory, SnapshotHeld,
-    SnapshotReader, SnapshotReceiver, StateStore, StoreError,
+    ExistingFilePrefix, ReceivedSnapshot, Snapshot, SnapshotChunk, SnapshotDirectory,
+    SnapshotReader, SnapshotReceiver, StateStore, StoreError, WorkDriver,
 };
 use ordo_wire::internal::v1 as proto;
 use proto::install_snapshot_request::Part;
@@ -32,15 +32,15 @@ use tonic::Status;
 /// keep-alive check.
 const CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum number of chunks that the sender prefetches, and that the receiver buffers before writing.
-const CHUNKS_AHEAD: usize = 16;
+const BUFFERED_CHUNKS_MAX: usize = 16;
 /// Interval between the receiver's progress reports. Shorter than the idle time after which a connection is pinged,
 /// because a ping would queue behind the chunks in flight.
-const TELL_EVERY: Duration = Duration::from_millis(500);
+const PROGRESS_REPORT_EVERY: Duration = Duration::from_millis(500);
 /// Capacity of the receiver's queue of responses to the snapshot's sender.
 pub(crate) const ANSWERS_WAITING: usize = 4;
 
 /// Channel on which the receiver of a snapshot queues its responses.
-pub(crate) type Answers = mpsc::Sender<Result<InstallSnapshotResponse, Status>>;
+pub(crate) type SnapshotResponses = mpsc::Sender<Result<InstallSnapshotResponse, Status>>;
 
 /// Starts reading the snapshot in `directory` for sending. Returns the stream of parts, and a channel on which the
 /// caller must pass the list of files that the receiver already holds. If a file cannot be read, the stream ends early
@@ -49,14 +49,14 @@ pub(crate) fn send(
     store: StateStore,
     directory: SnapshotDirectory,
     head: proto::SnapshotHead,
-    driver: Driver,
+    driver: WorkDriver,
 ) -> (
     ReceiverStream<InstallSnapshotRequest>,
-    oneshot::Sender<Vec<SnapshotHeld>>,
+    oneshot::Sender<Vec<ExistingFilePrefix>>,
 ) {
-    let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let (tell_held, held) = oneshot::channel();
-    let sending = Sending { sender, held };
+    let sending = SnapshotPartSender { sender, held };
     driver.spawn("snapshot-send", async move {
         let directory_name = directory.path.display();
         match sending.run(&directory, head).await {
@@ -78,15 +78,15 @@ pub(crate) fn send(
 
 /// Reads the receiver's responses until the snapshot is installed, and returns the receiver's vote. Passes the list of
 /// files that the receiver already holds to `held`. Fails if no response arrives for `silence`.
-pub(crate) async fn follow(
+pub(crate) async fn await_installation(
     mut answers: impl Stream<Item = Result<InstallSnapshotResponse, Status>> + Unpin,
-    held: oneshot::Sender<Vec<SnapshotHeld>>,
+    held: oneshot::Sender<Vec<ExistingFilePrefix>>,
     silence: Duration,
 ) -> Result<proto::Vote, Status> {
     let mut held = Some(held);
     loop {
         let Ok(answer) = timeout(silence, answers.next()).await else {
-            return Err(silent("receiver", silence));
+            return Err(inactivity_error("receiver", silence));
         };
         let answer =
             answer.unwrap_or_else(|| Err(Status::aborted("it ended without an answer")))?;
@@ -94,8 +94,8 @@ pub(crate) async fn follow(
             && let Some(held) = held.take()
         {
             let files = files.files.into_iter();
-            let files =
-                files.map(|proto::SnapshotHeldFile { file, bytes }| SnapshotHeld { file, bytes });
+            let files = files
+                .map(|proto::SnapshotHeldFile { file, bytes }| ExistingFilePrefix { file, bytes });
             // The channel is closed if the sending task could not read a file. The receiver then responds with an
             // error.
             let _ = held.send(files.collect());
@@ -107,16 +107,16 @@ pub(crate) async fn follow(
 }
 
 /// Returns the error for a transfer in which `who` ("sender" or "receiver") made no progress for `silence`.
-pub(crate) fn silent(who: &str, silence: Duration) -> Status {
+pub(crate) fn inactivity_error(who: &str, silence: Duration) -> Status {
     let seconds = silence.as_secs_f64();
     Status::deadline_exceeded(format!(
         "the {who} of the snapshot made no progress for {seconds} s"
     ))
 }
 
-struct Sending {
+struct SnapshotPartSender {
     sender: mpsc::Sender<InstallSnapshotRequest>,
-    held: oneshot::Receiver<Vec<SnapshotHeld>>,
+    held: oneshot::Receiver<Vec<ExistingFilePrefix>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -127,7 +127,7 @@ enum SendError {
     GivenUp,
 }
 
-impl Sending {
+impl SnapshotPartSender {
     async fn run(
         mut self,
         directory: &SnapshotDirectory,
@@ -137,11 +137,11 @@ impl Sending {
         self.part(Part::Head(head)).await?;
         let mut asked = false;
         loop {
-            if reader.is_behind_manifest() && !asked {
+            if reader.is_past_manifest() && !asked {
                 asked = true;
                 self.part(Part::Resume(proto::SnapshotResume {})).await?;
                 let held = (&mut self.held).await.map_err(|_| SendError::GivenUp)?;
-                reader.leave_out(&held)?;
+                reader.skip_existing(&held)?;
             }
             let Some(chunk) = reader.next_chunk(CHUNK_BYTES)? else {
                 break;
@@ -180,7 +180,7 @@ impl Sending {
 pub(crate) async fn receive<P, I>(
     store: StateStore,
     parts: P,
-    answers: Answers,
+    answers: SnapshotResponses,
     silence: Duration,
     install: impl FnOnce(Snapshot) -> I,
 ) where
@@ -189,11 +189,11 @@ pub(crate) async fn receive<P, I>(
 {
     let to_sender = answers.clone();
     let work = async {
-        let received = take(&store, parts, answers.clone(), silence).await?;
+        let received = receive_parts(&store, parts, answers.clone(), silence).await?;
         install(received.snapshot.clone()).await
     };
     tokio::pin!(work);
-    let mut ticks = interval(TELL_EVERY.min(silence / 4));
+    let mut ticks = interval(PROGRESS_REPORT_EVERY.min(silence / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = store.snapshot_progress();
     loop {
@@ -222,16 +222,16 @@ pub(crate) async fn receive<P, I>(
 }
 
 /// Receives parts until the snapshot is complete and written to disk.
-async fn take<P>(
+async fn receive_parts<P>(
     store: &StateStore,
     mut parts: P,
-    answers: Answers,
+    answers: SnapshotResponses,
     silence: Duration,
 ) -> Result<ReceivedSnapshot, Status>
 where
     P: Stream<Item = Result<InstallSnapshotRequest, Status>> + Unpin,
 {
-    let (sender, receiver) = mpsc::channel(CHUNKS_AHEAD);
+    let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let (finished, done) = oneshot::channel();
     let writing = store.clone();
     store.driver().spawn("snapshot-receive", async move {
@@ -257,7 +257,7 @@ where
             "the thread that wrote the snapshot is gone",
         ))
     };
-    let Written {
+    let WrittenSnapshot {
         receiver,
         files,
         bytes,
@@ -279,14 +279,14 @@ where
             Ok(message) => return Ok(message.transpose()?.and_then(|message| message.part)),
             // This node is still making progress, so the sender is silent only because it is waiting for this node.
             Err(_) if store.snapshot_progress() != before => {}
-            Err(_) => return Err(silent("sender", silence)),
+            Err(_) => return Err(inactivity_error("sender", silence)),
         }
     }
 }
 
 /// A received snapshot whose parts are all written, with the sender's totals of files and bytes, which are not verified
 /// yet.
-struct Written {
+struct WrittenSnapshot {
     receiver: SnapshotReceiver,
     files: u64,
     bytes: u64,
@@ -302,8 +302,8 @@ fn status_of(error: StoreError) -> Status {
 async fn write(
     store: &StateStore,
     mut parts: mpsc::Receiver<Part>,
-    answers: Answers,
-) -> Result<Written, Status> {
+    answers: SnapshotResponses,
+) -> Result<WrittenSnapshot, Status> {
     let mut receiver = SnapshotReceiver::begin(store).map_err(|error| match error {
         StoreError::Transfer(what) => Status::aborted(what),
         error => status_of(error),
@@ -314,9 +314,14 @@ async fn write(
                 return Err(Status::invalid_argument("the snapshot has a second header"));
             }
             Part::Resume(_) => {
-                let files = receiver.held().map_err(status_of)?.into_iter();
-                let files = files
-                    .map(|SnapshotHeld { file, bytes }| proto::SnapshotHeldFile { file, bytes });
+                let files = receiver.find_existing().map_err(status_of)?.into_iter();
+                let files =
+                    files.map(
+                        |ExistingFilePrefix { file, bytes }| proto::SnapshotHeldFile {
+                            file,
+                            bytes,
+                        },
+                    );
                 let held = Some(proto::SnapshotHeld {
                     files: files.collect(),
                 });
@@ -343,7 +348,7 @@ async fn write(
                 receiver.chunk(&chunk).map_err(status_of)?;
             }
             Part::End(proto::SnapshotEnd { files, bytes }) => {
-                return Ok(Written {
+                return Ok(WrittenSnapshot {
                     receiver,
                     files,
                     bytes,

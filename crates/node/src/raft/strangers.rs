@@ -4,8 +4,8 @@
 //! to poll. Once node 1 has been removed or replaced, no member polls that copy either. Both sides therefore identify
 //! the nodes at all addresses that they know, including those in `[[peers]]` and those of former members.
 
-use super::ask_resources::exchange;
-use super::calls::{Peers, Purpose, identify};
+use super::ask_resources::exchange_histories;
+use super::calls::{ChannelPurpose, Peers, identify};
 use super::deadlines::within;
 use super::handshake::NodeName;
 use super::recall::ANSWER_WITHIN;
@@ -40,11 +40,13 @@ impl Strangers {
             members.get_node(&peers.identity.node_id())?;
             let found = within(
                 ANSWER_WITHIN,
-                identify(&peers.dialer.quiet(), *node_id, address),
+                identify(&peers.dialer.without_reporting(), *node_id, address),
             )
             .await
             .ok()?;
-            peers.marks.hear(&peers.identity, &found.predecessors);
+            peers
+                .marks
+                .check_for_own_mark(&peers.identity, &found.predecessors);
             let is_stranger = found.cluster_id == peers.identity.cluster_id()
                 && !found.name.is_in(members.membership());
             let node = Member {
@@ -62,8 +64,10 @@ impl Strangers {
     pub(crate) async fn compare(&self, peers: &Peers) -> Option<u64> {
         let exchanges = self.0.iter().map(|(node_id, node)| async move {
             let name = NodeName::of_member(*node_id, node);
-            let mut client = peers.client(*node_id, &node.peer, Purpose::Poll).ok()?;
-            let answer = within(ANSWER_WITHIN, exchange(&mut client, peers, name))
+            let mut client = peers
+                .client(*node_id, &node.peer, ChannelPurpose::Poll)
+                .ok()?;
+            let answer = within(ANSWER_WITHIN, exchange_histories(&mut client, peers, name))
                 .await
                 .ok()?;
             if peers.histories.involves(name) {

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// Minimum time between the candidacies of two followers, so that the first can win without a split vote.
-const APART_MIN: Duration = Duration::from_millis(100);
+const CANDIDACY_SPACING_MIN: Duration = Duration::from_millis(100);
 /// Extra wait after the lease, because other followers may have received the leader's last message slightly later.
 const MARGIN: Duration = Duration::from_millis(10);
 
@@ -32,7 +32,7 @@ pub(crate) struct Succession {
 }
 
 /// Guard for an incoming append stream. Dropping the guard schedules a candidacy, because the leader may have died.
-pub(crate) struct AppendsFrom {
+pub(crate) struct AppendStreamGuard {
     succession: Succession,
     node_id: u64,
     requests: u64,
@@ -48,8 +48,8 @@ impl Succession {
     }
 
     /// Returns the guard for a stream of appends that the peer `node_id` sends to this node.
-    pub(crate) fn appends_from(&self, node_id: u64) -> AppendsFrom {
-        AppendsFrom {
+    pub(crate) fn guard_append_stream(&self, node_id: u64) -> AppendStreamGuard {
+        AppendStreamGuard {
             succession: self.clone(),
             node_id,
             requests: 0,
@@ -62,8 +62,8 @@ impl Succession {
     ///
     /// For example, leader 1 of three nodes fails when node 3 has index 100, but node 2, which gets its entries in
     /// delayed batches (`batching.rs`), has only 90. Node 2 asks first and cannot win, so node 3 stands immediately.
-    pub(crate) fn asked_by(&self, candidate: u64, last: Option<LogId>) {
-        let is_silent = self.liveness.unled_for() >= self.lease();
+    pub(crate) fn handle_pre_vote(&self, candidate: u64, last: Option<LogId>) {
+        let is_silent = self.liveness.time_without_leader() >= self.lease();
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
         if let Some(leader) = leader
             && is_silent
@@ -82,15 +82,16 @@ impl Succession {
     /// still receiving the leader's messages.
     fn stand_after(&self, leader: u64, wait: Duration, outranked: Option<u64>) {
         // While the node shuts down, a stream may be dropped outside the Tokio runtime.
-        let (Some(place), Ok(runtime)) =
-            (self.place_behind(leader, outranked), Handle::try_current())
-        else {
+        let (Some(place), Ok(runtime)) = (
+            self.candidacy_rank(leader, outranked),
+            Handle::try_current(),
+        ) else {
             return;
         };
         // Increment only after the check above, so that the late end of a former leader's stream does not cancel a
         // candidacy scheduled after the current leader's death.
         let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
-        let apart = APART_MIN.max(Duration::from_millis(
+        let apart = CANDIDACY_SPACING_MIN.max(Duration::from_millis(
             self.raft.config().election_timeout_min / 4,
         ));
         let this = self.clone();
@@ -99,7 +100,7 @@ impl Succession {
             // Skip the candidacy if a newer call has canceled it, if this node no longer regards `leader` as the
             // leader, or if elections are disabled.
             if this.planned.load(Ordering::Acquire) == planned
-                && this.place_behind(leader, None).is_some()
+                && this.candidacy_rank(leader, None).is_some()
                 && may_stand(&this.raft)
             {
                 // Fails only if Raft has stopped.
@@ -111,7 +112,7 @@ impl Succession {
     /// Returns how many voters, other than `leader` and `outranked`, stand before this node. Voters stand in the order
     /// of their node ids, but those that avoid leadership go last. Returns `None` if `leader` is not the current
     /// leader.
-    fn place_behind(&self, leader: u64, outranked: Option<u64>) -> Option<u32> {
+    fn candidacy_rank(&self, leader: u64, outranked: Option<u64>) -> Option<u32> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let rank = |id: u64| (self.liveness.avoids_leadership(id), id);
@@ -129,14 +130,14 @@ impl Succession {
     }
 }
 
-impl AppendsFrom {
+impl AppendStreamGuard {
     pub(crate) fn received(&mut self) {
         self.requests += 1;
-        self.succession.liveness.led();
+        self.succession.liveness.record_leader_contact();
     }
 }
 
-impl Drop for AppendsFrom {
+impl Drop for AppendStreamGuard {
     fn drop(&mut self) {
         // Each heartbeat is a stream of one request, so only the end of a longer stream suggests that the leader died.
         if self.requests > 1 {
@@ -158,7 +159,7 @@ mod tests {
         let context = cluster.context(1);
         context.cluster.init().await.unwrap();
         let succession = Succession::new(context.raft.clone(), Arc::clone(&context.peers.liveness));
-        eventually("a leader", async || succession.place_behind(1, None)).await;
+        eventually("a leader", async || succession.candidacy_rank(1, None)).await;
         for leader in [1, 2] {
             succession.stand_after(leader, Duration::from_secs(3_600), None);
             assert_eq!(succession.planned.load(Ordering::Acquire), 1);

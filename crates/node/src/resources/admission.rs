@@ -8,7 +8,7 @@ mod dead_letter_cap;
 mod refusals;
 
 use crate::fixed_map::FixedMap;
-use crate::resources::disk_space::Allowance;
+use crate::resources::disk_space::WriteAllowance;
 use crate::resources::id_claims::{IdClaim, IdClaims};
 use dead_letter_cap::DeadLetterCap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
@@ -29,19 +29,19 @@ const MESSAGE_DISK_BYTES: u64 = 256;
 
 /// The leader's admission control for ingest: a view of each interface, and the limits of the node as a whole.
 pub struct Admission {
-    views: RwLock<Views>,
+    views: RwLock<InterfaceViews>,
     /// Bytes of ingest that have been admitted and not yet applied.
     bytes: AtomicU64,
     bytes_max: u64,
     /// The reason to refuse all ingest while memory or disk space is short; `None` otherwise.
-    full: Mutex<Option<String>>,
+    full_reason: Mutex<Option<String>>,
     /// Ingest is refused for an interface that holds more messages than this. The value is unlimited until memory or
     /// disk nears its limit, and then falls below what the fullest interface holds.
     held_max: AtomicU64,
     /// The reason to refuse ingest temporarily while the state store's disk is not keeping up; `None` otherwise.
-    behind: Mutex<Option<String>>,
+    disk_behind_reason: Mutex<Option<String>>,
     /// Bytes of ingest that the disk can take until it is measured again.
-    disk: Allowance,
+    disk: WriteAllowance,
     pub(crate) dead_letter_cap: DeadLetterCap,
     pub(crate) id_claims: Arc<IdClaims>,
     subscriptions: AtomicUsize,
@@ -50,7 +50,7 @@ pub struct Admission {
 }
 
 #[derive(Default)]
-struct Views {
+struct InterfaceViews {
     /// The views by interface name. Clients choose the names, so the hasher is randomly seeded to prevent hash
     /// flooding.
     by_name: HashMap<Arc<str>, Arc<InterfaceView>>,
@@ -84,7 +84,7 @@ pub struct InterfaceView {
 
 /// Transient refusal: the same message may be accepted later.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transient {
+pub struct TransientRefusal {
     /// The machine-readable reason for the refusal.
     pub reason: Reason,
     /// Human-readable explanation.
@@ -113,10 +113,10 @@ impl Admission {
             views: RwLock::default(),
             bytes: AtomicU64::new(0),
             bytes_max,
-            full: Mutex::new(None),
+            full_reason: Mutex::new(None),
             held_max: AtomicU64::new(u64::MAX),
-            behind: Mutex::new(None),
-            disk: Allowance::default(),
+            disk_behind_reason: Mutex::new(None),
+            disk: WriteAllowance::default(),
             dead_letter_cap: DeadLetterCap::default(),
             id_claims: Arc::default(),
             subscriptions: AtomicUsize::new(0),
@@ -132,7 +132,7 @@ impl Admission {
 
     /// Sets the reason to refuse all ingest because a memory or disk limit is reached. `None` accepts ingest again.
     pub fn set_full(&self, why: Option<String>) {
-        *self.full.lock() = why;
+        *self.full_reason.lock() = why;
     }
 
     /// Sets how close the node is to its memory or disk limit. `left` is the remaining margin in thousandths, or `None`
@@ -141,7 +141,7 @@ impl Admission {
     pub(crate) fn set_scarce(&self, left: Option<u64>) {
         let held_max = left.map_or(u64::MAX, |left| {
             let views = self.views.read();
-            let most = views.by_id.values().map(|view| view.held()).max();
+            let most = views.by_id.values().map(|view| view.held_messages()).max();
             most.unwrap_or(0).saturating_mul(left) / 1_000
         });
         self.held_max.store(held_max, Ordering::Relaxed);
@@ -149,7 +149,7 @@ impl Admission {
 
     /// Sets the reason to refuse ingest while the state store's disk is not keeping up. `None` accepts ingest again.
     pub(crate) fn set_behind(&self, why: Option<String>) {
-        *self.behind.lock() = why;
+        *self.disk_behind_reason.lock() = why;
     }
 
     /// Sets the bytes of ingest that the disk can take, including those in flight.
@@ -171,7 +171,7 @@ impl Admission {
 
     /// Prefetches these interfaces' views into the CPU cache, before a stream uses them one by one. With thousands of
     /// views most are not cached, and the locking in [`Self::of`] would keep the cache misses from overlapping.
-    pub(crate) fn read_ahead(&self, ids: impl Iterator<Item = InterfaceId>) {
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = InterfaceId>) {
         let views = self.views.read();
         let known = ids.filter_map(|id| views.by_id.get(&id));
         black_box(known.fold(0, |read, view| {
@@ -181,7 +181,7 @@ impl Admission {
 
     /// Returns the view of an interface, creating it if needed. Must run on the machine thread, so that no later change
     /// is missed.
-    pub fn learn(&self, interface: &Interface) -> Arc<InterfaceView> {
+    pub fn register(&self, interface: &Interface) -> Arc<InterfaceView> {
         let mut views = self.views.write();
         if let Some(view) = views.by_id.get(&interface.id) {
             return Arc::clone(view);
@@ -211,16 +211,16 @@ impl Admission {
 
     /// Updates the view of an interface that was created, reconfigured, quarantined or deleted. Runs on the machine
     /// thread in log order, because a new interface may reuse the name of a deleted one.
-    pub(crate) fn follow(&self, state: &State, id: InterfaceId) {
+    pub(crate) fn sync_interface(&self, state: &State, id: InterfaceId) {
         match state.interface(id) {
-            Some(interface) => self.learn(interface).configure(interface),
+            Some(interface) => self.register(interface).configure(interface),
             None => self.forget(id),
         }
     }
 
     /// Updates the message counts in the views of the `changed` interfaces. Runs on the machine thread.
-    pub(crate) fn count(&self, state: &State, changed: &[InterfaceId]) {
-        self.dead_letter_cap.follow(state);
+    pub(crate) fn update_counts(&self, state: &State, changed: &[InterfaceId]) {
+        self.dead_letter_cap.update(state);
         let views = self.views.read();
         let known = changed.iter().filter_map(|id| {
             let view: &InterfaceView = views.by_id.get(id)?;
@@ -233,7 +233,7 @@ impl Admission {
             .map(|(view, _)| view.last.load(Ordering::Relaxed));
         black_box(last.fold(0, |read, last| read ^ last));
         for (view, interface) in known {
-            view.count(interface);
+            view.update_counts(interface);
         }
     }
 
@@ -248,7 +248,7 @@ impl Admission {
 
     /// Removes all views. Called when the state was replaced, or leadership has changed.
     pub(crate) fn clear(&self) {
-        *self.views.write() = Views::default();
+        *self.views.write() = InterfaceViews::default();
     }
 
     /// Reserves capacity for as many messages as fit, in order; `bytes` holds their sizes. Returns the reservation, the
@@ -258,7 +258,7 @@ impl Admission {
         view: &Arc<InterfaceView>,
         config: &InterfaceConfig,
         bytes: &[u64],
-    ) -> (AdmissionPermit, usize, Option<Transient>) {
+    ) -> (AdmissionPermit, usize, Option<TransientRefusal>) {
         let mut permit = AdmissionPermit {
             admission: Arc::clone(self),
             view: Arc::clone(view),
@@ -322,7 +322,7 @@ impl Admission {
 
     /// Returns the refusal that applies to every new message of an interface, regardless of number and size, if there
     /// is one.
-    fn refusal(&self, view: &InterfaceView, config: &InterfaceConfig) -> Option<Transient> {
+    fn refusal(&self, view: &InterfaceView, config: &InterfaceConfig) -> Option<TransientRefusal> {
         let refusal = if view.is_ingest_held.load(Ordering::Relaxed) {
             Some(view.paused(
                 "held after a restore: it accepts no new messages until an operator runs `ordo interface release` \
@@ -343,22 +343,22 @@ impl Admission {
         } else if config.draining {
             Some(view.paused("draining: it accepts no new messages and finishes those it has"))
         } else {
-            let full = self.full.lock();
+            let full = self.full_reason.lock();
             let full = full.as_ref().map(|why| node_full(why.clone()));
             let dead_letters = view.dead_letters.load(Ordering::Relaxed);
             let halted = self.dead_letter_cap.refusal(&view.name, dead_letters);
-            halted.or(full).or_else(|| self.holds_most(view))
+            halted.or(full).or_else(|| self.scarcity_refusal(view))
         };
         refusal.or_else(|| {
-            let behind = self.behind.lock();
+            let behind = self.disk_behind_reason.lock();
             behind.as_ref().map(|why| node_full(why.clone()))
         })
     }
 
     /// Returns a refusal if the node is near its memory or disk limit and the interface holds more than `held_max`
     /// messages.
-    fn holds_most(&self, view: &InterfaceView) -> Option<Transient> {
-        let held = view.held();
+    fn scarcity_refusal(&self, view: &InterfaceView) -> Option<TransientRefusal> {
+        let held = view.held_messages();
         let held_max = self.held_max.load(Ordering::Relaxed);
         (held > held_max).then(|| {
             node_full(format!(
@@ -379,7 +379,7 @@ impl Admission {
 impl InterfaceView {
     /// Copies the interface's message counts into this view. No lock is taken, because each lock would stall until the
     /// cache line arrives from the core of the stream that last read it, for thousands of views in turn.
-    fn count(&self, interface: &Interface) {
+    fn update_counts(&self, interface: &Interface) {
         self.last
             .store(interface.last_sequence.0, Ordering::Release);
         self.watermark
@@ -418,7 +418,7 @@ impl InterfaceView {
 
     /// Returns the number of messages that the interface holds: those that some destination has not finished, those in
     /// flight to the log, and dead letters.
-    fn held(&self) -> u64 {
+    fn held_messages(&self) -> u64 {
         let last = &self.last;
         let finished = &self.finished;
         let undelivered = last.load(Ordering::Acquire);
@@ -429,19 +429,19 @@ impl InterfaceView {
     }
 
     /// Returns the refusal for a quarantined interface; `None` if the interface is not quarantined.
-    pub(crate) fn quarantined(&self) -> Option<Transient> {
+    pub(crate) fn quarantined(&self) -> Option<TransientRefusal> {
         let quarantined = self.quarantined.read();
         let text = quarantined.clone()?;
-        Some(Transient {
+        Some(TransientRefusal {
             reason: Reason::Quarantined,
             text: text.to_string(),
             retry_after_ms: 5_000,
         })
     }
 
-    fn paused(&self, how: &str) -> Transient {
+    fn paused(&self, how: &str) -> TransientRefusal {
         let text = format!("interface {:?} is {how}", self.name);
-        Transient {
+        TransientRefusal {
             reason: Reason::Paused,
             text,
             retry_after_ms: 1_000,
@@ -455,7 +455,7 @@ impl InterfaceView {
         wanted: u64,
         config: &InterfaceConfig,
         in_flight: u64,
-    ) -> (u64, Option<Transient>) {
+    ) -> (u64, Option<TransientRefusal>) {
         let last = self.last.load(Ordering::Acquire);
         let watermark = self.watermark.load(Ordering::Acquire);
         let finished = self.finished.load(Ordering::Acquire);
@@ -468,7 +468,7 @@ impl InterfaceView {
                  limit is {}",
                 self.name, config.backlog
             );
-            let refusal = Transient {
+            let refusal = TransientRefusal {
                 reason: Reason::BacklogFull,
                 text,
                 retry_after_ms: 500,
@@ -482,7 +482,7 @@ impl InterfaceView {
             "interface {:?} has {unreleased} unreleased messages; its window is {}",
             self.name, config.window
         );
-        let refusal = Transient {
+        let refusal = TransientRefusal {
             reason: Reason::WindowFull,
             text,
             retry_after_ms: 50,
@@ -552,8 +552,8 @@ impl Drop for SubscriptionPermits {
     }
 }
 
-fn node_full(text: String) -> Transient {
-    Transient {
+fn node_full(text: String) -> TransientRefusal {
+    TransientRefusal {
         reason: Reason::NodeFull,
         text,
         retry_after_ms: 200,
@@ -570,7 +570,7 @@ pub(crate) mod tests {
     /// Capacity for one message of `bytes`.
     pub(crate) fn permit(admission: &Arc<Admission>, bytes: u64) -> AdmissionPermit {
         let (state, id) = state_with(InterfaceConfig::default());
-        let view = admission.learn(state.interface(id).unwrap());
+        let view = admission.register(state.interface(id).unwrap());
         let (permit, taken, _) = admission.acquire(&view, &view.config(), &[bytes]);
         assert_eq!(taken, 1);
         permit
@@ -610,9 +610,9 @@ pub(crate) mod tests {
         let admission = Admission::new(1_000);
         admission.dead_letter_cap.set(4);
         let views = ["failing", "healthy"]
-            .map(|name| admission.learn(test.state.interface(id(name)).unwrap()));
+            .map(|name| admission.register(test.state.interface(id(name)).unwrap()));
         let taken = |state: &State| {
-            admission.count(state, &[id("failing")]);
+            admission.update_counts(state, &[id("failing")]);
             views
                 .each_ref()
                 .map(|view| admission.acquire(view, &view.config(), &[1]).1)
@@ -623,7 +623,7 @@ pub(crate) mod tests {
             test.reject("failing", sequence, "no");
         }
         assert_eq!(taken(&test.state), [0, 1]);
-        test.done(Command::DiscardDeadLetter(ordo_core::DiscardDeadLetter {
+        test.apply_ok(Command::DiscardDeadLetter(ordo_core::DiscardDeadLetter {
             interface: id("failing"),
             key: ordo_core::DeadLetterKey::of(ordo_core::Sequence(1)),
             turn: None,
@@ -638,7 +638,7 @@ pub(crate) mod tests {
             ..InterfaceConfig::default()
         });
         let admission = Admission::new(1_000);
-        let view = admission.learn(state.interface(id).unwrap());
+        let view = admission.register(state.interface(id).unwrap());
         let config = view.config();
         let (first, taken, refusal) = admission.acquire(&view, &config, &[10, 10]);
         assert_eq!((taken, refusal), (2, None));
@@ -653,11 +653,11 @@ pub(crate) mod tests {
     fn near_the_nodes_limit_the_interface_that_holds_most_is_refused_first() {
         let (state, id) = state_with(InterfaceConfig::default());
         let admission = Admission::new(1_000);
-        let loud = admission.learn(state.interface(id).unwrap());
+        let loud = admission.register(state.interface(id).unwrap());
         let mut other = state.interface(id).unwrap().clone();
         other.id = InterfaceId(Uuid::from_u128(2));
         other.name = "b".into();
-        let quiet = admission.learn(&other);
+        let quiet = admission.register(&other);
         let config = loud.config();
         let (_permit, taken, _) = admission.acquire(&loud, &config, &[600]);
         assert_eq!(taken, 1);
@@ -676,7 +676,7 @@ pub(crate) mod tests {
                 let mut interface = state.interface(id).unwrap().clone();
                 interface.id = InterfaceId(Uuid::from_u128(n));
                 interface.name = n.to_string().into();
-                admission.learn(&interface)
+                admission.register(&interface)
             })
             .collect();
         let take = |n: usize, messages: usize| {
@@ -704,7 +704,7 @@ pub(crate) mod tests {
     fn ingest_ends_with_the_allowance_of_the_disk() {
         let (state, id) = state_with(InterfaceConfig::default());
         let admission = Admission::new(1_000_000);
-        let view = admission.learn(state.interface(id).unwrap());
+        let view = admission.register(state.interface(id).unwrap());
         let taken = || admission.acquire(&view, &view.config(), &[10_000]).1;
         admission.set_disk_allowance(15_000);
         assert_eq!([taken(), taken(), taken()], [1, 1, 0]);
@@ -717,7 +717,7 @@ pub(crate) mod tests {
     fn capacity_is_given_back() {
         let (state, id) = state_with(InterfaceConfig::default());
         let admission = Admission::new(1_000);
-        let view = admission.learn(state.interface(id).unwrap());
+        let view = admission.register(state.interface(id).unwrap());
         let (permit, ..) = admission.acquire(&view, &view.config(), &[100, 200]);
         assert_eq!(admission.bytes(), 300);
         drop(permit);
@@ -751,7 +751,7 @@ pub(crate) mod tests {
                 ..InterfaceConfig::default()
             });
             let admission = Admission::new(1_000);
-            let view = admission.learn(state.interface(id).unwrap());
+            let view = admission.register(state.interface(id).unwrap());
             let (_permit, taken, refusal) = admission.acquire(&view, &view.config(), &[1]);
             let refusal = refusal.unwrap();
             assert_eq!((taken, refusal.reason), (0, Reason::Paused));
@@ -765,8 +765,8 @@ pub(crate) mod tests {
         let mut test = TestState::default();
         test.create("a", InterfaceConfig::default());
         let level = ordo_core::FeatureLevel::V3;
-        test.done(Command::RaiseLevel(ordo_core::RaiseLevel { level }));
-        test.done(Command::Restore(ordo_core::Restore {
+        test.apply_ok(Command::RaiseLevel(ordo_core::RaiseLevel { level }));
+        test.apply_ok(Command::Restore(ordo_core::Restore {
             incarnation: ordo_core::Incarnation(2),
             previous_cluster: Uuid::nil(),
             log_index: 1,
@@ -777,18 +777,18 @@ pub(crate) mod tests {
             why: String::new(),
         }));
         let admission = Admission::new(1_000);
-        let view = admission.learn(test.state.interface(id("a")).unwrap());
+        let view = admission.register(test.state.interface(id("a")).unwrap());
         for (ingest, delivery) in [(false, true), (true, false)] {
             let (_, taken, refusal) = admission.acquire(&view, &view.config(), &[1]);
             let refusal = refusal.unwrap();
             assert_eq!((taken, refusal.reason), (0, Reason::Paused));
             assert!(refusal.text.contains("ordo interface release"));
-            test.done(Command::ReleaseInterfaces(ordo_core::ReleaseInterfaces {
+            test.apply_ok(Command::ReleaseInterfaces(ordo_core::ReleaseInterfaces {
                 interfaces: vec![id("a")],
                 ingest,
                 delivery,
             }));
-            admission.follow(&test.state, id("a"));
+            admission.sync_interface(&test.state, id("a"));
         }
         assert_eq!(admission.acquire(&view, &view.config(), &[1]).1, 1);
     }
@@ -798,18 +798,18 @@ pub(crate) mod tests {
         let (state, id) = state_with(InterfaceConfig::default());
         let admission = Admission::new(1_000);
         let old = state.interface(id).unwrap();
-        let view = admission.learn(old);
+        let view = admission.register(old);
         let (permit, taken, _) = admission.acquire(&view, &view.config(), &[600]);
         assert_eq!(taken, 1);
-        admission.follow(&State::default(), id);
+        admission.sync_interface(&State::default(), id);
         assert!(admission.named("a").is_none() && admission.of(id).is_none());
         let mut new = old.clone();
         new.id = InterfaceId(Uuid::from_u128(2));
-        admission.learn(&new);
+        admission.register(&new);
         assert_eq!(admission.named("a").unwrap().id, new.id);
         // One batch deletes it, and gives its name to another.
-        admission.follow(&state, new.id);
-        admission.follow(&state, id);
+        admission.sync_interface(&state, new.id);
+        admission.sync_interface(&state, id);
         assert!(admission.of(new.id).is_none());
         assert_eq!(admission.named("a").unwrap().id, id);
         drop(permit);

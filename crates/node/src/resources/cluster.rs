@@ -12,10 +12,10 @@ mod reports;
 mod tests;
 
 use parking_lot::{Mutex, MutexGuard};
-use reports::UNCALLED;
+use reports::CALL_TIMEOUT;
 
-use crate::config::Limits;
-use crate::limits::RESOURCES_OLD;
+use crate::config::NodeLimits;
+use crate::limits::RESOURCES_STALE_AFTER;
 use crate::log_throttle::LogThrottle;
 use crate::resources::admission::Admission;
 use crate::resources::disk_space::DiskSpace;
@@ -46,7 +46,7 @@ pub(crate) struct NodeResources {
 }
 
 impl NodeResources {
-    fn new(limits: &Limits, memory: Option<u64>, disk_free: Option<u64>) -> Self {
+    fn new(limits: &NodeLimits, memory: Option<u64>, disk_free: Option<u64>) -> Self {
         Self {
             memory,
             memory_max: limits.memory_bytes,
@@ -60,7 +60,7 @@ impl NodeResources {
 
     /// Describes the memory or disk limit that the node has reached, if any. A resource that cannot be measured counts
     /// as sufficient.
-    pub(crate) fn lacks(&self) -> Option<v1::ClusterProblem> {
+    pub(crate) fn shortage(&self) -> Option<v1::ClusterProblem> {
         let disk = self.disk_free.filter(|free| *free < self.disk_free_min);
         if let Some(free) = disk {
             return Some(Kind::Disk.problem(format!(
@@ -117,19 +117,19 @@ enum VoterStatus {
     Sufficient,
     Lacks(v1::ClusterProblem),
     /// The voter does not respond, so it cannot count toward a quorum.
-    Away,
+    Unreachable,
 }
 
 /// The current voters, and whether this node is the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Voters {
+struct VoterSets {
     own: u64,
     leads: bool,
     /// The sets of voter ids: normally one, and two during a membership change (joint consensus).
     sets: Vec<BTreeSet<u64>>,
 }
 
-impl Voters {
+impl VoterSets {
     fn now(raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>) -> Self {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -151,7 +151,7 @@ impl Voters {
 
 /// The result of checking the memory and disk of all voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Verdict {
+struct CapacityVerdict {
     /// One problem for each voter that lacks capacity.
     lacking: Vec<v1::ClusterProblem>,
     /// The reason to refuse ingest; `None` if ingest is allowed.
@@ -160,7 +160,7 @@ struct Verdict {
 
 /// Decides whether to refuse ingest. If any voter lacks capacity, the voters that respond and have capacity must form a
 /// quorum, and the leader must have capacity itself.
-fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
+fn judge_capacity(voters: &VoterSets, of: impl Fn(u64) -> VoterStatus) -> CapacityVerdict {
     let statuses: BTreeMap<u64, VoterStatus> = voters
         .all()
         .into_iter()
@@ -177,7 +177,7 @@ fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
         })
         .collect();
     if lacking.is_empty() {
-        return Verdict::default();
+        return CapacityVerdict::default();
     }
     let counts = |node_id: &&u64| statuses.get(node_id) == Some(&VoterStatus::Sufficient);
     let quorum = voters
@@ -189,7 +189,7 @@ fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
         _ if !quorum => {
             let away = statuses
                 .iter()
-                .filter(|(_, status)| **status == VoterStatus::Away)
+                .filter(|(_, status)| **status == VoterStatus::Unreachable)
                 .map(|(node_id, _)| format!("node {node_id} does not answer"));
             let all: Vec<String> = texts(&lacking).into_iter().chain(away).collect();
             Some(format!("no quorum has capacity: {}", all.join("; ")))
@@ -200,7 +200,7 @@ fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
         )),
         _ => None,
     };
-    Verdict { lacking, refusal }
+    CapacityVerdict { lacking, refusal }
 }
 
 fn texts(problems: &[v1::ClusterProblem]) -> Vec<String> {
@@ -213,24 +213,24 @@ fn texts(problems: &[v1::ClusterProblem]) -> Vec<String> {
 /// The memory and disk capacity of all nodes, as far as this node knows.
 pub(crate) struct ClusterResources {
     own: u64,
-    limits: Limits,
+    limits: NodeLimits,
     admission: Arc<Admission>,
     /// This node's own disk space, and the write allowances that follow from it.
     pub(crate) disk: DiskSpace,
-    state: Mutex<State>,
+    state: Mutex<ResourcesState>,
 }
 
-struct State {
+struct ResourcesState {
     resources: NodeResources,
     others: BTreeMap<u64, PeerReport>,
-    verdict: Verdict,
+    verdict: CapacityVerdict,
     throttle: LogThrottle,
     /// Time at which another member last called this node at its address in the membership.
-    called: Instant,
+    last_called_at: Instant,
     /// When this node last received a call from a leader.
-    led: Instant,
+    last_led_at: Instant,
     /// Set while this node seems not to be reachable at its address in the membership.
-    misplaced: Option<Misplaced>,
+    misplaced: Option<AddressMismatch>,
 }
 
 /// The latest result of polling another node for its memory and disk.
@@ -245,7 +245,7 @@ struct PeerReport {
 
 /// A diagnosis that this node is not at the address that the membership lists for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Misplaced {
+pub(crate) struct AddressMismatch {
     /// A human-readable explanation.
     pub(crate) text: String,
     /// True if the other nodes cannot reach this node; false if only clients are affected.
@@ -253,37 +253,37 @@ pub(crate) struct Misplaced {
 }
 
 impl ClusterResources {
-    pub(crate) fn new(own: u64, limits: &Limits, admission: Arc<Admission>) -> Arc<Self> {
+    pub(crate) fn new(own: u64, limits: &NodeLimits, admission: Arc<Admission>) -> Arc<Self> {
         Arc::new(Self {
             own,
             limits: limits.clone(),
             admission,
             disk: DiskSpace::default(),
-            state: Mutex::new(State {
+            state: Mutex::new(ResourcesState {
                 resources: NodeResources::new(limits, None, None),
                 others: BTreeMap::new(),
-                verdict: Verdict::default(),
+                verdict: CapacityVerdict::default(),
                 throttle: LogThrottle::default(),
-                called: Instant::now(),
-                led: Instant::now(),
+                last_called_at: Instant::now(),
+                last_led_at: Instant::now(),
                 misplaced: None,
             }),
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ResourcesState> {
         self.state.lock()
     }
 
     /// Records a new measurement of this node's memory and free disk space, and decides again whether ingest is
     /// refused.
-    pub(crate) fn measured(
+    pub(crate) fn record_measurement(
         &self,
         raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
         memory: Option<u64>,
         disk_free: Option<u64>,
     ) {
-        let voters = Voters::now(raft);
+        let voters = VoterSets::now(raft);
         let mut resources = NodeResources::new(&self.limits, memory, disk_free);
         if let Some((space, _)) = self.disk.latest() {
             resources.disk_free_min = space.free_min();
@@ -294,15 +294,15 @@ impl ClusterResources {
         let mut state = self.lock();
         state.resources = resources;
         let now = Instant::now();
-        let verdict = judge(&voters, |node_id| state.status(self.own, node_id, now));
-        self.say(&mut state, &verdict);
+        let verdict = judge_capacity(&voters, |node_id| state.status(self.own, node_id, now));
+        self.log_verdict(&mut state, &verdict);
         self.admission.set_full(verdict.refusal.clone());
         state.verdict = verdict;
     }
 
     /// Logs a change of the verdict. While a shortage lasts, its ever-changing figures are logged at most once a
     /// minute.
-    fn say(&self, state: &mut State, verdict: &Verdict) {
+    fn log_verdict(&self, state: &mut ResourcesState, verdict: &CapacityVerdict) {
         let before = &state.verdict;
         let changed = before.lacking.len() != verdict.lacking.len()
             || before.refusal.is_some() != verdict.refusal.is_some();
@@ -339,12 +339,12 @@ impl ClusterResources {
             return Some(state.resources);
         }
         let (resources, at) = state.others.get(&node_id)?.resources?;
-        (at.elapsed() < RESOURCES_OLD).then_some(resources)
+        (at.elapsed() < RESOURCES_STALE_AFTER).then_some(resources)
     }
 
     /// Describes the memory or disk limit that a node has reached, if it is known to have reached one.
-    pub(crate) fn lacks(&self, node_id: u64) -> Option<String> {
-        Some(self.of(node_id)?.lacks()?.text)
+    pub(crate) fn shortage_of(&self, node_id: u64) -> Option<String> {
+        Some(self.of(node_id)?.shortage()?.text)
     }
 
     /// Returns true if another member reports that it is short of disk space.
@@ -386,19 +386,19 @@ impl ClusterResources {
     }
 
     /// Notes that another member called this node by its name and storage id.
-    pub(crate) fn was_called(&self) {
-        self.lock().called = Instant::now();
+    pub(crate) fn note_member_call(&self) {
+        self.lock().last_called_at = Instant::now();
     }
 
     /// Records that a leader has called this node, as happens with every heartbeat.
-    pub(crate) fn was_led(&self) {
-        self.lock().led = Instant::now();
+    pub(crate) fn note_leader_call(&self) {
+        self.lock().last_led_at = Instant::now();
     }
 
     /// Returns true if this node is out of touch with the cluster. That is so if there are no members yet, or if the
     /// node has heard from no leader (or, as the leader, from no quorum) for `CALL_TIMEOUT`. Calls from other nodes do
     /// not count: nodes that were removed one after the other may not know it, and may still call each other.
-    pub(crate) fn is_apart(
+    pub(crate) fn is_out_of_touch(
         &self,
         raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
     ) -> bool {
@@ -409,28 +409,28 @@ impl ClusterResources {
             let acked = data.borrow_watched().last_quorum_acked;
             acked.map(|acked| acked.elapsed())
         } else {
-            Some(self.lock().led.elapsed())
+            Some(self.lock().last_led_at.elapsed())
         };
         match metrics.membership_config.nodes().count() {
             0 => true,
             // A sole member needs no contact. Check that this node is that member, since a removed node may know only
             // the one that is left.
             1 if metrics.membership_config.get_node(&metrics.id).is_some() => false,
-            _ => silent_for.is_none_or(|silent| silent >= UNCALLED),
+            _ => silent_for.is_none_or(|silent| silent >= CALL_TIMEOUT),
         }
     }
 
     /// Returns the diagnosis if this node seems not to be at its address in the membership.
-    pub(crate) fn misplaced(&self) -> Option<Misplaced> {
+    pub(crate) fn misplaced(&self) -> Option<AddressMismatch> {
         self.lock().misplaced.clone()
     }
 }
 
-impl State {
+impl ResourcesState {
     fn status(&self, own: u64, node_id: u64, now: Instant) -> VoterStatus {
         let lacks = |resources: &NodeResources| {
             resources
-                .lacks()
+                .shortage()
                 .map_or(VoterStatus::Sufficient, VoterStatus::Lacks)
         };
         if node_id == own {
@@ -438,9 +438,11 @@ impl State {
         }
         match self.others.get(&node_id) {
             None => VoterStatus::Sufficient,
-            Some(report) if now.duration_since(report.at) >= RESOURCES_OLD => VoterStatus::Away,
+            Some(report) if now.duration_since(report.at) >= RESOURCES_STALE_AFTER => {
+                VoterStatus::Unreachable
+            }
             Some(report) => match &report.resources {
-                Some((resources, at)) if now.duration_since(*at) < RESOURCES_OLD => {
+                Some((resources, at)) if now.duration_since(*at) < RESOURCES_STALE_AFTER => {
                     lacks(resources)
                 }
                 _ => VoterStatus::Sufficient,

@@ -33,9 +33,9 @@ const MIB: u64 = 1 << 20;
 const REQUESTS_MAX: usize = 8;
 
 /// The result of a request to reclaim disk space.
-pub(crate) type Reclaimed = Result<ReclaimDiskResponse, Failure>;
+pub(crate) type ReclaimResult = Result<ReclaimDiskResponse, Failure>;
 /// The receiving end of the queue of requests to reclaim disk space. Each request is the channel for its result.
-pub(crate) type Requests = mpsc::Receiver<oneshot::Sender<Reclaimed>>;
+pub(crate) type ReclaimRequests = mpsc::Receiver<oneshot::Sender<ReclaimResult>>;
 
 /// Size limits in bytes, derived from the configuration and the size of the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl DiskLimits {
 
 /// One measurement of the disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Space {
+pub(crate) struct DiskMeasurement {
     pub(crate) limits: DiskLimits,
     pub(crate) free: u64,
     pub(crate) store: StoreUsage,
@@ -76,7 +76,7 @@ pub(crate) struct Space {
     pub(crate) log_unapplied: u64,
 }
 
-impl Space {
+impl DiskMeasurement {
     /// Measures the disk. This blocks on the file system and on RocksDB.
     pub(crate) fn measure(config: &Config, store: &StateStore, log: &Log) -> io::Result<Self> {
         // Read the applied index first, so that an entry that is applied meanwhile is counted twice rather than not at
@@ -173,13 +173,13 @@ impl Space {
 
 /// A budget of bytes that one kind of writer may write until the disk is measured again. The budget is unlimited before
 /// the first measurement.
-pub(crate) struct Allowance {
+pub(crate) struct WriteAllowance {
     left: AtomicI64,
     /// Bytes taken from the budget since the last call of [`Self::renew`].
     taken: AtomicU64,
 }
 
-impl Default for Allowance {
+impl Default for WriteAllowance {
     fn default() -> Self {
         Self {
             left: AtomicI64::new(i64::MAX),
@@ -188,7 +188,7 @@ impl Default for Allowance {
     }
 }
 
-impl Allowance {
+impl WriteAllowance {
     pub(crate) fn set(&self, bytes: u64) {
         self.left.store(signed(bytes), Ordering::Relaxed);
     }
@@ -231,16 +231,16 @@ fn signed(bytes: u64) -> i64 {
 pub(crate) struct DiskSpace {
     /// The latest measurement, and whether the log was quiet (had few recent writes). `None` if the disk has not been
     /// measured.
-    latest: Mutex<Option<(Space, bool)>>,
-    payloads: Allowance,
-    entries: Allowance,
+    latest: Mutex<Option<(DiskMeasurement, bool)>>,
+    payloads: WriteAllowance,
+    entries: WriteAllowance,
     is_compacting: AtomicBool,
     measured: Notify,
     /// Set whenever a writer other than ingest is held back for lack of space.
     held_back: AtomicBool,
     throttle: Mutex<LogThrottle>,
-    requests: mpsc::Sender<oneshot::Sender<Reclaimed>>,
-    unclaimed_requests: Mutex<Option<Requests>>,
+    requests: mpsc::Sender<oneshot::Sender<ReclaimResult>>,
+    unclaimed_requests: Mutex<Option<ReclaimRequests>>,
 }
 
 impl Default for DiskSpace {
@@ -248,8 +248,8 @@ impl Default for DiskSpace {
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         Self {
             latest: Mutex::default(),
-            payloads: Allowance::default(),
-            entries: Allowance::default(),
+            payloads: WriteAllowance::default(),
+            entries: WriteAllowance::default(),
             is_compacting: AtomicBool::new(false),
             measured: Notify::new(),
             held_back: AtomicBool::new(false),
@@ -263,7 +263,7 @@ impl Default for DiskSpace {
 impl DiskSpace {
     /// Records a measurement, and renews the allowances. `is_needed` is true if the voters that have capacity do not
     /// form a quorum, so that this node's log is needed.
-    pub(crate) fn set(&self, space: Space, is_quiet: bool, is_needed: bool) {
+    pub(crate) fn set(&self, space: DiskMeasurement, is_quiet: bool, is_needed: bool) {
         // Hold the lock to the end, so that a compaction that begins meanwhile limits the new allowance and not the old
         // one.
         let mut latest = self.latest.lock();
@@ -279,7 +279,7 @@ impl DiskSpace {
 
     /// Runs `compaction`, and keeps log entries from using the space that it needs. A compaction begins only with half
     /// a segment to spare, so a follower that the quorum needs can still store acknowledgements.
-    pub(crate) async fn compacting<T>(&self, compaction: impl Future<Output = T>) -> T {
+    pub(crate) async fn run_compaction<T>(&self, compaction: impl Future<Output = T>) -> T {
         self.is_compacting.store(true, Ordering::Relaxed);
         if let Some((space, _)) = *self.latest.lock() {
             self.entries.limit(space.allowance_beside_compaction(0));
@@ -290,7 +290,7 @@ impl DiskSpace {
     }
 
     /// The last measurement, and whether little was being written to the log.
-    pub(crate) fn latest(&self) -> Option<(Space, bool)> {
+    pub(crate) fn latest(&self) -> Option<(DiskMeasurement, bool)> {
         *self.latest.lock()
     }
 
@@ -331,7 +331,7 @@ impl DiskSpace {
 
     /// Flushes the state, truncates the log, compacts the whole state and renews the snapshot. This may take minutes,
     /// and continues even if the caller stops waiting.
-    pub(crate) async fn reclaim_now(&self) -> Reclaimed {
+    pub(crate) async fn reclaim_now(&self) -> ReclaimResult {
         let stopping = || Failure::new(Reason::OutcomeUnknown, "this node is stopping");
         let (answer, answered) = oneshot::channel();
         self.requests.send(answer).await.map_err(|_| stopping())?;
@@ -340,7 +340,7 @@ impl DiskSpace {
 
     /// Takes the receiver of the requests that [`Self::reclaim_now`] sends. Only the one task that serves them may call
     /// this, once.
-    pub(crate) fn requests(&self) -> Requests {
+    pub(crate) fn requests(&self) -> ReclaimRequests {
         let requests = self.unclaimed_requests.lock().take();
         requests.expect("a node has one task that reclaims space")
     }

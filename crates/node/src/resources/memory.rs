@@ -16,11 +16,11 @@ const GIVE_BACK_EVERY: Duration = Duration::from_secs(20);
 
 /// Measures the process's resident memory.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryMeter {
     given_back: Option<Instant>,
 }
 
-impl Memory {
+impl MemoryMeter {
     /// Returns the resident memory, in bytes. If that exceeds `enough`, the allocator first returns freed memory to the
     /// operating system, so that such memory does not count.
     ///
@@ -89,7 +89,7 @@ mod tests {
             n += 1;
             n % 50 == 0
         });
-        let used = Memory::default().bytes(0).await.unwrap();
+        let used = MemoryMeter::default().bytes(0).await.unwrap();
         assert!(used < full - 40_000_000, "{full} to {used}");
         assert_eq!(held.len(), 80);
     }

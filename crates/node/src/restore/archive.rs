@@ -1,10 +1,10 @@
 //! Loads a backup, and replays the archived log after it.
 
 use super::error::RestoreError;
-use super::replica::Replica;
-use super::watch::{Phase, Watch};
+use super::replica::OfflineReplica;
+use super::watch::{RestoreMonitor, RestorePhase};
 use crate::identity::{self, IdentityError};
-use ordo_backup::{Inventory, Progress, Reader, RestorePlan, Until, time_text};
+use ordo_backup::{Inventory, RepositoryReader, RestorePlan, TransferProgress, Until, time_text};
 use ordo_storage::{SnapshotFile, decode_record};
 use std::path::Path;
 
@@ -90,7 +90,7 @@ pub(super) fn warnings(inventory: &Inventory, plan: &RestorePlan) -> Vec<String>
 
 /// Returns a warning if the repository has no log archive although the cluster may have had one, in cases where that
 /// does not prove damage. `is_configured` is true if the restored node has a `[backup]` section.
-pub(super) fn absent(
+pub(super) fn missing_archive_warning(
     inventory: &Inventory,
     plan: &RestorePlan,
     is_configured: bool,
@@ -130,11 +130,11 @@ fn archive_end(inventory: &Inventory) -> Option<u64> {
 
 /// Installs the plan's backup into an empty replica in `directory`, and replays the archived log to the plan's end.
 pub(super) async fn load(
-    replica: &mut Replica,
-    reader: &Reader,
+    replica: &mut OfflineReplica,
+    reader: &RepositoryReader,
     plan: &RestorePlan,
     directory: &Path,
-    watch: &Watch,
+    watch: &RestoreMonitor,
 ) -> Result<(), RestoreError> {
     install_backup(replica, reader, plan, directory, watch).await?;
     let mut log = reader.log(plan);
@@ -147,27 +147,27 @@ pub(super) async fn load(
         replica
             .apply(entries.map_err(RestoreError::storage)?)
             .await?;
-        watch.enter(Phase::Replaying { index, last })?;
+        watch.enter(RestorePhase::Replaying { index, last })?;
     }
     Ok(())
 }
 
 async fn install_backup(
-    replica: &mut Replica,
-    reader: &Reader,
+    replica: &mut OfflineReplica,
+    reader: &RepositoryReader,
     plan: &RestorePlan,
     directory: &Path,
-    watch: &Watch,
+    watch: &RestoreMonitor,
 ) -> Result<(), RestoreError> {
     let manifest = &plan.manifest;
-    let progress = Progress::default();
+    let progress = TransferProgress::default();
     let source = directory.join("download");
-    watch.enter(Phase::Downloading(progress.clone()))?;
+    watch.enter(RestorePhase::Downloading(progress.clone()))?;
     std::fs::create_dir(&source).map_err(IdentityError::io("create", &source))?;
     let download = reader.download(manifest, &source, &progress);
     watch.until_stopped(download).await??;
 
-    watch.enter(Phase::Loading)?;
+    watch.enter(RestorePhase::Loading)?;
     let verified = manifest.files.iter().map(|file| SnapshotFile {
         name: file.name.clone(),
         bytes: file.bytes,

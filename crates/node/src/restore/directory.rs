@@ -21,13 +21,13 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 /// The files and directories that a restore or recovery builds and then moves into the data directory.
-const BUILT: [&str; 5] = ["log", "state", "snapshots", REPORT_FILE, IDENTITY];
+const BUILT_ENTRIES: [&str; 5] = ["log", "state", "snapshots", REPORT_FILE, IDENTITY];
 /// A freshly formatted file system has this directory, so it does not count as content.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// A locked data directory. If this is dropped before [`LockedDataDir::commit`], everything that was added to the
 /// directory is removed.
-pub(super) struct Directory {
+pub(super) struct LockedDataDir {
     path: PathBuf,
     /// The subdirectory in which this run builds the new files, [`RESTORING`] or [`RECOVERING`]. While set, dropping
     /// `self` removes that subdirectory.
@@ -37,7 +37,7 @@ pub(super) struct Directory {
     _lock: DirectoryLock,
 }
 
-impl Directory {
+impl LockedDataDir {
     /// Locks a data directory for a restore, creating it if necessary. The directory must be empty, except for the
     /// leftovers of an interrupted restore, which are removed.
     pub(super) fn lock_empty(path: &Path) -> Result<Self, RestoreError> {
@@ -45,9 +45,9 @@ impl Directory {
         let is_interrupted = path.join(RESTORING).exists();
         let is_expected = |name: &str| {
             [LOCK, LOST_AND_FOUND, RESTORING].contains(&name)
-                || (is_interrupted && BUILT.contains(&name))
+                || (is_interrupted && BUILT_ENTRIES.contains(&name))
         };
-        let names = names(path).map_err(IdentityError::io("read", path))?;
+        let names = entry_names(path).map_err(IdentityError::io("read", path))?;
         if let Some(name) = names.into_iter().find(|name| !is_expected(name)) {
             return Err(RestoreError::Conflict(format!(
                 "the data directory {path:?} is not empty: it contains {name:?}. A restore never overwrites data; \
@@ -68,7 +68,7 @@ impl Directory {
         }
         let directory = Self::lock(path, |_| Ok(()))?;
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
-        for part in BUILT.map(|name| path.join(name)) {
+        for part in BUILT_ENTRIES.map(|name| path.join(name)) {
             if part.is_symlink()
                 || device(&part).is_some_and(|part_device| Some(part_device) != device(path))
             {
@@ -170,7 +170,7 @@ impl Directory {
     }
 }
 
-impl Drop for Directory {
+impl Drop for LockedDataDir {
     fn drop(&mut self) {
         if let Some(Err(error)) = self.building.map(|name| discard(&self.path, name)) {
             tracing::error!(%error, "the unfinished files were not removed; the next run removes them");
@@ -186,7 +186,7 @@ impl Drop for Directory {
 /// into `path`.
 fn discard(path: &Path, name: &str) -> Result<(), IdentityError> {
     if name == RESTORING {
-        for built in BUILT.iter().rev() {
+        for built in BUILT_ENTRIES.iter().rev() {
             identity::remove(&path.join(built))?;
         }
         identity::sync_directory(path)?;
@@ -198,7 +198,10 @@ fn discard(path: &Path, name: &str) -> Result<(), IdentityError> {
 /// can be repeated after a crash at any point.
 fn move_into_place(path: &Path, name: &str) -> Result<(), IdentityError> {
     let from = path.join(name);
-    for built in BUILT.iter().filter(|built| from.join(built).exists()) {
+    for built in BUILT_ENTRIES
+        .iter()
+        .filter(|built| from.join(built).exists())
+    {
         identity::remove(&path.join(built))?;
         rename(&from.join(built), &path.join(built))?;
     }
@@ -212,7 +215,7 @@ fn rename(from: &Path, to: &Path) -> Result<(), IdentityError> {
 }
 
 /// Returns the sorted names of a directory's entries.
-fn names(path: &Path) -> io::Result<Vec<String>> {
+fn entry_names(path: &Path) -> io::Result<Vec<String>> {
     let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
     let names = fs::read_dir(path)?.map(|entry| entry.map(name));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;

@@ -1,17 +1,17 @@
 //! Turns the old cluster's state into a new cluster with a single node.
 
-use super::directory::Directory;
+use super::directory::LockedDataDir;
 use super::error::RestoreError;
-use super::replica::Replica;
+use super::replica::OfflineReplica;
 use super::report::{self, Kind, LossReport};
-use super::watch::{Phase, Watch};
-use crate::config::{Config, ConfigErrors, Problem};
+use super::watch::{RestoreMonitor, RestorePhase};
+use crate::config::{Config, ConfigErrors, InvalidSetting};
 use crate::identity;
 use crate::ids::draw_uuid;
 use crate::level::{self, SUPPORTED};
 use crate::resources::disk_space::DiskLimits;
 use crate::serve::Seams;
-use ordo_backup::{Claim, Repository};
+use ordo_backup::{IncarnationClaim, Repository};
 use ordo_core::limits::{ACTOR_BYTES_MAX, RESTORES_MAX};
 use ordo_core::{
     Command, FeatureLevel, Incarnation, Production, RaiseLevel, Restore, RestorePoint, Rules,
@@ -32,9 +32,9 @@ use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 /// Timeout for claiming the new incarnation in the repository.
-const CLAIM_WITHIN: Duration = Duration::from_secs(15);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for asking the repository which of the earlier clusters have forked.
-const FORKS_WITHIN: Duration = Duration::from_secs(15);
+const FORKS_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of incarnations to try, in case concurrent restores claim the same ones.
 const CLAIMS_MAX: usize = 16;
 /// Maximum wait for the clock to pass the second that the new incarnation's number is derived from, in milliseconds. If
@@ -43,7 +43,7 @@ const WAIT_MS_MAX: u64 = 5_000;
 
 /// The options of a restore or a recovery, apart from the node's configuration.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct RestoreOptions {
     /// Who runs the operation, for the audit trail.
     pub actor: String,
     /// The operator's reason, for the audit trail.
@@ -58,10 +58,10 @@ pub struct Options {
     /// The rules that the state machine follows. Always [`Production`], except in simulations.
     pub rules: &'static dyn Rules,
     /// The handle through which the caller observes progress and cancels the operation.
-    pub watch: Watch,
+    pub watch: RestoreMonitor,
 }
 
-impl Default for Options {
+impl Default for RestoreOptions {
     fn default() -> Self {
         Self {
             actor: String::new(),
@@ -70,13 +70,13 @@ impl Default for Options {
             allow_diverged: false,
             forked: false,
             rules: &Production,
-            watch: Watch::default(),
+            watch: RestoreMonitor::default(),
         }
     }
 }
 
 /// Facts about the old cluster, and about the backup or node that its state comes from.
-pub(super) struct Origin {
+pub(super) struct OldCluster {
     pub(super) cluster_id: Uuid,
     /// The term of the recovered node's last vote, or 0 in a restore.
     pub(super) voted_term: u64,
@@ -91,7 +91,7 @@ pub(super) struct Origin {
 }
 
 /// The result of `NewCluster::branch`: the new cluster's state is complete and saved in a snapshot.
-pub(super) struct Branched {
+pub(super) struct BranchedState {
     report: LossReport,
     /// The last log entry in the snapshot, after which the new log begins.
     last: PurgePoint,
@@ -101,7 +101,7 @@ pub(super) struct Branched {
 /// The cluster that is being created.
 pub(super) struct NewCluster<'a> {
     pub(super) config: &'a Config,
-    pub(super) options: &'a Options,
+    pub(super) options: &'a RestoreOptions,
     pub(super) seams: Seams,
     /// The latest plausible wall time of the restored data, if known. The last entry's own timestamp may come from a
     /// wrong clock.
@@ -115,7 +115,7 @@ impl<'a> NewCluster<'a> {
     /// Generates the new cluster and storage ids, and takes the node's addresses from the configuration.
     pub(super) fn new(
         config: &'a Config,
-        options: &'a Options,
+        options: &'a RestoreOptions,
         seams: Seams,
     ) -> Result<Self, RestoreError> {
         if options.actor.len() > ACTOR_BYTES_MAX {
@@ -176,7 +176,7 @@ impl<'a> NewCluster<'a> {
     }
 
     /// Opens the state in the directory `building`, or the simulated state in a simulation.
-    pub(super) fn open_replica(&self, building: &Path) -> Result<Replica, RestoreError> {
+    pub(super) fn open_replica(&self, building: &Path) -> Result<OfflineReplica, RestoreError> {
         let engine = self
             .seams
             .storage
@@ -187,17 +187,17 @@ impl<'a> NewCluster<'a> {
             check_invariants: self.seams.check_invariants,
             ..MachineOptions::default()
         };
-        Replica::open(building, engine, options)
+        OfflineReplica::open(building, engine, options)
     }
 
     /// Begins a new incarnation after the replica's last entry, makes this node the only member, and takes a snapshot.
     pub(super) async fn branch(
         &mut self,
-        replica: &mut Replica,
-        origin: Origin,
+        replica: &mut OfflineReplica,
+        origin: OldCluster,
         repository: Option<&Repository>,
-    ) -> Result<Branched, RestoreError> {
-        self.options.watch.enter(Phase::Writing)?;
+    ) -> Result<BranchedState, RestoreError> {
+        self.options.watch.enter(RestorePhase::Writing)?;
         let old = replica.applied();
         let old = old.ok_or_else(|| RestoreError::storage("the state contains no log entry"))?;
         let restored_to = replica.last_time().await?;
@@ -215,7 +215,9 @@ impl<'a> NewCluster<'a> {
         let mut forked = self.forked_ancestors(&restores, repository).await?;
         forked.extend(has_forked.then_some(old_incarnation));
         let known = restores.iter().map(|restore| restore.incarnation).collect();
-        let incarnation = self.choose(known, origin.cluster_id, repository).await?;
+        let incarnation = self
+            .choose_incarnation(known, origin.cluster_id, repository)
+            .await?;
 
         let now = self.now();
         let node_id = self.config.node_id;
@@ -277,8 +279,8 @@ impl<'a> NewCluster<'a> {
             next_steps: Vec::new(),
             interfaces: interfaces.map_err(RestoreError::storage)?,
         };
-        Ok(Branched {
-            report: report.explained(self.config, &self.options.serve_command),
+        Ok(BranchedState {
+            report: report.with_guidance(self.config, &self.options.serve_command),
             last: PurgePoint {
                 term,
                 node_id,
@@ -299,7 +301,7 @@ impl<'a> NewCluster<'a> {
         let Some(repository) = repository else {
             return Ok(forked);
         };
-        let asked = timeout(FORKS_WITHIN, async {
+        let asked = timeout(FORKS_TIMEOUT, async {
             for restore in restores.iter().rev() {
                 let directory = repository.cluster(restore.previous_cluster);
                 forked.extend(directory.last_fork().await?.map(|_| restore.previous));
@@ -309,7 +311,7 @@ impl<'a> NewCluster<'a> {
         let why = match self.options.watch.until_stopped(asked).await? {
             Ok(Ok(())) => return Ok(forked),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {} s", FORKS_WITHIN.as_secs()),
+            Err(_) => format!("no response within {} s", FORKS_TIMEOUT.as_secs()),
         };
         self.warn([format!(
             "cannot tell from {repository} whether nodes from before an earlier restore were reverted or cloned \
@@ -339,9 +341,9 @@ impl<'a> NewCluster<'a> {
     /// everything into the data directory.
     pub(super) async fn finish(
         mut self,
-        directory: Directory,
+        directory: LockedDataDir,
         building: &Path,
-        branched: Branched,
+        branched: BranchedState,
     ) -> Result<LossReport, RestoreError> {
         let (disk, options): (Arc<dyn Disk>, _) = match self.seams.storage.take() {
             Some(simulated) => (simulated.disk, simulated.log),
@@ -372,7 +374,7 @@ impl<'a> NewCluster<'a> {
 
     /// Chooses the new incarnation and claims it in the repository, if there is one. If the claim fails, adds a warning
     /// and returns an unclaimed incarnation.
-    async fn choose(
+    async fn choose_incarnation(
         &mut self,
         mut known: Vec<Incarnation>,
         old_cluster_id: Uuid,
@@ -380,14 +382,14 @@ impl<'a> NewCluster<'a> {
     ) -> Result<Incarnation, RestoreError> {
         if let Some(repository) = repository {
             let claim = self.claim(&mut known, old_cluster_id, repository);
-            let claim = timeout(CLAIM_WITHIN, claim);
+            let claim = timeout(CLAIM_TIMEOUT, claim);
             let why = match self.options.watch.until_stopped(claim).await? {
                 Ok(Ok(Some(claimed))) => return Ok(claimed),
                 Ok(Ok(None)) => "no unclaimed number was found".to_owned(),
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no response within {} s", CLAIM_WITHIN.as_secs()),
+                Err(_) => format!("no response within {} s", CLAIM_TIMEOUT.as_secs()),
             };
-            self.warn([unclaimed(repository, why)]);
+            self.warn([unclaimed_warning(repository, why)]);
         }
         Incarnation::choose(known, self.now()).ok_or_else(|| {
             RestoreError::Conflict(format!(
@@ -411,7 +413,7 @@ impl<'a> NewCluster<'a> {
             let Some(chosen) = Incarnation::choose(known.iter().copied(), self.now()) else {
                 break;
             };
-            let claim = Claim {
+            let claim = IncarnationClaim {
                 incarnation: chosen.0.into(),
                 old_cluster_id,
                 new_cluster_id: self.cluster_id,
@@ -445,7 +447,7 @@ impl<'a> NewCluster<'a> {
 }
 
 /// Returns the warning that the new incarnation could not be claimed in the repository.
-pub(super) fn unclaimed(repository: impl Display, why: impl Display) -> String {
+pub(super) fn unclaimed_warning(repository: impl Display, why: impl Display) -> String {
     format!(
         "the new incarnation was not recorded in {repository} ({why}); only the clock keeps it apart from those of other \
          restores, so check the time on every machine that restores"
@@ -467,7 +469,8 @@ fn addresses(config: &Config) -> Result<(String, String), ConfigErrors> {
         listeners.filter(|(_, address)| address.ip().is_unspecified() || address.port() == 0);
     let allowed =
         "an address at which others can reach this node, or an entry for this node in [[peers]]";
-    let problems = vague.map(|(key, address)| Problem::new(key, address.to_string(), allowed));
+    let problems =
+        vague.map(|(key, address)| InvalidSetting::new(key, address.to_string(), allowed));
     match problems.collect::<Vec<_>>() {
         problems if problems.is_empty() => Ok((config.peer.to_string(), config.public.to_string())),
         problems => Err(ConfigErrors(problems)),

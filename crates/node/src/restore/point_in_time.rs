@@ -7,28 +7,31 @@
 
 use super::error::RestoreError;
 use ordo_backup::{
-    CLOCK_SKEW_MS_MAX, Entry, Error, Inventory, Reader, RestorePlan, Segment, Until, time_text,
+    ArchiveEntry, ArchiveSegment, CLOCK_SKEW_MS_MAX, Error, Inventory, RepositoryReader,
+    RestorePlan, Until, time_text,
 };
 
 /// Where the restore stops, and a warning if a clock jump has made that point uncertain.
-pub(super) type Point = (Until, Option<String>);
+pub(super) type StopPoint = (Until, Option<String>);
 
 /// Returns where the restore stops. That is `until` unchanged, unless a clock jump makes the first entry after the
 /// requested time the wrong place to stop. In that case the time is replaced by a log index.
 pub(super) async fn resolve(
-    reader: &Reader,
+    reader: &RepositoryReader,
     inventory: &Inventory,
     backup: Option<&str>,
     until: Until,
     now_ms: u64,
-) -> Result<Point, RestoreError> {
+) -> Result<StopPoint, RestoreError> {
     let Until::Time(until_ms) = until else {
         return Ok((until, None));
     };
     let mut segments = inventory.segments.iter();
     let last = segments.rfind(|segment| (1..=until_ms).contains(&segment.earliest_ms));
     let resolved = match (inventory.plan(backup, until), last) {
-        (Ok(plan), Some(last)) => past_step(reader, inventory, &plan, *last, until_ms).await?,
+        (Ok(plan), Some(last)) => {
+            resolve_clock_jump(reader, inventory, &plan, *last, until_ms).await?
+        }
         (Err(Error::NotFound(_)), last) => {
             // No backup seems early enough. After a clock was ahead, every backup records that future time as the time
             // of the latest entry, so choose by the time at which each backup was taken.
@@ -44,7 +47,7 @@ pub(super) async fn resolve(
                     let index = entry
                         .map_or(0, |entry| entry.index)
                         .max(start.snapshot.index);
-                    let warning = passed(start.snapshot.wall_time_ms, index, until_ms);
+                    let warning = clock_ahead_warning(start.snapshot.wall_time_ms, index, until_ms);
                     Some((Until::Index(index), Some(warning)))
                 }
                 None => None,
@@ -57,13 +60,13 @@ pub(super) async fn resolve(
 
 /// Handles a clock jump after the entry at which `plan` stops. `last` is the last segment with an entry at or before
 /// `until_ms`. Returns `None` if the plan needs neither a correction nor a warning.
-async fn past_step(
-    reader: &Reader,
+async fn resolve_clock_jump(
+    reader: &RepositoryReader,
     inventory: &Inventory,
     plan: &RestorePlan,
-    last: Segment,
+    last: ArchiveSegment,
     until_ms: u64,
-) -> Result<Option<Point>, RestoreError> {
+) -> Result<Option<StopPoint>, RestoreError> {
     let far_ms = until_ms.saturating_add(CLOCK_SKEW_MS_MAX);
     let Some((first, before)) = plan.segments.split_last() else {
         return Ok(None);
@@ -92,13 +95,13 @@ async fn past_step(
     let kept_ms = kept_ms.fold(plan.manifest.snapshot.wall_time_ms, u64::max);
     let found = last_entry(reader, Some(last), until_ms).await?;
     // An entry whose time is much earlier than that of the entries already kept comes from a clock that was behind.
-    let is_candidate = |entry: &Entry| {
+    let is_candidate = |entry: &ArchiveEntry| {
         entry.index > late.index && entry.wall_time_ms.saturating_add(CLOCK_SKEW_MS_MAX) >= kept_ms
     };
     Ok(found.filter(is_candidate).map(|found| {
         let stop = late.index - 1;
         if late.wall_time_ms > far_ms && found.wall_time_ms >= kept_ms {
-            let warning = passed(late.wall_time_ms, found.index, until_ms);
+            let warning = clock_ahead_warning(late.wall_time_ms, found.index, until_ms);
             let warning = format!("{warning}; to stop before the later times, restore again with --until {stop}");
             return (Until::Index(found.index), Some(warning));
         }
@@ -114,10 +117,10 @@ async fn past_step(
 
 /// Returns the last entry in `segment` whose time is not after `until_ms`.
 async fn last_entry(
-    reader: &Reader,
-    segment: Option<Segment>,
+    reader: &RepositoryReader,
+    segment: Option<ArchiveSegment>,
     until_ms: u64,
-) -> Result<Option<Entry>, RestoreError> {
+) -> Result<Option<ArchiveEntry>, RestoreError> {
     let Some(segment) = segment else {
         return Ok(None);
     };
@@ -125,7 +128,7 @@ async fn last_entry(
     Ok(entries.rfind(|entry| (1..=until_ms).contains(&entry.wall_time_ms)))
 }
 
-fn passed(ahead_ms: u64, index: u64, until_ms: u64) -> String {
+fn clock_ahead_warning(ahead_ms: u64, index: u64, until_ms: u64) -> String {
     format!(
         "a leader's clock was ahead for a while, at {}; this restore includes the entries of that period, and ends at \
          log entry {index}, the last that is not after {}",

@@ -1,7 +1,7 @@
 //! Finds out which members of the old cluster are still running.
 
 use super::error::RestoreError;
-use super::survey::{Opened, Role};
+use super::survey::{OpenedNode, Role};
 use crate::raft::identify;
 use crate::transport::peer_dialer::PeerDialer;
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// warning for each member that is running or may be.
 pub(super) async fn check(
     dialer: &Arc<PeerDialer>,
-    stopped: &Opened,
+    stopped: &OpenedNode,
 ) -> Result<Vec<String>, RestoreError> {
     let own = &stopped.node;
     let membership = &stopped.membership;

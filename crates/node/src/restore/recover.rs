@@ -1,13 +1,13 @@
 //! Turns a stopped node of a cluster that has lost its quorum into a new cluster.
 
-use super::directory::Directory;
+use super::directory::LockedDataDir;
 use super::error::RestoreError;
-use super::new_cluster::{NewCluster, Options, Origin, unclaimed};
+use super::new_cluster::{NewCluster, OldCluster, RestoreOptions, unclaimed_warning};
 use super::quorum;
-use super::replica::Replica;
+use super::replica::OfflineReplica;
 use super::report::LossReport;
-use super::survey::{self, Opened, Role, StoppedNode};
-use super::watch::{Phase, Watch};
+use super::survey::{self, OpenedNode, Role, StoppedNode};
+use super::watch::{RestoreMonitor, RestorePhase};
 use crate::config::Config;
 use crate::identity::{IdentityError, RECOVERING};
 use crate::metrics::ConnectionMetrics;
@@ -22,12 +22,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Timeout for asking the repository how far its backups and archive reach.
-const COMPARE_WITHIN: Duration = Duration::from_secs(10);
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A recovery that is ready to run. It holds the data directory's lock, and has changed nothing yet.
 pub struct Recovery<'a> {
     cluster: NewCluster<'a>,
-    stopped: Opened,
+    stopped: OpenedNode,
     dialer: Arc<PeerDialer>,
     repository: Option<Repository>,
     /// True if the repository has several histories of the cluster.
@@ -36,11 +36,11 @@ pub struct Recovery<'a> {
     /// refresh them.
     own_warnings: Vec<String>,
     warnings: Vec<String>,
-    directory: Directory,
+    directory: LockedDataDir,
 }
 
 /// The result of [`Recovery::prepare`].
-pub enum Prepared<'a> {
+pub enum PreparedRecovery<'a> {
     /// The recovery can run once the operator has confirmed it.
     Ready(Box<Recovery<'a>>),
     /// An earlier recovery was interrupted while moving its files into place, and has now been completed.
@@ -57,9 +57,9 @@ impl<'a> Recovery<'a> {
     /// quorum responds.
     pub async fn prepare(
         config: &'a Config,
-        options: &'a Options,
+        options: &'a RestoreOptions,
         seams: Seams,
-    ) -> Result<Prepared<'a>, RestoreError> {
+    ) -> Result<PreparedRecovery<'a>, RestoreError> {
         let path = &config.data_dir;
         // Leave out `[backup]`, so that a recovery works without the repository's credentials.
         let without_backup = Config {
@@ -71,9 +71,11 @@ impl<'a> Recovery<'a> {
         let tls = config.tls.clone();
         let dialer = PeerDialer::new(dial, tls, files.connector, ConnectionMetrics::default());
         let mut cluster = NewCluster::new(config, options, seams)?;
-        let directory = Directory::lock_used(path)?;
+        let directory = LockedDataDir::lock_used(path)?;
         if directory.finish_recovery()? {
-            return Ok(Prepared::Finished(Box::new(LossReport::read(path)?)));
+            return Ok(PreparedRecovery::Finished(Box::new(LossReport::read(
+                path,
+            )?)));
         }
         let stopped = survey::open(path, cluster.seams.storage.as_ref())?;
         if stopped.node.node_id != config.node_id {
@@ -98,7 +100,7 @@ impl<'a> Recovery<'a> {
         };
         recovery.compare_with_repository().await?;
         recovery.check_quorum().await?;
-        Ok(Prepared::Ready(Box::new(recovery)))
+        Ok(PreparedRecovery::Ready(Box::new(recovery)))
     }
 
     /// Opens the configured backup repository, if any, and adds a warning if it has entries beyond this node's log.
@@ -123,7 +125,7 @@ impl<'a> Recovery<'a> {
             Ok(repository) => repository,
             Err(error) => {
                 self.own_warnings.push(unknown(&error));
-                cluster.warn([unclaimed(location, error)]);
+                cluster.warn([unclaimed_warning(location, error)]);
                 return Ok(());
             }
         };
@@ -133,7 +135,7 @@ impl<'a> Recovery<'a> {
             self.has_forked = newest.history() > 1;
             last_index_in(&newest, last).await
         };
-        let asked = timeout(COMPARE_WITHIN, asked);
+        let asked = timeout(COMPARE_TIMEOUT, asked);
         let warning = match cluster.options.watch.until_stopped(asked).await? {
             Ok(Ok(end)) => end.filter(|end| *end > last).map(|end| {
                 format!(
@@ -142,7 +144,7 @@ impl<'a> Recovery<'a> {
                 )
             }),
             Ok(Err(error)) => Some(unknown(&error)),
-            Err(_) => Some(unknown(&format!("no response within {} s", COMPARE_WITHIN.as_secs()))),
+            Err(_) => Some(unknown(&format!("no response within {} s", COMPARE_TIMEOUT.as_secs()))),
         };
         self.own_warnings.extend(warning);
         if self.has_forked {
@@ -193,7 +195,7 @@ impl<'a> Recovery<'a> {
     /// Returns the report of the restore or recovery that created this node's cluster, if the node is still that
     /// cluster's only voter.
     #[must_use]
-    pub fn earlier(&self) -> Option<LossReport> {
+    pub fn earlier_report(&self) -> Option<LossReport> {
         let node = self.node();
         let voters = self.stopped.membership.voter_ids();
         let is_alone = voters.eq([node.node_id]);
@@ -210,7 +212,7 @@ impl<'a> Recovery<'a> {
     pub async fn run(self) -> Result<LossReport, RestoreError> {
         let Self {
             mut cluster,
-            stopped: Opened { node, storage, .. },
+            stopped: OpenedNode { node, storage, .. },
             repository,
             has_forked,
             warnings,
@@ -219,7 +221,7 @@ impl<'a> Recovery<'a> {
         } = self;
         let watch = &cluster.options.watch;
         cluster.warn(warnings);
-        let mut origin = Origin {
+        let mut origin = OldCluster {
             cluster_id: node.cluster_id,
             voted_term: storage.voted_term(),
             backup: None,
@@ -227,7 +229,7 @@ impl<'a> Recovery<'a> {
             shared: None,
             has_forked: has_forked || node.history_conflict,
         };
-        watch.enter(Phase::Loading)?;
+        watch.enter(RestorePhase::Loading)?;
         let building = directory.begin(RECOVERING)?;
         storage
             .copy_state(&building)
@@ -247,8 +249,11 @@ impl<'a> Recovery<'a> {
 
 /// Fails if the node's state may be wrong because the node has diverged or was being rebuilt. With `allow_diverged`,
 /// returns a warning instead.
-fn check_trust(node: &StoppedNode, options: &Options) -> Result<Option<String>, RestoreError> {
-    let Some(why) = node.distrust() else {
+fn check_trust(
+    node: &StoppedNode,
+    options: &RestoreOptions,
+) -> Result<Option<String>, RestoreError> {
+    let Some(why) = node.distrust_reason() else {
         return Ok(None);
     };
     let text = format!("node {} {why}, so its state may be wrong", node.node_id);
@@ -280,9 +285,9 @@ async fn last_index_in(
 /// Applies the rest of the node's log to a copy of its state. If the log has a tail of entries that are not known to be
 /// committed, returns the progress of the affected interfaces before that tail.
 async fn replay(
-    replica: &mut Replica,
+    replica: &mut OfflineReplica,
     storage: StoppedStorage,
-    watch: &Watch,
+    watch: &RestoreMonitor,
 ) -> Result<Option<SharedHistory>, RestoreError> {
     replica.catch_up_with_snapshot().await?;
     let last = storage.last_log_id().map_or(0, |last| last.index);
@@ -307,7 +312,7 @@ async fn replay(
             replica.apply(tail).await?;
         }
         let index = replica.applied().map_or(0, |applied| applied.index);
-        watch.enter(Phase::Replaying { index, last })?;
+        watch.enter(RestorePhase::Replaying { index, last })?;
     }
     let differing = replica.query(|view| shared.map(|shared| shared.differing_from(view.state)));
     differing.await

@@ -7,8 +7,8 @@ use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use ordo_core::WallTime;
 use ordo_storage::engine::EngineFactory;
 use ordo_storage::{
-    Entry, EntryPayload, LogId, Machine, MachineOptions, SnapshotFile, StateStore, StoreOptions,
-    View,
+    Entry, EntryPayload, LogId, Machine, MachineOptions, SnapshotFile, StateStore, StateView,
+    StoreOptions,
 };
 use std::convert::Infallible;
 use std::path::Path;
@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 
 /// A running state machine. Callers must [close](OfflineReplica::close) it before they move or remove the state's
 /// files.
-pub(super) struct Replica {
+pub(super) struct OfflineReplica {
     machine: Machine<Infallible>,
     store: StateStore,
     /// The machine thread, or `None` in a simulation, where a task drives the machine.
@@ -26,7 +26,7 @@ pub(super) struct Replica {
     last_commands: Option<Bytes>,
 }
 
-impl Replica {
+impl OfflineReplica {
     /// Loads the state in `directory`, or creates an empty state. If a simulated `engine` is given, it holds the state
     /// and `directory` holds only the snapshots.
     pub(super) fn open(
@@ -41,7 +41,7 @@ impl Replica {
             None => StateStore::open(directory, limits),
         };
         let store = store.map_err(RestoreError::storage)?;
-        store.keep_bodies(false);
+        store.set_body_cache_enabled(false);
         let (machine, machine_loop) =
             Machine::new(store.clone(), (), options).map_err(RestoreError::storage)?;
         let thread = if is_simulated {
@@ -110,7 +110,7 @@ impl Replica {
     /// Runs `question` on the machine thread.
     pub(super) async fn query<T: Send + 'static>(
         &self,
-        question: impl FnOnce(View<'_>) -> T + Send + 'static,
+        question: impl FnOnce(StateView<'_>) -> T + Send + 'static,
     ) -> Result<T, RestoreError> {
         let answer = self.machine.handle().query(question).await;
         answer.map_err(RestoreError::storage)

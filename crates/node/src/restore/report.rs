@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::identity::{self, IdentityError};
 use ordo_backup::time_text;
 use ordo_core::{Interface, MessageId, Sequence, WallTime};
-use ordo_storage::{StateStore, StoreError, View};
+use ordo_storage::{StateStore, StateView, StoreError};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 use uuid::Uuid;
@@ -130,7 +130,7 @@ impl LossReport {
     }
 
     /// Returns the report with its consequences and next steps filled in.
-    pub(super) fn explained(self, config: &Config, serve_command: &str) -> Self {
+    pub(super) fn with_guidance(self, config: &Config, serve_command: &str) -> Self {
         Self {
             consequences: self.consequences(),
             next_steps: next_steps(config, serve_command, &self),
@@ -279,7 +279,7 @@ fn next_steps(config: &Config, serve_command: &str, report: &LossReport) -> Vec<
 }
 
 /// Describes how much of each interface the state has kept, sorted by name.
-pub(super) fn interfaces(view: View<'_>) -> Result<Vec<InterfaceLoss>, StoreError> {
+pub(super) fn interfaces(view: StateView<'_>) -> Result<Vec<InterfaceLoss>, StoreError> {
     let describe = |interface: &Interface| {
         let producers = interface.producers.iter();
         let producers = producers.map(|(name, producer)| ProducerLoss {

@@ -71,7 +71,7 @@ impl StoppedNode {
     /// Returns why the node's state cannot be trusted, as a phrase to follow "node 3", or `None` if the state is
     /// trustworthy.
     #[must_use]
-    pub fn distrust(&self) -> Option<String> {
+    pub fn distrust_reason(&self) -> Option<String> {
         match self.diverged_index {
             Some(index) => Some(format!("has diverged from a majority at log index {index}")),
             None => self
@@ -94,7 +94,7 @@ pub enum Role {
 }
 
 /// A stopped node whose storage is open for reading.
-pub(super) struct Opened {
+pub(super) struct OpenedNode {
     pub(super) node: StoppedNode,
     pub(super) membership: Membership,
     pub(super) storage: StoppedStorage,
@@ -144,7 +144,7 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
     let best = if is_comparable {
         nodes()
             .rev()
-            .max_by_key(|(_, node)| (node.distrust().is_none(), node.last))
+            .max_by_key(|(_, node)| (node.distrust_reason().is_none(), node.last))
     } else {
         None
     };
@@ -169,7 +169,7 @@ fn read_locked(path: &Path) -> Result<StoppedNode, RestoreError> {
 pub(super) fn open(
     path: &Path,
     simulated: Option<&SimulatedStorage>,
-) -> Result<Opened, RestoreError> {
+) -> Result<OpenedNode, RestoreError> {
     let Some((node_id, storage_id, cluster_id)) = identity::read(path)? else {
         return Err(RestoreError::NotFound(format!(
             "{path:?} is not the data directory of a node: it has no file {IDENTITY}"
@@ -218,7 +218,7 @@ pub(super) fn open(
         history_conflict: findings.has_conflicts(),
         last,
     };
-    Ok(Opened {
+    Ok(OpenedNode {
         node,
         membership,
         storage,

@@ -1,11 +1,11 @@
 mod from_backup;
 mod from_directory;
 
-use super::replica::Replica;
+use super::replica::OfflineReplica;
 use crate::config::{Config, PeerConfig};
 use crate::serve::{Seams, ServeHandle, start};
 use crate::test_state::{id, one_stage};
-use crate::transport::net::{Dial, Io, Listening, TcpDial};
+use crate::transport::net::{ConnectionSource, Dial, Io, TcpDial};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
@@ -166,13 +166,17 @@ fn seams(reachable: &[PeerConfig]) -> Seams {
 }
 
 /// Gives a node a peer address on loopback.
-async fn listen(node: &mut PeerConfig) -> Listening {
+async fn listen(node: &mut PeerConfig) -> ConnectionSource {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     node.peer = listener.local_addr().unwrap().to_string();
-    Listening::on(listener).unwrap()
+    ConnectionSource::from_listener(listener).unwrap()
 }
 
-async fn serve(config: &Config, peer: Option<Listening>, reachable: &[PeerConfig]) -> ServeHandle {
+async fn serve(
+    config: &Config,
+    peer: Option<ConnectionSource>,
+    reachable: &[PeerConfig],
+) -> ServeHandle {
     let seams = Seams {
         peer,
         ..seams(reachable)
@@ -226,7 +230,7 @@ async fn write_log(disk: Arc<dyn Disk>, entries: &[Entry]) -> Vec<Bytes> {
 
 /// Writes the state after `entries`, and a snapshot of it.
 async fn write_state(directory: &Path, entries: &[Entry]) {
-    let mut replica = Replica::open(directory, None, MachineOptions::default()).unwrap();
+    let mut replica = OfflineReplica::open(directory, None, MachineOptions::default()).unwrap();
     replica.apply(entries.to_vec()).await.unwrap();
     let taken = replica.take_snapshot().await;
     replica.close(taken).await.unwrap();

@@ -2,11 +2,11 @@
 
 use super::archive;
 use super::error::RestoreError;
-use super::replica::Replica;
-use super::watch::{Phase, Watch};
-use ordo_backup::{Error, Reader, Until};
+use super::replica::OfflineReplica;
+use super::watch::{RestoreMonitor, RestorePhase};
+use ordo_backup::{Error, RepositoryReader, Until};
 use ordo_core::{Interface, Status, invariants};
-use ordo_storage::{MachineOptions, StateStore, StoreError, View, disk_free_bytes};
+use ordo_storage::{MachineOptions, StateStore, StateView, StoreError, disk_free_bytes};
 use serde::Serialize;
 use std::path::Path;
 use uuid::Uuid;
@@ -47,10 +47,10 @@ pub struct Verification {
 /// # Errors
 /// If the backup cannot be loaded. Problems found in a state that could be loaded are reported in the result instead.
 pub async fn verify(
-    reader: &Reader,
+    reader: &RepositoryReader,
     backup: Option<&str>,
     work_dir: &Path,
-    watch: &Watch,
+    watch: &RestoreMonitor,
 ) -> Result<Verification, RestoreError> {
     let inventory = watch
         .until_stopped(reader.directory().inventory())
@@ -74,10 +74,10 @@ pub async fn verify(
              --work-dir"
         )));
     }
-    let mut replica = Replica::open(work_dir, None, MachineOptions::default())?;
+    let mut replica = OfflineReplica::open(work_dir, None, MachineOptions::default())?;
     let checked = async {
         archive::load(&mut replica, reader, &plan, work_dir, watch).await?;
-        watch.enter(Phase::Checking)?;
+        watch.enter(RestorePhase::Checking)?;
         let found = Verification {
             cluster_id: reader.directory().id(),
             backup: plan.manifest.id.clone(),
@@ -94,7 +94,7 @@ pub async fn verify(
 }
 
 impl Verification {
-    fn check(mut self, view: View<'_>, watch: &Watch) -> Result<Self, RestoreError> {
+    fn check(mut self, view: StateView<'_>, watch: &RestoreMonitor) -> Result<Self, RestoreError> {
         self.last_index = view.applied_index;
         self.incarnation = view.state.incarnation().0.into();
         self.feature_level = view.state.level().0;
@@ -114,7 +114,7 @@ impl Verification {
         &mut self,
         interface: &Interface,
         store: &StateStore,
-        watch: &Watch,
+        watch: &RestoreMonitor,
     ) -> Result<(), RestoreError> {
         let id = interface.id;
         let name = &interface.name;
@@ -175,12 +175,12 @@ mod tests {
         test.ingest("lab", "");
         test.reject("lab", 1, "invalid");
         let directory = tempfile::tempdir().unwrap();
-        let view = View {
+        let view = StateView {
             state: &test.state,
             store: &StateStore::open(directory.path(), StoreOptions::default()).unwrap(),
             applied_index: 4,
         };
-        let found = Verification::default().check(view, &Watch::default());
+        let found = Verification::default().check(view, &RestoreMonitor::default());
         let expected = [
             "interface lab: the body of message 2 is missing",
             "interface lab: the body of dead letter 1 is missing",

@@ -1,7 +1,7 @@
 //! Progress and cancellation of a restore, a recovery or a verification.
 
 use super::error::RestoreError;
-use ordo_backup::Progress;
+use ordo_backup::TransferProgress;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -9,19 +9,19 @@ use tokio_util::sync::CancellationToken;
 /// A handle for observing the progress of a restore, recovery or verification, and for canceling it. Clones share their
 /// state.
 #[derive(Clone, Debug, Default)]
-pub struct Watch {
-    phase: Arc<Mutex<Phase>>,
+pub struct RestoreMonitor {
+    phase: Arc<Mutex<RestorePhase>>,
     stop: CancellationToken,
 }
 
 /// The current step of a restore, recovery or verification.
 #[derive(Clone, Debug, Default)]
-pub enum Phase {
+pub enum RestorePhase {
     /// Listing the repository, or reading the data directory.
     #[default]
     Preparing,
     /// Downloading the backup.
-    Downloading(Progress),
+    Downloading(TransferProgress),
     /// Loading the state into memory.
     Loading,
     /// Applying log entries.
@@ -37,10 +37,10 @@ pub enum Phase {
     Writing,
 }
 
-impl Watch {
+impl RestoreMonitor {
     /// Returns the operation's current phase.
     #[must_use]
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> RestorePhase {
         let phase = self.phase.lock();
         phase.clone()
     }
@@ -60,7 +60,7 @@ impl Watch {
     }
 
     /// Publishes `phase` as the current phase, and fails if the operation has been canceled.
-    pub(super) fn enter(&self, phase: Phase) -> Result<(), RestoreError> {
+    pub(super) fn enter(&self, phase: RestorePhase) -> Result<(), RestoreError> {
         *self.phase.lock() = phase;
         self.check()
     }

@@ -4,9 +4,9 @@ use super::walk::{Visit, Walk};
 use crate::calls::convert::messages::was_delivered_to;
 use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::{
-    DestinationNumber, DestinationSet, EventKind, GivenUp, Interface, InterfaceId, Record,
+    DestinationNumber, DestinationSet, EventKind, GiveUpCause, Interface, InterfaceId, Record,
     Sequence, Slot, Status,
 };
 use ordo_storage::{StateStore, StoreError};
@@ -26,7 +26,7 @@ const SEQUENCE_WORK: usize = 4;
 
 /// The account of a range of one interface's sequences, as far as the in-memory state can tell. The stored records
 /// complete it.
-struct Part {
+struct PartialAccount {
     interface: InterfaceId,
     /// The last finished sequence in the range. Messages up to here must be counted from their stored records.
     finished: Sequence,
@@ -39,14 +39,16 @@ struct Part {
     refused: Vec<(Sequence, usize)>,
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn account(
         &self,
         request: v1::AccountForMessagesRequest,
     ) -> Result<v1::AccountForMessagesResponse, Failure> {
         let after = Sequence(request.after_sequence.min(u64::MAX - 1));
         loop {
-            let look = move |interface: &Interface, _: &LeaderView<'_>| Part::of(interface, after);
+            let look = move |interface: &Interface, _: &LeaderView<'_>| {
+                PartialAccount::of(interface, after)
+            };
             let part = self.read_interface(&request.interface, request.stale_ok, look);
             let part = part.await?;
             if part.account.from_sequence > part.finished.0 && part.refused.is_empty() {
@@ -76,7 +78,7 @@ pub(crate) async fn account(
     }
     let mut sequences = 0;
     let mut size = ResponseSize::page();
-    while walk.goes_on() && sequences < SEQUENCES_PER_CALL && !size.is_full() {
+    while walk.may_continue() && sequences < SEQUENCES_PER_CALL && !size.is_full() {
         let from = walk.next.clone();
         let parts = walk.slice(Vec::new(), visit).await?;
         sequences += parts.iter().map(|(_, part)| part.length()).sum::<u64>();
@@ -94,11 +96,11 @@ pub(crate) async fn account(
 }
 
 fn visit(
-    parts: &mut Vec<(String, Part)>,
+    parts: &mut Vec<(String, PartialAccount)>,
     interface: &Interface,
     visit: &mut Visit,
 ) -> Option<Sequence> {
-    let part = Part::of(interface, visit.position.after);
+    let part = PartialAccount::of(interface, visit.position.after);
     let through = Sequence(part.account.through_sequence);
     visit.spend(
         DESTINATION_WORK * interface.destinations.len() + SEQUENCE_WORK * part.length() as usize,
@@ -108,12 +110,12 @@ fn visit(
 }
 
 /// For each accounted range in which a record is missing: the interface, and the first sequence without a record.
-type Gaps = Vec<(InterfaceId, Sequence)>;
+type MissingRecords = Vec<(InterfaceId, Sequence)>;
 
 fn with_records(
     store: &StateStore,
-    parts: Vec<(String, Part)>,
-) -> Result<(Vec<v1::InterfaceAccount>, Gaps), StoreError> {
+    parts: Vec<(String, PartialAccount)>,
+) -> Result<(Vec<v1::InterfaceAccount>, MissingRecords), StoreError> {
     let mut accounts = Vec::new();
     let mut gaps = Vec::new();
     for (interface, part) in parts {
@@ -132,7 +134,7 @@ fn with_records(
 
 /// Returns true if any record in `gaps` is absent only because of an expiry or an interface's deletion after the slice
 /// was taken. Such a record must not be reported as missing.
-async fn is_any_forgotten(walk: &Walk, gaps: Gaps) -> Result<bool, Failure> {
+async fn is_any_forgotten(walk: &Walk, gaps: MissingRecords) -> Result<bool, Failure> {
     let look = move |view: LeaderView<'_>| {
         gaps.iter().any(|(id, sequence)| {
             let interface = view.state.interface(*id);
@@ -142,7 +144,7 @@ async fn is_any_forgotten(walk: &Walk, gaps: Gaps) -> Result<bool, Failure> {
     walk.reader.read(true, look).await
 }
 
-impl Part {
+impl PartialAccount {
     /// Completes the account with the records of the finished messages.
     fn with_records(
         self,
@@ -233,7 +235,7 @@ fn count_slot(
     (checkpoint, watermark): (Sequence, Sequence),
 ) {
     let is_meant = sequence.0 > account.since_sequence && slot.destinations.contains(number);
-    if is_meant && slot.given_up() == Some(GivenUp::Rejected) {
+    if is_meant && slot.given_up() == Some(GiveUpCause::Rejected) {
         account.finally_rejected += 1;
     }
     if sequence > watermark {

@@ -15,20 +15,20 @@ mod scan;
 mod source;
 
 use super::gaps;
-use super::walk::{Position, Visitor, Walk};
-use crate::calls::arguments::page_of;
+use super::walk::{Visitor, Walk, WalkPosition};
+use crate::calls::arguments::page_size_of;
 use crate::calls::leadership::stopped;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
-use crate::queries::Reader;
+use crate::calls::scope::InterfaceScope;
+use crate::queries::StateReader;
 use criteria::Criteria;
 use futures_util::future::try_join_all;
-use merge::{BrowseQuery, Merge};
+use merge::{BrowseMerge, BrowseQuery};
 use ordo_core::Sequence;
 use ordo_wire::request::{no_such_prefix, quoted};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason, SearchGapKind};
-use place::{Direction, Rank, length, overlap, read_cursor};
+use place::{BrowseDirection, DirectedPosition, length, overlap, read_cursor};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -42,7 +42,7 @@ const COLUMNS_MAX: usize = 16;
 const DESCRIBED_AT_ONCE: usize = 8;
 
 /// Limits on the work of one call. One unit of work is the cost of reading one more consecutive record.
-struct Limits {
+struct BrowseLimits {
     /// Work budget for finding a page, if payloads are not scanned.
     work: usize,
     /// Work budget for finding a page, if payloads are scanned.
@@ -59,7 +59,7 @@ struct Limits {
 }
 
 #[cfg(not(test))]
-const LIMITS: Limits = Limits {
+const LIMITS: BrowseLimits = BrowseLimits {
     work: 40_000,
     payload_work: 200_000,
     count_work: 20_000,
@@ -70,7 +70,7 @@ const LIMITS: Limits = Limits {
 
 /// Tiny limits, so that a test reaches each of them with a few messages.
 #[cfg(test)]
-const LIMITS: Limits = Limits {
+const LIMITS: BrowseLimits = BrowseLimits {
     work: 12,
     payload_work: 12,
     count_work: 400,
@@ -99,7 +99,7 @@ impl Browser {
         &self,
         walk: &mut Walk,
         request: &v1::BrowseMessagesRequest,
-        shown: &Scope,
+        shown: &InterfaceScope,
         withhold: fn(&mut v1::Message),
     ) -> Result<v1::BrowseMessagesResponse, Failure> {
         let reader = &walk.reader.clone();
@@ -107,7 +107,7 @@ impl Browser {
         let (direction, from) = read_cursor(&request.cursor, walk.only.as_deref())?;
         if walk.only.is_some() && !request.destination.is_empty() {
             reader
-                .find(&request.interface, &request.destination)
+                .resolve_names(&request.interface, &request.destination)
                 .await?;
         }
         let permits = match criteria.payload {
@@ -115,7 +115,7 @@ impl Browser {
             None => &self.lists,
         };
         let permit = Arc::clone(permits).acquire_owned().await;
-        let limit = page_of(request.limit);
+        let limit = page_size_of(request.limit);
         let query = BrowseQuery {
             criteria,
             direction,
@@ -124,7 +124,10 @@ impl Browser {
             is_single: walk.only.is_some(),
             _permit: permit.map_err(|_| stopped(&reader.context))?,
         };
-        let merge = Merge::begin(walk, query).await?.search(reader).await?;
+        let merge = BrowseMerge::begin(walk, query)
+            .await?
+            .search(reader)
+            .await?;
 
         if merge.found.is_empty() && walk.only.is_none() {
             check_names(walk, request).await?;
@@ -147,7 +150,7 @@ impl Browser {
             withhold(message);
             response.withheld = true;
         }
-        let fits = ResponseSize::page().count(rows.iter().map(|(.., message)| message));
+        let fits = ResponseSize::page().add_while_fits(rows.iter().map(|(.., message)| message));
         let until = if fits < rows.len() {
             rows.truncate(fits);
             response.incomplete = true;
@@ -166,8 +169,8 @@ impl Browser {
         let onward = direction.cursor(until.as_ref());
         let back = direction.opposite().cursor(merge.query.from.as_ref());
         (response.older_cursor, response.newer_cursor) = match direction {
-            Direction::Older => (onward, back),
-            Direction::Newer => {
+            BrowseDirection::Older => (onward, back),
+            BrowseDirection::Newer => {
                 rows.reverse();
                 (back, onward)
             }
@@ -217,7 +220,7 @@ async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Re
         None
     };
     let mut found = (request.destination.clone(), false, false);
-    walk.next = Some(Position::default());
+    walk.next = Some(WalkPosition::default());
     while walk.next.is_some() && !found.2 {
         found = walk.slice(found, visit).await?;
     }
@@ -240,10 +243,10 @@ async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Re
 /// Reads the messages of a page, and returns each with the list position and the index of the merge input. Messages
 /// that have expired in the meantime are omitted.
 async fn describe(
-    reader: &Reader,
-    merge: &Merge,
-    page: &[(&Rank, usize)],
-) -> Result<Vec<(Rank, usize, v1::Message)>, Failure> {
+    reader: &StateReader,
+    merge: &BrowseMerge,
+    page: &[(&DirectedPosition, usize)],
+) -> Result<Vec<(DirectedPosition, usize, v1::Message)>, Failure> {
     let mut by_stream = BTreeMap::<usize, Vec<Sequence>>::new();
     for (rank, at) in page {
         by_stream
@@ -279,7 +282,7 @@ async fn describe(
 }
 
 /// Adds to `response` how many messages the call has covered, and which messages it could not examine.
-fn add_progress(merge: &Merge, response: &mut v1::BrowseMessagesResponse) {
+fn add_progress(merge: &BrowseMerge, response: &mut v1::BrowseMessagesResponse) {
     for stream in &merge.streams {
         let source = &stream.source;
         let total = source.count(&stream.range);

@@ -4,7 +4,7 @@
 use super::gaps::latest_ms;
 use super::walk::{Visit, Walk};
 use ordo_core::{
-    DestinationNumber, EventKind, Interface, InterfaceId, Sequence, Undelivered, WallTime,
+    DestinationNumber, EventKind, Interface, InterfaceId, Sequence, UndeliveredCause, WallTime,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::limits::COUNT_PERIODS_MAX;
@@ -21,7 +21,7 @@ const READ_PER_CALL: usize = 50_000;
 const PROBED_MIN: usize = 100;
 
 /// A count of messages per time period that is in progress.
-struct Counting {
+struct PeriodCounter {
     boundaries_ms: Vec<u64>,
     now: WallTime,
     response: v1::CountMessagesResponse,
@@ -45,7 +45,7 @@ pub(crate) async fn count(
         );
         return Err(Failure::field("boundaries_ms", text));
     }
-    let mut counting = Counting {
+    let mut counting = PeriodCounter {
         boundaries_ms,
         now: walk.reader.read(true, |view| view.wall_time).await?,
         response: v1::CountMessagesResponse::default(),
@@ -54,8 +54,8 @@ pub(crate) async fn count(
         read: 0,
     };
     counting.response.counts = vec![v1::MessageCount::default(); periods];
-    while walk.goes_on() && counting.read < READ_PER_CALL {
-        counting = walk.slice(counting, Counting::visit).await?;
+    while walk.may_continue() && counting.read < READ_PER_CALL {
+        counting = walk.slice(counting, PeriodCounter::visit).await?;
         counting = walk
             .reader
             .read_store(move |store| counting.read_records(store))
@@ -65,7 +65,7 @@ pub(crate) async fn count(
     Ok(counting.response)
 }
 
-impl Counting {
+impl PeriodCounter {
     fn visit(&mut self, interface: &Interface, visit: &mut Visit) -> Option<Sequence> {
         let latest_ms = latest_ms(interface);
         if latest_ms < self.boundaries_ms[0] {
@@ -100,7 +100,7 @@ impl Counting {
             let has_failed = (0..)
                 .zip(&interface.destinations)
                 .any(|(number, destination)| {
-                    slot.undelivered(DestinationNumber(number)) == Some(Undelivered::Failed)
+                    slot.undelivered(DestinationNumber(number)) == Some(UndeliveredCause::Failed)
                         || destination.refused.is_some()
                             && sequence == destination.checkpoint.next()
                 });
@@ -136,7 +136,7 @@ impl Counting {
             for (sequence, record) in store.records(id, &sequences)? {
                 let has_failed = record
                     .undelivered_anywhere()
-                    .any(|why| why == Undelivered::Failed);
+                    .any(|why| why == UndeliveredCause::Failed);
                 self.add(
                     (id, sequence),
                     record.listed_at(),

@@ -1,21 +1,21 @@
 //! Finds the dead letters that match a filter, either in one interface (for a list or a bulk action) or across
 //! interfaces.
 
-use super::filter::Filter;
-use super::scan::{Candidates, ROWS_PER_CALL, Rows, Scan, check};
-use super::walk::{Position, Visitor, Walk};
+use super::filter::DeadLetterMatcher;
+use super::scan::{CandidateRows, DeadLetterCandidates, DeadLetterScan, ROWS_PER_CALL, check};
+use super::walk::{Visitor, Walk, WalkPosition};
 use crate::calls::arguments::limit_of;
 use crate::calls::convert::dead_letters::dead_letter_to_proto;
 use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::{DeadLetter, DeadLetterKey, Interface, InterfaceId, Sequence};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::sync::Arc;
 
 /// Number of dead letters examined in one query on the machine thread. Such a batch takes less than a millisecond.
-const LOOKED_AT_ONCE: usize = 2_000;
+const EXAMINED_AT_ONCE: usize = 2_000;
 /// Minimum number of stored rows read per batch, even if the caller asks for fewer dead letters.
 const READ_AT_LEAST: usize = 100;
 
@@ -23,8 +23,8 @@ const READ_AT_LEAST: usize = 100;
 pub(crate) type Convert<T> = fn(&Interface, DeadLetterKey, &DeadLetter) -> T;
 
 /// A search for dead letters in one interface, with its results so far.
-pub(crate) struct Selection<T> {
-    filter: Filter,
+pub(crate) struct DeadLetterSelection<T> {
+    filter: DeadLetterMatcher,
     /// Maximum number of dead letters to find. May be exceeded to include all dead letters of the last sequence.
     limit: usize,
     convert: Convert<T>,
@@ -45,8 +45,8 @@ pub(crate) struct Selection<T> {
     places: Vec<(Sequence, DeadLetterKey)>,
 }
 
-impl<T> Selection<T> {
-    pub(crate) const fn new(filter: Filter, limit: usize, convert: Convert<T>) -> Self {
+impl<T> DeadLetterSelection<T> {
+    pub(crate) const fn new(filter: DeadLetterMatcher, limit: usize, convert: Convert<T>) -> Self {
         Self {
             filter,
             limit,
@@ -62,19 +62,19 @@ impl<T> Selection<T> {
     }
 
     /// Collects the next batch of candidates after the sequence `after`, whose rows must then be read from the store.
-    fn candidates(&self, interface: &Interface, after: Sequence) -> Candidates {
-        let wanted = self.limit.clamp(READ_AT_LEAST, LOOKED_AT_ONCE);
+    fn candidates(&self, interface: &Interface, after: Sequence) -> DeadLetterCandidates {
+        let wanted = self.limit.clamp(READ_AT_LEAST, EXAMINED_AT_ONCE);
         let mut filter = self.filter.clone();
         // Once the limit is exceeded, only earlier origins can change the result.
         let latest = if self.more { self.places.last() } else { None };
         filter.origin_before = latest.map(|(origin, _)| *origin);
-        let is_enough = |examined, candidates| examined >= LOOKED_AT_ONCE || candidates >= wanted;
-        let position = Position::default().after(after);
-        Candidates::collect(interface, position, filter, is_enough)
+        let is_enough = |examined, candidates| examined >= EXAMINED_AT_ONCE || candidates >= wanted;
+        let position = WalkPosition::default().after(after);
+        DeadLetterCandidates::collect(interface, position, filter, is_enough)
     }
 
     /// Adds the matching dead letters in `rows` to the result. Returns false if the search is complete.
-    fn add(&mut self, interface: &Interface, rows: Rows) -> bool {
+    fn add(&mut self, interface: &Interface, rows: CandidateRows) -> bool {
         for (key, dead_letter) in rows.all.into_iter().flat_map(|rows| rows.found) {
             if self.filter.leaves_out(interface, key, &dead_letter) {
                 continue;
@@ -113,17 +113,18 @@ impl<T> Selection<T> {
     }
 }
 
-impl Reader {
+impl StateReader {
     pub(crate) async fn dead_letters(
         &self,
         request: v1::ListDeadLettersRequest,
     ) -> Result<v1::ListDeadLettersResponse, Failure> {
         let name = &request.interface;
         let (interface, filter) = self.dead_letter_filter(name, request.filter).await?;
-        let selection = Selection::new(filter, limit_of(request.limit), dead_letter_to_proto);
+        let selection =
+            DeadLetterSelection::new(filter, limit_of(request.limit), dead_letter_to_proto);
         let after = Sequence(request.after_sequence);
         let mut page = self.select(name, interface, after, selection).await?;
-        let fits = ResponseSize::page().count(&page.found);
+        let fits = ResponseSize::page().add_while_fits(&page.found);
         // Keep all dead letters of one sequence on the same page, even if that exceeds the page's size.
         if let Some(last) = page.found[..fits].last().map(|found| found.sequence) {
             let end = page.found.partition_point(|found| found.sequence <= last);
@@ -142,12 +143,12 @@ impl Reader {
         &self,
         name: &str,
         filter: Option<v1::DeadLetterFilter>,
-    ) -> Result<(InterfaceId, Filter), Failure> {
+    ) -> Result<(InterfaceId, DeadLetterMatcher), Failure> {
         let look = |interface: &Interface, _: &LeaderView<'_>| {
             (interface.id, Arc::clone(&interface.config))
         };
         let (id, config) = self.read_interface(name, false, look).await?;
-        let filter = Filter::of(name, &config, &filter.unwrap_or_default())?;
+        let filter = DeadLetterMatcher::of(name, &config, &filter.unwrap_or_default())?;
         Ok((id, filter))
     }
 
@@ -158,8 +159,8 @@ impl Reader {
         name: &str,
         id: InterfaceId,
         after: Sequence,
-        mut selection: Selection<T>,
-    ) -> Result<Selection<T>, Failure> {
+        mut selection: DeadLetterSelection<T>,
+    ) -> Result<DeadLetterSelection<T>, Failure> {
         let mut next = Some(after);
         while let Some(after) = next {
             let collect =
@@ -188,16 +189,16 @@ pub(crate) async fn list(
     limit: usize,
 ) -> Result<v1::SearchDeadLettersResponse, Failure> {
     check(walk, filter).await?;
-    let visitor: Visitor<Scan> = |scan, interface, visit| {
+    let visitor: Visitor<DeadLetterScan> = |scan, interface, visit| {
         let filter = scan.filter_for(interface, visit)?;
         scan.add(interface, filter, visit)
     };
     let mut dead_letters = Vec::new();
     let mut rows = 0;
     let mut size = ResponseSize::page();
-    let mut last: Option<Position> = None;
-    'call: while walk.goes_on() && rows < ROWS_PER_CALL {
-        let scan = walk.slice(Scan::new(filter), visitor).await?;
+    let mut last: Option<WalkPosition> = None;
+    'call: while walk.may_continue() && rows < ROWS_PER_CALL {
+        let scan = walk.slice(DeadLetterScan::new(filter), visitor).await?;
         let wanted = limit.saturating_sub(dead_letters.len());
         let all = scan.read(walk, wanted, &mut rows).await?;
         if all.is_empty() {
@@ -225,8 +226,8 @@ pub(crate) async fn list(
 /// have been resolved in the meantime are omitted.
 async fn convert(
     walk: &Walk,
-    all: Vec<Candidates>,
-) -> Result<Vec<(Position, v1::DeadLetter)>, Failure> {
+    all: Vec<DeadLetterCandidates>,
+) -> Result<Vec<(WalkPosition, v1::DeadLetter)>, Failure> {
     let convert = move |view: LeaderView<'_>| {
         let mut converted = Vec::new();
         for candidates in &all {

@@ -15,7 +15,7 @@ use ordo_wire::v1::{self, DeadLetterCause, Reason};
 /// A validated dead letter filter. Names are resolved to the state's numbers up front, so that matching a dead letter
 /// needs no conversion.
 #[derive(Clone, Debug)]
-pub(crate) struct Filter {
+pub(crate) struct DeadLetterMatcher {
     stage: Option<StageNumber>,
     destination: Option<DestinationNumber>,
     cause: Option<DeadLetterCause>,
@@ -36,7 +36,7 @@ pub(crate) struct Filter {
     as_counted: bool,
 }
 
-impl Filter {
+impl DeadLetterMatcher {
     /// Validates `filter` for the interface with this name and configuration.
     ///
     /// # Errors

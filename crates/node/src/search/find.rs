@@ -1,13 +1,13 @@
 //! Finds messages in one interface by id, key, header or origin, or by their time of acceptance. A search by time
 //! across interfaces runs this for each interface.
 
-use super::gaps::Expired;
-use super::query::{Query, accepted_ms};
+use super::gaps::ExpiredRecords;
+use super::query::{MessageSearchQuery, accepted_ms};
 use super::times::{bisect, time_of_slot};
-use crate::calls::arguments::page_of;
+use crate::calls::arguments::page_size_of;
 use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::{IndexKey, Interface, InterfaceConfig, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::quoted;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 const OUTLIVED_AT_ONCE: usize = 1_000;
 
 /// What the in-memory state knows about the interface that is being searched.
-struct Searched {
+struct SearchedInterface {
     id: InterfaceId,
     config: Arc<InterfaceConfig>,
     last: Sequence,
@@ -37,17 +37,17 @@ struct Searched {
     /// the requested origin itself, and messages whose records have outlived their index terms.
     known: Vec<Sequence>,
     /// Set if records that have outlived their index terms may be in the requested time range.
-    outlived: Option<Expired>,
+    outlived: Option<ExpiredRecords>,
 }
 
-impl Reader {
-    pub(crate) async fn found(
+impl StateReader {
+    pub(crate) async fn find_messages(
         &self,
         request: v1::FindMessagesRequest,
     ) -> Result<v1::FindMessagesResponse, Failure> {
         let name = &request.interface;
-        let query = Query::of_find(&request)?;
-        let limit = page_of(request.limit);
+        let query = MessageSearchQuery::of_find(&request)?;
+        let limit = page_size_of(request.limit);
         let accepted = query.accepted.clone();
         let after = Sequence(request.after_sequence.min(u64::MAX - 1));
         let id = query.id;
@@ -62,7 +62,7 @@ impl Reader {
             };
             let unfinished = finished.next().0..interface.last_sequence.next().0;
             let Ok(border) = bisect(unfinished, u64::MAX, first_original, |_, ms| ms >= from_ms);
-            Searched {
+            SearchedInterface {
                 id: interface.id,
                 config: Arc::clone(&interface.config),
                 last: interface.last_sequence,
@@ -73,7 +73,7 @@ impl Reader {
                 outlived: interface
                     .outlived_after(after)
                     .next()
-                    .and(Expired::of(interface, from_ms)),
+                    .and(ExpiredRecords::of(interface, from_ms)),
                 known: match id {
                     Some(id) => {
                         // The two sequences differ only if the message was corrected.
@@ -140,8 +140,8 @@ impl Reader {
     async fn add_outlived(
         &self,
         name: &str,
-        searched: &mut Searched,
-        query: &Arc<Query>,
+        searched: &mut SearchedInterface,
+        query: &Arc<MessageSearchQuery>,
         mut after: Sequence,
         limit: usize,
     ) -> Result<(), Failure> {
@@ -183,12 +183,12 @@ impl Reader {
     }
 }
 
-impl Searched {
+impl SearchedInterface {
     /// Returns the first `limit` sequences after `after` that match the id, key, header or origin in `query`.
     fn by_term(
         &self,
         store: &StateStore,
-        query: &Query,
+        query: &MessageSearchQuery,
         after: Sequence,
         limit: usize,
     ) -> Result<Vec<Sequence>, StoreError> {

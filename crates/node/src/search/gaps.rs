@@ -1,6 +1,6 @@
 //! Reports the gaps in a search: the messages and interfaces that the search could not examine.
 
-use super::walk::{Position, Visitor, Walk};
+use super::walk::{Visitor, Walk, WalkPosition};
 use ordo_core::{Interface, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
@@ -12,14 +12,14 @@ pub(super) const EXAMPLES_MAX: usize = 5;
 
 /// An interface whose expired records may fall within a search's time range, so that the search may have missed
 /// messages.
-pub(super) struct Expired {
+pub(super) struct ExpiredRecords {
     interface: InterfaceId,
     /// The first sequence whose record has not expired.
     first_kept: Sequence,
     from_ms: u64,
 }
 
-impl Expired {
+impl ExpiredRecords {
     /// Returns `None` if the in-memory state already shows that no expired record was accepted at `from_ms` or later.
     pub(super) fn of(interface: &Interface, from_ms: u64) -> Option<Self> {
         let first_kept = interface.forgotten_through.next();
@@ -82,13 +82,13 @@ pub(super) fn add(gaps: &mut Vec<v1::SearchGap>, kind: SearchGapKind, name: &str
 /// the interfaces that the walk's first pass has entered between `from` and the current position.
 pub(super) async fn expired_since(
     walk: &mut Walk,
-    from: Option<Position>,
+    from: Option<WalkPosition>,
     from_ms: u64,
 ) -> Result<Vec<v1::SearchGap>, Failure> {
-    type Named = (Arc<str>, Expired);
+    type Named = (Arc<str>, ExpiredRecords);
     let visit: Visitor<(u64, Vec<Named>)> = |(from_ms, all), interface, visit| {
         if visit.position.after == Sequence::ZERO {
-            let expired = Expired::of(interface, *from_ms);
+            let expired = ExpiredRecords::of(interface, *from_ms);
             all.extend(expired.map(|expired| (Arc::clone(&interface.name), expired)));
         }
         None

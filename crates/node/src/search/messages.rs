@@ -2,12 +2,12 @@
 //! partitions of the search index that have rows. Another thread then reads those partitions with a single cursor.
 
 use super::gaps::{EXAMPLES_MAX, expired_since};
-use super::query::{Match, Query, accepted_ms};
+use super::query::{MatchedField, MessageSearchQuery, accepted_ms};
 use super::scan::{ROW_WORK, ROWS_PER_CALL};
-use super::walk::{Position, SLICE_WORK, Visit, Visitor, Walk};
-use crate::calls::arguments::page_of;
+use super::walk::{SLICE_WORK, Visit, Visitor, Walk, WalkPosition};
+use crate::calls::arguments::page_size_of;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError, TermLookup};
 use ordo_wire::status::Failure;
@@ -23,37 +23,37 @@ const BY_TIME_PER_CALL: usize = 500;
 const PROBE_WORK: usize = 24;
 
 /// The inputs and results of one slice of a message search on the machine thread.
-struct Slice {
-    query: Arc<Query>,
-    readable: Scope,
+struct MessageSearchSlice {
+    query: Arc<MessageSearchQuery>,
+    readable: InterfaceScope,
     is_second_pass: bool,
-    probes: Vec<Probe>,
+    probes: Vec<InterfaceSearch>,
 }
 
 /// The search of one interface within a slice: what must be read from the store, and the matches so far.
-struct Probe {
+struct InterfaceSearch {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
-    position: Position,
+    position: WalkPosition,
     /// The last sequence that this slice covers, if the interface continues in the next slice.
     through: Option<Sequence>,
     is_readable: bool,
     hours: Vec<u32>,
     /// Sequences whose records have outlived the search index, and so must be read directly.
     outlived: Vec<Sequence>,
-    found: BTreeMap<Sequence, Match>,
+    found: BTreeMap<Sequence, MatchedField>,
 }
 
 /// A search hit, with the walk position just after it.
-type Hit = (Position, v1::MessageHit);
+type Hit = (WalkPosition, v1::MessageHit);
 
 pub(crate) async fn search(
     walk: &mut Walk,
     request: &v1::SearchMessagesRequest,
-    readable: Scope,
+    readable: InterfaceScope,
 ) -> Result<v1::SearchMessagesResponse, Failure> {
-    let query = Arc::new(Query::of_search(request)?);
-    let limit = page_of(request.limit);
+    let query = Arc::new(MessageSearchQuery::of_search(request)?);
+    let limit = page_size_of(request.limit);
     if request.cursor.is_empty() {
         walk.count().await?;
     }
@@ -69,7 +69,7 @@ pub(crate) async fn search(
         let found = by_terms(walk, &query, readable, limit, &mut response).await?;
         describe(walk, found, &query).await?
     };
-    let fits = ResponseSize::page().count(hits.iter().map(|(_, hit)| hit));
+    let fits = ResponseSize::page().add_while_fits(hits.iter().map(|(_, hit)| hit));
     if fits < hits.len() {
         hits.truncate(fits);
         continue_after(
@@ -95,7 +95,7 @@ pub(crate) async fn search(
 
 /// Rewinds the walk to just after `last`, the last match in the response. That match may belong to the first pass even
 /// if the walk has begun the second.
-fn continue_after(walk: &mut Walk, last: Option<(&Position, MatchedBy)>) {
+fn continue_after(walk: &mut Walk, last: Option<(&WalkPosition, MatchedBy)>) {
     if let Some((position, by)) = last {
         walk.next = Some(position.clone());
         walk.is_second_pass = by == MatchedBy::Sequence;
@@ -106,22 +106,22 @@ fn continue_after(walk: &mut Walk, last: Option<(&Position, MatchedBy)>) {
 /// nearly every interface, so matches by sequence come in a second pass, where they cannot crowd out the others.
 async fn by_terms(
     walk: &mut Walk,
-    query: &Arc<Query>,
-    readable: Scope,
+    query: &Arc<MessageSearchQuery>,
+    readable: InterfaceScope,
     limit: usize,
     response: &mut v1::SearchMessagesResponse,
-) -> Result<Vec<(Position, Match)>, Failure> {
-    let mut found = Vec::<(Position, Match)>::new();
+) -> Result<Vec<(WalkPosition, MatchedField)>, Failure> {
+    let mut found = Vec::<(WalkPosition, MatchedField)>::new();
     let mut lookups = 0;
     let mut rows = 0;
-    while walk.goes_on() && lookups < LOOKUPS_PER_CALL && rows < ROWS_PER_CALL {
-        let slice = Slice {
+    while walk.may_continue() && lookups < LOOKUPS_PER_CALL && rows < ROWS_PER_CALL {
+        let slice = MessageSearchSlice {
             query: Arc::clone(query),
             readable: readable.clone(),
             is_second_pass: walk.is_second_pass,
             probes: Vec::new(),
         };
-        let mut slice = walk.slice(slice, Slice::visit).await?;
+        let mut slice = walk.slice(slice, MessageSearchSlice::visit).await?;
         rows += slice
             .probes
             .iter()
@@ -138,7 +138,7 @@ async fn by_terms(
                 return Ok(found);
             }
             if !slice.is_second_pass && probe.position.after == Sequence::ZERO {
-                probe.count(query, response);
+                probe.report_limitations(query, response);
             }
             for (sequence, matched) in probe.found {
                 if found.len() == limit {
@@ -154,20 +154,20 @@ async fn by_terms(
             }
         }
         if walk.next.is_none() && !walk.is_second_pass && query.sequence.is_some() {
-            (walk.next, walk.is_second_pass) = (Some(Position::default()), true);
+            (walk.next, walk.is_second_pass) = (Some(WalkPosition::default()), true);
         }
     }
     Ok(found)
 }
 
-impl Slice {
+impl MessageSearchSlice {
     fn visit(&mut self, interface: &Interface, visit: &mut Visit) -> Option<Sequence> {
         let query = &self.query;
         let after = visit.position.after;
         if interface.last_sequence < interface.first_sequence.max(after.next()) {
             return None;
         }
-        let mut probe = Probe {
+        let mut probe = InterfaceSearch {
             interface: interface.id,
             config: Arc::clone(&interface.config),
             position: visit.position.clone(),
@@ -181,7 +181,9 @@ impl Slice {
             let sequence = query
                 .sequence
                 .filter(|sequence| after < *sequence && has_record(interface, *sequence))?;
-            probe.found.insert(sequence, Match::by(MatchedBy::Sequence));
+            probe
+                .found
+                .insert(sequence, MatchedField::by(MatchedBy::Sequence));
         } else {
             probe.hours = interface.index_hours();
             let known = query.id.map(|id| interface.all_of(id)).unwrap_or_default();
@@ -191,7 +193,7 @@ impl Slice {
             probe.found.extend(
                 known
                     .filter(|sequence| *sequence > after)
-                    .map(|sequence| (sequence, Match::by(MatchedBy::MessageId))),
+                    .map(|sequence| (sequence, MatchedField::by(MatchedBy::MessageId))),
             );
             if probe.is_readable || query.id.is_some() {
                 probe.add_outlived(interface, visit);
@@ -248,7 +250,7 @@ impl Slice {
     }
 }
 
-impl Probe {
+impl InterfaceSearch {
     fn add_outlived(&mut self, interface: &Interface, visit: &mut Visit) {
         for sequence in interface.outlived_after(self.position.after) {
             let last = self.outlived.last().copied();
@@ -263,7 +265,11 @@ impl Probe {
 
     /// Counts in `response` an interface that could not be fully searched, because the caller may not read contents
     /// there or the header is not indexed.
-    fn count(&self, query: &Query, response: &mut v1::SearchMessagesResponse) {
+    fn report_limitations(
+        &self,
+        query: &MessageSearchQuery,
+        response: &mut v1::SearchMessagesResponse,
+    ) {
         if !self.is_readable && query.is_text() {
             response.interfaces_ids_only += 1;
         } else if query.lacks_index(&self.config) {
@@ -284,8 +290,8 @@ fn has_record(interface: &Interface, sequence: Sequence) -> bool {
 /// Reads the messages that were found, omitting those that are no longer kept or are outside the requested time range.
 async fn describe(
     walk: &Walk,
-    found: Vec<(Position, Match)>,
-    query: &Query,
+    found: Vec<(WalkPosition, MatchedField)>,
+    query: &MessageSearchQuery,
 ) -> Result<Vec<Hit>, Failure> {
     let mut hits = Vec::new();
     let by_interface: Vec<_> = found
@@ -318,7 +324,7 @@ async fn by_time(
     request: &v1::SearchMessagesRequest,
     limit: usize,
 ) -> Result<Vec<Hit>, Failure> {
-    let with_messages: Visitor<Vec<Position>> = |positions, interface, visit| {
+    let with_messages: Visitor<Vec<WalkPosition>> = |positions, interface, visit| {
         if interface.last_sequence > visit.position.after.max(interface.forgotten_through)
             || interface
                 .outlived_after(visit.position.after)
@@ -332,7 +338,7 @@ async fn by_time(
     };
     let mut hits = Vec::new();
     let mut searched = 0;
-    while walk.goes_on() && searched < BY_TIME_PER_CALL / 2 {
+    while walk.may_continue() && searched < BY_TIME_PER_CALL / 2 {
         let positions = walk.slice(Vec::new(), with_messages).await?;
         searched += positions.len();
         for position in positions {
@@ -355,12 +361,12 @@ async fn by_time(
                     limit: 1,
                     ..request.clone()
                 };
-                let first = unless_deleted(walk.reader.found(first).await)?;
+                let first = unless_deleted(walk.reader.find_messages(first).await)?;
                 if first.messages.is_empty() && !first.more {
                     continue;
                 }
             }
-            let page = unless_deleted(walk.reader.found(request).await)?;
+            let page = unless_deleted(walk.reader.find_messages(request).await)?;
             for message in page.messages {
                 let position = position.after(Sequence(message.sequence));
                 let hit = v1::MessageHit {

@@ -16,7 +16,7 @@ const TEXT_BYTES_MAX: usize = 1_024;
 
 /// A validated message search. A free-text search sets every field that the text could be: id, key, header value and
 /// sequence.
-pub(super) struct Query {
+pub(super) struct MessageSearchQuery {
     pub(super) id: Option<MessageId>,
     pub(super) key: Option<MessageKey>,
     pub(super) sequence: Option<Sequence>,
@@ -30,13 +30,13 @@ pub(super) struct Query {
 
 /// The field by which a message matches a search.
 #[derive(Clone)]
-pub(super) struct Match {
+pub(super) struct MatchedField {
     pub(super) by: MatchedBy,
     /// The name of the matching header if `by` is `Header`, and otherwise empty.
     pub(super) header: String,
 }
 
-impl Match {
+impl MatchedField {
     pub(super) const fn by(by: MatchedBy) -> Self {
         Self {
             by,
@@ -45,7 +45,7 @@ impl Match {
     }
 }
 
-impl Query {
+impl MessageSearchQuery {
     /// Validates a request for a search across interfaces.
     pub(super) fn of_search(request: &v1::SearchMessagesRequest) -> Result<Self, Failure> {
         check(request)?;
@@ -134,7 +134,7 @@ impl Query {
         config: &InterfaceConfig,
         is_readable: bool,
         sequences: &[Sequence],
-    ) -> Result<Vec<(Sequence, Match)>, StoreError> {
+    ) -> Result<Vec<(Sequence, MatchedField)>, StoreError> {
         let mut found = Vec::new();
         if sequences.is_empty() {
             return Ok(found);
@@ -145,11 +145,11 @@ impl Query {
                 let is_in_time = record
                     .listed_at()
                     .is_none_or(|at| self.accepted.contains(&at.0));
-                is_in_time.then(|| Match::by(MatchedBy::Time))
+                is_in_time.then(|| MatchedField::by(MatchedBy::Time))
             } else if self.id == Some(record.message_id) {
-                Some(Match::by(MatchedBy::MessageId))
+                Some(MatchedField::by(MatchedBy::MessageId))
             } else if self.origin == Some(record.body_of(sequence).origin()) {
-                Some(Match::by(MatchedBy::Sequence))
+                Some(MatchedField::by(MatchedBy::Sequence))
             } else {
                 let key = record
                     .details
@@ -179,20 +179,23 @@ impl Query {
         config: &InterfaceConfig,
         is_readable: bool,
         hashed: &mut BTreeMap<String, IndexKey>,
-    ) -> Vec<(IndexKey, Match)> {
+    ) -> Vec<(IndexKey, MatchedField)> {
         let id = if config.index_message_ids {
             self.id_term
         } else {
             None
         };
         let mut terms: Vec<_> = id
-            .map(|term| (term, Match::by(MatchedBy::MessageId)))
+            .map(|term| (term, MatchedField::by(MatchedBy::MessageId)))
             .into_iter()
             .collect();
         if !is_readable {
             return terms;
         }
-        terms.extend(self.key_term.map(|term| (term, Match::by(MatchedBy::Key))));
+        terms.extend(
+            self.key_term
+                .map(|term| (term, MatchedField::by(MatchedBy::Key))),
+        );
         if let Some((wanted, value)) = &self.header {
             let names = config.indexed_headers.iter();
             for name in names.filter(|name| wanted.as_ref().is_none_or(|wanted| wanted == *name)) {
@@ -200,8 +203,8 @@ impl Query {
                     .entry(name.clone())
                     .or_insert_with(|| IndexKey::header(name, value));
                 let matched = match name.as_str() {
-                    CONTROL_ID => Match::by(MatchedBy::ControlId),
-                    _ => Match {
+                    CONTROL_ID => MatchedField::by(MatchedBy::ControlId),
+                    _ => MatchedField {
                         by: MatchedBy::Header,
                         header: name.clone(),
                     },

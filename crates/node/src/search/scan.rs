@@ -2,10 +2,10 @@
 //! the filter in batches on the machine thread. Only the stored rows of the remaining candidates are read, on another
 //! thread.
 
-use super::filter::Filter;
-use super::walk::{Position, Visit, Walk};
+use super::filter::DeadLetterMatcher;
+use super::walk::{Visit, Walk, WalkPosition};
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::{
     DeadLetter, DeadLetterKey, Incarnation, Interface, InterfaceConfig, InterfaceId, Sequence,
 };
@@ -23,14 +23,14 @@ pub(super) const ROW_WORK: usize = 32;
 const FILTER_WORK: usize = 24;
 
 /// The dead letters of one interface whose in-memory summaries match the filter.
-pub(super) struct Candidates {
+pub(super) struct DeadLetterCandidates {
     pub(super) interface: InterfaceId,
     pub(super) incarnation: Incarnation,
     pub(super) config: Arc<InterfaceConfig>,
-    pub(super) position: Position,
+    pub(super) position: WalkPosition,
     /// The last sequence that was examined, or `None` if no later dead letters remain.
     pub(super) through: Option<Sequence>,
-    filter: Filter,
+    filter: DeadLetterMatcher,
     /// Number of dead letter summaries that were examined.
     examined: usize,
     pub(super) keys: Vec<DeadLetterKey>,
@@ -38,13 +38,13 @@ pub(super) struct Candidates {
     pub(super) found: Vec<(DeadLetterKey, DeadLetter)>,
 }
 
-impl Candidates {
+impl DeadLetterCandidates {
     /// Examines the dead letter summaries after `position`. Stops once `is_enough` returns true for the number of
     /// summaries examined and the number of candidates found.
     pub(super) fn collect(
         interface: &Interface,
-        position: Position,
-        filter: Filter,
+        position: WalkPosition,
+        filter: DeadLetterMatcher,
         is_enough: impl Fn(usize, usize) -> bool,
     ) -> Self {
         let mut keys = Vec::new();
@@ -81,18 +81,18 @@ impl Candidates {
 }
 
 /// Dead letter candidates whose stored rows have been read.
-pub(super) struct Rows {
-    pub(super) all: Vec<Candidates>,
+pub(super) struct CandidateRows {
+    pub(super) all: Vec<DeadLetterCandidates>,
     /// Number of stored dead letter rows that were read.
     count: usize,
     /// The walk position just before the first unread row, or `None` if all rows were read.
-    rest: Option<Position>,
+    rest: Option<WalkPosition>,
 }
 
-impl Rows {
+impl CandidateRows {
     /// Reads the candidates' rows with the function `row`, until more than `wanted` match the filter.
     pub(super) fn read(
-        mut all: Vec<Candidates>,
+        mut all: Vec<DeadLetterCandidates>,
         wanted: usize,
         row: impl Fn(InterfaceId, DeadLetterKey) -> Result<Option<DeadLetter>, StoreError>,
     ) -> Result<Self, StoreError> {
@@ -122,27 +122,27 @@ impl Rows {
     }
 }
 
-impl Reader {
+impl StateReader {
     /// Runs [`CandidateRows::read`] on a thread that reads the store.
     pub(super) async fn read_rows(
         &self,
-        all: Vec<Candidates>,
+        all: Vec<DeadLetterCandidates>,
         wanted: usize,
-    ) -> Result<Rows, Failure> {
+    ) -> Result<CandidateRows, Failure> {
         let read = move |store: &StateStore| {
-            Rows::read(all, wanted, |id, at| store.stored_dead_letter(id, at))
+            CandidateRows::read(all, wanted, |id, at| store.stored_dead_letter(id, at))
         };
         self.read_store(read).await
     }
 }
 
 /// The dead letter candidates that one slice of a walk collects.
-pub(super) struct Scan {
+pub(super) struct DeadLetterScan {
     filter: v1::DeadLetterFilter,
-    candidates: Vec<Candidates>,
+    candidates: Vec<DeadLetterCandidates>,
 }
 
-impl Scan {
+impl DeadLetterScan {
     pub(super) fn new(filter: &v1::DeadLetterFilter) -> Self {
         Self {
             filter: filter.clone(),
@@ -151,13 +151,18 @@ impl Scan {
     }
 
     /// Resolves the filter for `interface`. Returns `None` if none of the interface's dead letters can match.
-    pub(super) fn filter_for(&self, interface: &Interface, visit: &mut Visit) -> Option<Filter> {
+    pub(super) fn filter_for(
+        &self,
+        interface: &Interface,
+        visit: &mut Visit,
+    ) -> Option<DeadLetterMatcher> {
         if interface.dead_letters.is_empty() {
             return None;
         }
         visit.spend(FILTER_WORK);
         // The filter was validated earlier, so an error only means that this interface lacks the stage or destination.
-        let filter = Filter::of(&interface.name, &interface.config, &self.filter).ok()?;
+        let filter =
+            DeadLetterMatcher::of(&interface.name, &interface.config, &self.filter).ok()?;
         filter.has_group_in(interface).then_some(filter)
     }
 
@@ -166,14 +171,14 @@ impl Scan {
     pub(super) fn add(
         &mut self,
         interface: &Interface,
-        filter: Filter,
+        filter: DeadLetterMatcher,
         visit: &mut Visit,
     ) -> Option<Sequence> {
         let position = visit.position.clone();
         let left = visit.work;
         let work = |examined: usize, candidates: usize| examined + ROW_WORK * candidates;
         let is_enough = |examined, candidates| work(examined, candidates) >= left;
-        let candidates = Candidates::collect(interface, position, filter, is_enough);
+        let candidates = DeadLetterCandidates::collect(interface, position, filter, is_enough);
         visit.spend(work(candidates.examined, candidates.keys.len()));
         let through = candidates.through;
         if !candidates.keys.is_empty() {
@@ -189,11 +194,12 @@ impl Scan {
         walk: &mut Walk,
         wanted: usize,
         rows: &mut usize,
-    ) -> Result<Vec<Candidates>, Failure> {
+    ) -> Result<Vec<DeadLetterCandidates>, Failure> {
         if self.candidates.is_empty() {
             return Ok(Vec::new());
         }
-        let Rows { all, count, rest } = walk.reader.read_rows(self.candidates, wanted).await?;
+        let CandidateRows { all, count, rest } =
+            walk.reader.read_rows(self.candidates, wanted).await?;
         walk.next = rest.or(walk.next.take());
         *rows += count;
         if !self.filter.as_counted {
@@ -207,10 +213,13 @@ impl Scan {
 
 /// Removes the dead letters that the filter excludes because their key is held. This needs the state, since the stored
 /// rows do not show key holds.
-fn without_held(mut all: Vec<Candidates>, view: &LeaderView<'_>) -> Vec<Candidates> {
+fn without_held(
+    mut all: Vec<DeadLetterCandidates>,
+    view: &LeaderView<'_>,
+) -> Vec<DeadLetterCandidates> {
     for candidates in &mut all {
         if let Some(interface) = view.state.interface(candidates.interface) {
-            let Candidates { filter, found, .. } = candidates;
+            let DeadLetterCandidates { filter, found, .. } = candidates;
             found.retain(|(at, dead_letter)| !filter.leaves_out(interface, *at, dead_letter));
         }
     }
@@ -225,11 +234,11 @@ pub(super) async fn check(walk: &Walk, filter: &v1::DeadLetterFilter) -> Result<
             destination: String::new(),
             ..filter.clone()
         };
-        return Filter::of("", &InterfaceConfig::default(), &anywhere).map(drop);
+        return DeadLetterMatcher::of("", &InterfaceConfig::default(), &anywhere).map(drop);
     };
     let config = walk
         .reader
         .read_interface(name, true, |interface, _| Arc::clone(&interface.config));
     let config = config.await?;
-    Filter::of(name, &config, filter).map(drop)
+    DeadLetterMatcher::of(name, &config, filter).map(drop)
 }

@@ -1,9 +1,9 @@
 //! Counts dead letters by group and by interface. Uses the in-memory group counts where the filter allows, and
 //! otherwise reads the stored rows.
 
-use super::filter::Filter;
-use super::scan::{Candidates, ROW_WORK, ROWS_PER_CALL, Scan, check};
-use super::walk::{Position, Visit, Walk};
+use super::filter::DeadLetterMatcher;
+use super::scan::{DeadLetterCandidates, DeadLetterScan, ROW_WORK, ROWS_PER_CALL, check};
+use super::walk::{Visit, Walk, WalkPosition};
 use crate::calls::convert::dead_letters::cause_of;
 use crate::calls::convert::interfaces::instance_of;
 use crate::calls::response_size::ResponseSize;
@@ -30,23 +30,23 @@ const EXAMPLES_AT_ONCE: usize = 2;
 
 /// The results of one slice of a dead letter summary: interfaces counted from memory, and candidates whose rows must be
 /// read.
-struct Slice {
-    scan: Scan,
+struct SummarySlice {
+    scan: DeadLetterScan,
     by_reason: bool,
-    counted: Vec<Counted>,
+    counted: Vec<CountedInterface>,
 }
 
 /// An interface whose dead letters were counted from its in-memory groups, without reading rows.
-struct Counted {
+struct CountedInterface {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
-    position: Position,
+    position: WalkPosition,
     total: v1::InterfaceDeadLetters,
     groups: Vec<DeadLetterGroup>,
 }
 
 /// The totals of one dead letter group across interfaces.
-struct Sum {
+struct GroupTotal {
     group: v1::DeadLetterGroup,
     /// The first and the last interface seen that have dead letters in this group.
     interfaces: (InterfaceId, InterfaceId),
@@ -54,12 +54,12 @@ struct Sum {
 
 /// The key of a total: the group's id, and the id of one exact reason in the group. The latter is empty unless reasons
 /// are counted separately.
-type SumId = (DeadLetterGroupId, String);
+type GroupTotalId = (DeadLetterGroupId, String);
 
 #[derive(Default)]
-struct Sums {
+struct SummaryTotals {
     by_reason: bool,
-    groups: BTreeMap<SumId, Sum>,
+    groups: BTreeMap<GroupTotalId, GroupTotal>,
     interfaces: BTreeMap<Arc<str>, v1::InterfaceDeadLetters>,
     /// The interface in which the previous page ended. It is not counted again among a group's interfaces.
     continued: Option<Arc<str>>,
@@ -78,20 +78,20 @@ pub(crate) async fn summarize(
         .next
         .as_ref()
         .filter(|position| position.after > Sequence::ZERO);
-    let mut sums = Sums {
+    let mut sums = SummaryTotals {
         by_reason,
         continued: begun.map(|position| Arc::clone(&position.name)),
-        ..Sums::default()
+        ..SummaryTotals::default()
     };
     let mut rows = 0;
     let mut size = ResponseSize::page();
-    while walk.goes_on() && rows < ROWS_PER_CALL && !size.is_full() {
-        let slice = Slice {
-            scan: Scan::new(filter),
+    while walk.may_continue() && rows < ROWS_PER_CALL && !size.is_full() {
+        let slice = SummarySlice {
+            scan: DeadLetterScan::new(filter),
             by_reason,
             counted: Vec::new(),
         };
-        let slice = walk.slice(slice, Slice::visit).await?;
+        let slice = walk.slice(slice, SummarySlice::visit).await?;
         let read = slice.scan.read(walk, usize::MAX, &mut rows).await?;
         for counted in slice.counted {
             for group in &counted.groups {
@@ -129,7 +129,7 @@ pub(crate) async fn summarize(
     })
 }
 
-impl Slice {
+impl SummarySlice {
     fn visit(&mut self, interface: &Interface, visit: &mut Visit) -> Option<Sequence> {
         let filter = self.scan.filter_for(interface, visit)?;
         let is_whole = visit.position.after == Sequence::ZERO && !self.by_reason;
@@ -139,7 +139,7 @@ impl Slice {
         };
         visit.spend(ROW_WORK * groups.len());
         if total.dead_letters > 0 {
-            self.counted.push(Counted {
+            self.counted.push(CountedInterface {
                 interface: interface.id,
                 config: Arc::clone(&interface.config),
                 position: visit.position.clone(),
@@ -155,7 +155,7 @@ impl Slice {
 /// enough, so that rows must be read.
 fn from_groups(
     interface: &Interface,
-    filter: &Filter,
+    filter: &DeadLetterMatcher,
 ) -> Option<(v1::InterfaceDeadLetters, Vec<DeadLetterGroup>)> {
     if !filter.selects_whole_groups(interface) {
         return None;
@@ -196,7 +196,7 @@ fn add_to(total: &mut v1::InterfaceDeadLetters, group: &DeadLetterGroup) {
     total.last_failed_at_ms = total.last_failed_at_ms.max(group.last_failed_at.0);
 }
 
-impl Sums {
+impl SummaryTotals {
     fn add_group(
         &mut self,
         interface: InterfaceId,
@@ -226,7 +226,7 @@ impl Sums {
                 first_failed_at_ms: u64::MAX,
                 ..Default::default()
             };
-            Sum {
+            GroupTotal {
                 group,
                 interfaces: (interface, interface),
             }
@@ -242,7 +242,7 @@ impl Sums {
         group
     }
 
-    fn add_rows(&mut self, candidates: Candidates, size: &mut ResponseSize) {
+    fn add_rows(&mut self, candidates: DeadLetterCandidates, size: &mut ResponseSize) {
         let name = &candidates.position.name;
         let config = &*candidates.config;
         for (at, dead_letter) in candidates.found {
@@ -281,7 +281,10 @@ impl Sums {
     }
 }
 
-fn largest(groups: BTreeMap<SumId, Sum>, count: usize) -> Vec<(SumId, Sum)> {
+fn largest(
+    groups: BTreeMap<GroupTotalId, GroupTotal>,
+    count: usize,
+) -> Vec<(GroupTotalId, GroupTotal)> {
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, sum)| Reverse(sum.group.dead_letters));
     groups.truncate(count);
@@ -291,7 +294,7 @@ fn largest(groups: BTreeMap<SumId, Sum>, count: usize) -> Vec<(SumId, Sum)> {
 /// Gives each group that has no example yet the reason and sequence of one of its dead letters.
 async fn with_examples(
     walk: &Walk,
-    sums: Vec<(SumId, Sum)>,
+    sums: Vec<(GroupTotalId, GroupTotal)>,
 ) -> Result<Vec<v1::DeadLetterGroup>, Failure> {
     let mut examples = Vec::new();
     for sums in sums.chunks(EXAMPLES_AT_ONCE) {
@@ -317,7 +320,7 @@ async fn with_examples(
     }
     let read = move |store: &StateStore| {
         let mut groups = Vec::new();
-        for ((_, Sum { mut group, .. }), example) in sums.into_iter().zip(examples) {
+        for ((_, GroupTotal { mut group, .. }), example) in sums.into_iter().zip(examples) {
             if let Some((interface, name, at)) = example
                 && let Some(dead_letter) = store.stored_dead_letter(interface, at)?
             {

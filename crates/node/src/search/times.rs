@@ -16,7 +16,7 @@ use std::ops::Range;
 
 /// The result of a bisection: a point between two consecutive messages that have their own timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Border {
+pub(super) struct BisectionBorder {
     /// The time of the last timestamped message before the border, or 0 if there is none.
     pub(super) time_before_ms: u64,
     /// `copies_from..copies_end` are the sequences between the timestamped messages on either side of the border, or
@@ -33,7 +33,7 @@ pub(super) fn bisect<E>(
     mut latest_ms: u64,
     mut first_original: impl FnMut(Range<u64>) -> Result<Option<(u64, u64)>, E>,
     is_later: impl Fn(u64, u64) -> bool,
-) -> Result<Border, E> {
+) -> Result<BisectionBorder, E> {
     let mut low = sequences.start.max(1);
     let mut high = sequences.end;
     let mut earliest_ms = 0;
@@ -54,7 +54,7 @@ pub(super) fn bisect<E>(
             (low, earliest_ms) = (at + 1, time_ms);
         }
     }
-    Ok(Border {
+    Ok(BisectionBorder {
         time_before_ms: earliest_ms,
         copies_from: low,
         copies_end,

@@ -1,9 +1,9 @@
 //! Iterates over many interfaces on the machine thread in slices of about a millisecond, and can resume from a cursor.
 
 use crate::access::Caller;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::limits::INTERFACE_NAME_BYTES_MAX;
 use ordo_core::{Interface, Sequence};
 use ordo_wire::request::check_bytes;
@@ -19,7 +19,7 @@ const SLICES_PER_CALL: usize = 200;
 
 /// The position at which a walk resumes: the first interface whose name is `name` or sorts after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct WalkPosition {
     pub(super) name: Arc<str>,
     /// The last completed sequence of the interface called exactly `name`.
     pub(super) after: Sequence,
@@ -30,7 +30,7 @@ pub(super) struct Position {
 /// The position and work budget that a visitor gets along with an interface.
 pub(super) struct Visit {
     /// The interface's name, and the last sequence that earlier slices have completed.
-    pub(super) position: Position,
+    pub(super) position: WalkPosition,
     /// The remaining work budget of this slice.
     pub(super) work: usize,
 }
@@ -41,12 +41,12 @@ pub(super) type Visitor<S> = fn(&mut S, &Interface, &mut Visit) -> Option<Sequen
 
 /// An iteration over the interfaces that one call selects, with the current position.
 pub(crate) struct Walk {
-    pub(super) reader: Reader,
-    scope: Scope,
+    pub(super) reader: StateReader,
+    scope: InterfaceScope,
     /// The name of the single interface to visit, if the request names one.
     pub(super) only: Option<Arc<str>>,
     /// The position at which the next slice starts, or `None` once all interfaces have been visited.
-    pub(super) next: Option<Position>,
+    pub(super) next: Option<WalkPosition>,
     /// True during the second pass over the interfaces, in which a message search finds matches by sequence.
     pub(super) is_second_pass: bool,
     /// Total number of interfaces, set by [`Walk::count`] in this call or carried in the cursor from an earlier one.
@@ -60,7 +60,7 @@ impl Visit {
     }
 }
 
-impl Position {
+impl WalkPosition {
     /// Returns the position in the same interface just after the sequence `after`.
     pub(super) fn after(&self, after: Sequence) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl Walk {
     /// Starts a walk: validates the request's selection of interfaces and its cursor, and confirms that this node is
     /// the leader.
     pub(crate) async fn begin(
-        reader: &Reader,
+        reader: &StateReader,
         caller: &Caller,
         prefix: &str,
         interface: &str,
@@ -87,12 +87,12 @@ impl Walk {
         })?;
         let scope = match (prefix, interface) {
             (prefix, "") => {
-                reader.confirm().await?;
-                Scope::seen_by(caller, prefix)
+                reader.confirm_leadership().await?;
+                InterfaceScope::seen_by(caller, prefix)
             }
             ("", name) => {
                 reader.read_interface(name, false, |_, _| ()).await?;
-                Scope::with_prefix(name)
+                InterfaceScope::with_prefix(name)
             }
             _ => {
                 let text = "both prefix and interface are given; one of them is allowed";
@@ -110,12 +110,12 @@ impl Walk {
         })
     }
 
-    pub(crate) const fn scope(&self) -> &Scope {
+    pub(crate) const fn scope(&self) -> &InterfaceScope {
         &self.scope
     }
 
     /// Returns true if interfaces remain and this call may take another slice.
-    pub(super) const fn goes_on(&self) -> bool {
+    pub(super) const fn may_continue(&self) -> bool {
         self.next.is_some() && self.slices < SLICES_PER_CALL
     }
 
@@ -137,7 +137,7 @@ impl Walk {
                 .take_while(|interface| only.as_ref().is_none_or(|only| interface.name == *only));
             let mut work = SLICE_WORK;
             for (passed, interface) in (from.passed..).zip(interfaces) {
-                let position = Position {
+                let position = WalkPosition {
                     name: Arc::clone(&interface.name),
                     after: if interface.name == from.name {
                         from.after
@@ -182,7 +182,7 @@ impl Walk {
 
     /// Encodes the walk's position as the response's `next_cursor`, which is empty at the end.
     pub(super) fn cursor(&self) -> String {
-        let Some(Position {
+        let Some(WalkPosition {
             name,
             after,
             passed,
@@ -197,9 +197,9 @@ impl Walk {
 }
 
 /// Parses a cursor into whether the walk is in its second pass, the total number of interfaces, and the position.
-fn read_cursor(cursor: &str) -> Option<(bool, u64, Position)> {
+fn read_cursor(cursor: &str) -> Option<(bool, u64, WalkPosition)> {
     if cursor.is_empty() {
-        return Some((false, 0, Position::default()));
+        return Some((false, 0, WalkPosition::default()));
     }
     let mut parts = cursor.splitn(5, '.');
     // Reject values that no real count or sequence reaches, so that later arithmetic cannot overflow.
@@ -221,7 +221,7 @@ fn read_cursor(cursor: &str) -> Option<(bool, u64, Position)> {
     (pass <= 1).then_some((
         pass == 1,
         total,
-        Position {
+        WalkPosition {
             name,
             after,
             passed,
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_cursor_has_four_numbers_and_a_name_that_may_have_dots() {
-        let position = Position {
+        let position = WalkPosition {
             name: "lab/a.1".into(),
             after: Sequence(7),
             passed: 3,

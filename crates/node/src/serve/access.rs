@@ -9,7 +9,7 @@ use futures_util::future::join3;
 use ordo_core::{
     AccessChange, ChangeAccess, Command, FeatureLevel, Operate, RecordAction, WallTime,
 };
-use ordo_storage::Driver;
+use ordo_storage::WorkDriver;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -31,7 +31,7 @@ const UNSENT_ROWS_MAX: usize = 100;
 /// Returns whether the access control tasks must run. False only for a simulated node with access control off, which
 /// also has no data directory to check for recovery requests.
 pub(super) fn is_needed(context: &Context) -> bool {
-    context.gate.mode != AccessMode::Off || context.store.driver() == Driver::Threads
+    context.gate.mode != AccessMode::Off || context.store.driver() == WorkDriver::Threads
 }
 
 /// Runs the access control loops until `stop` is canceled. The loops run concurrently, so that a timeout in one delays
@@ -45,7 +45,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     };
     let fetching = async {
         if let Some(verifier) = &context.gate.verifier {
-            verifier.follow_keys(&context.peers.checks).await;
+            verifier.refresh_keys_forever(&context.peers.checks).await;
         }
     };
     stop.run_until_cancelled(join3(enforcing, fetching, submit(context)))
@@ -55,7 +55,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 async fn recheck(context: &Context) {
     loop {
         context.tick(TICK).await;
-        context.gate.recheck();
+        context.gate.recheck_streams();
     }
 }
 
@@ -78,7 +78,7 @@ async fn confirm(context: &Context) {
             }
         }
         context.tick(TICK).await;
-        while !context.gate.take_awaited() && asked.elapsed() < pause {
+        while !context.gate.take_confirmation_request() && asked.elapsed() < pause {
             context.tick(TICK).await;
         }
     }
@@ -121,7 +121,7 @@ async fn submit(context: &Context) {
         if !rows.is_empty() && context.forwarder().forward(rows.clone()).await.is_ok() {
             rows.clear();
         }
-        if context.store.driver() == Driver::Threads
+        if context.store.driver() == WorkDriver::Threads
             && let Err(error) = recover(context).await
             && throttle.may_log()
         {

@@ -3,7 +3,7 @@
 
 use crate::context::Context;
 use crate::leader::LeaderView;
-use crate::overview::{Reading, SAMPLE_EVERY, Sampling};
+use crate::overview::{ActivityReading, SAMPLE_EVERY, StandstillSampler};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) async fn run(context: Arc<Context>, closing: CancellationToken) {
 /// Takes samples until the state machine stops. An interval yields a sample only if this node was up to date at both
 /// ends, because a node that is catching up applies old entries in a burst.
 async fn sample(context: &Context) -> Option<()> {
-    let mut earlier: Option<Reading> = None;
+    let mut earlier: Option<ActivityReading> = None;
     let mut applied_before = None;
     let began = Instant::now();
     let mut sampled_ms = 0;
@@ -29,7 +29,7 @@ async fn sample(context: &Context) -> Option<()> {
         let read = move |view: LeaderView<'_>| {
             let lag_ms = view.wall_time.0.saturating_sub(view.state.wall_time().0);
             let steady_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-            let reading = Reading::of(view.state, view.wall_time.0, steady_ms);
+            let reading = ActivityReading::of(view.state, view.wall_time.0, steady_ms);
             (reading, view.applied_index, Duration::from_millis(lag_ms))
         };
         let (reading, applied, lag) = context.ask(read).await?;
@@ -43,7 +43,8 @@ async fn sample(context: &Context) -> Option<()> {
         }
         let standstills = &context.overview.standstills;
         let elapsed_ms = reading.steady_ms - std::mem::replace(&mut sampled_ms, reading.steady_ms);
-        let sampling = Sampling::new(standstills.borrow().clone(), elapsed_ms, earlier.is_some());
+        let sampling =
+            StandstillSampler::new(standstills.borrow().clone(), elapsed_ms, earlier.is_some());
         let visited =
             context.visit_interfaces((reading, sampling), |(sums, sampling), interface, view| {
                 sums.unreleased += interface.window();
@@ -61,5 +62,5 @@ async fn sample(context: &Context) -> Option<()> {
 
 fn has_leader(context: &Context) -> bool {
     let leader = context.raft.metrics().borrow_watched().current_leader;
-    leader.is_some() && !context.resources.is_apart(&context.raft)
+    leader.is_some() && !context.resources.is_out_of_touch(&context.raft)
 }

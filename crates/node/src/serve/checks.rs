@@ -1,8 +1,8 @@
 //! Keeps this node's own results in [`Checks`](crate::checks::Checks) up to date: its settings, and whether it could
 //! restart with the files now on disk.
 
-use crate::checks::settings::{self, Circumstances};
-use crate::checks::startup::{Checked, Running};
+use crate::checks::settings::{self, SettingsContext};
+use crate::checks::startup::{RestartCheck, RestartCheckResult};
 use crate::config::Config;
 use crate::context::Context;
 use crate::identity::IDENTITY;
@@ -21,25 +21,25 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// Interval at which the metadata of the configuration, TLS and identity files is polled for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 /// Interval between checks that the node could restart, while no file changes. The result can still change, because
 /// certificates expire and ports get taken. A check loads keys and the system's CAs, which is too costly to do every
 /// second.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// Interval between checks that the node could restart, while the last check has failed.
-const CHECK_AGAIN: Duration = Duration::from_secs(3);
+const FAILED_CHECK_EVERY: Duration = Duration::from_secs(3);
 
 /// Detects changes to a file: its inode, length, and ctime in seconds and nanoseconds. `None` if the file is missing.
-type Version = Option<(u64, u64, i64, i64)>;
+type FileVersion = Option<(u64, u64, i64, i64)>;
 
 /// The time, inputs and result of the last check that the node could restart.
 #[derive(Default)]
-struct Last {
+struct LastRestartCheck {
     at: Option<Instant>,
     members: BTreeMap<u64, Member>,
-    circumstances: Circumstances,
-    versions: Vec<Version>,
-    checked: Checked,
+    circumstances: SettingsContext,
+    versions: Vec<FileVersion>,
+    checked: RestartCheckResult,
 }
 
 /// Runs the checks until `stop` is canceled.
@@ -49,7 +49,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 }
 
 async fn watch_files(context: &Arc<Context>) {
-    let mut last = Last::default();
+    let mut last = LastRestartCheck::default();
     loop {
         let shared = Arc::clone(context);
         let look = move || (last.update(&shared), last);
@@ -61,18 +61,18 @@ async fn watch_files(context: &Arc<Context>) {
         if let Some(settings) = settings {
             let checked = &mut last.checked;
             if let (None, Some(next)) = (&checked.problem, &checked.next) {
-                let reason = super::tls::objection_to_restart(context, next).await;
+                let reason = super::tls::test_restart_settings(context, next).await;
                 checked.problem =
-                    reason.map(|reason| Running::sentence(&context.config, vec![reason]));
+                    reason.map(|reason| RestartCheck::problem_text(&context.config, vec![reason]));
             }
             let checks = &context.peers.checks;
             let next = checked.next.as_ref();
             checks.set_configured_peers(
                 next.map(|config| config.peers.iter().map(|peer| peer.node_id).collect()),
             );
-            checks.set_own(settings, checked.problem.clone());
+            checks.set_local_results(settings, checked.problem.clone());
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
 }
 
@@ -87,19 +87,19 @@ async fn watch_log_time(context: &Context) {
         };
         let ahead_ms = ahead_ms.filter(|ms| *ms > CLOCK_TOLERANCE_MS);
         context.peers.checks.set_log_ahead(ahead_ms);
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_EVERY).await;
     }
     context.peers.checks.set_log_ahead(None);
 }
 
-impl Last {
+impl LastRestartCheck {
     /// Repeats the restart check if an input has changed or the interval has passed, and then returns the settings that
     /// are compared between nodes. Returns `None` if no check was needed. Does blocking I/O.
     fn update(&mut self, context: &Context) -> Option<Vec<SharedSetting>> {
         let config = &*context.config;
         let gate = &context.gate;
         let members = super::resource_exchange::members(&context.raft);
-        let circumstances = Circumstances {
+        let circumstances = SettingsContext {
             members: members.keys().copied().collect(),
             first_admins: (!gate.access().has_admin()).then(|| gate.first_admins.clone()),
             first_recipients: (self.circumstances.first_recipients.clone())
@@ -107,7 +107,7 @@ impl Last {
         };
         let versions = versions(config, &self.checked.files);
         let period = match self.checked.problem {
-            Some(_) => CHECK_AGAIN,
+            Some(_) => FAILED_CHECK_EVERY,
             None => CHECK_EVERY,
         };
         if self.at.is_some_and(|at| at.elapsed() < period)
@@ -117,14 +117,14 @@ impl Last {
         {
             return None;
         }
-        let running = Running {
+        let running = RestartCheck {
             config,
             storage_id: context.identity.storage_id(),
             member: members.get(&config.node_id),
             has_peers: members.len() > 1,
         };
         let checked = running.check();
-        let own = settings::of(config, &circumstances);
+        let own = settings::shared_settings(config, &circumstances);
         *self = Self {
             at: Some(Instant::now()),
             members,
@@ -136,7 +136,7 @@ impl Last {
     }
 }
 
-fn versions(config: &Config, named: &[PathBuf]) -> Vec<Version> {
+fn versions(config: &Config, named: &[PathBuf]) -> Vec<FileVersion> {
     let mut paths = config.files();
     paths.extend(
         config

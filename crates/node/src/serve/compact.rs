@@ -3,7 +3,7 @@
 //!
 //! Entries that are retained for the backup archive are not purged, and do not count toward the limit.
 
-use crate::backup_status::Retained;
+use crate::backup_status::RetainedLog;
 use crate::context::Context;
 use crate::raft::PURGE_ENTRIES_MIN;
 use openraft::async_runtime::WatchReceiver;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Interval between checks of the log's size.
-const EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Factor by which the log may exceed `raft.log_bytes` while a snapshot is being sent.
 const LONGER_WHILE_SENDING: u64 = 2;
 /// Factor by which the log may exceed `raft.log_bytes` while a follower is still reading the entries to be purged.
@@ -21,7 +21,7 @@ const LONGER_WHILE_SENDING: u64 = 2;
 /// written meanwhile.
 const LONGER_WHILE_READ: u64 = 3;
 /// Maximum number of purge attempts that a slow follower may block while disk space is short.
-const HELD_UP_MAX: u32 = 20;
+const BLOCKED_PURGES_MAX: u32 = 20;
 
 /// Takes a snapshot and purges the log up to that snapshot whenever the log is too large. Runs until `stop` is
 /// canceled.
@@ -40,7 +40,7 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            () = context.tick(EVERY) => {}
+            () = context.tick(CHECK_EVERY) => {}
         }
         let retained = retained(&context, &log);
         let retained_bytes = retained.map_or(0, |retained| retained.bytes);
@@ -80,30 +80,31 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
                 }
             }
         }
-        if store.next_snapshot_waits() || !(is_wanted || is_beyond(1)) {
+        if store.is_snapshot_deferred() || !(is_wanted || is_beyond(1)) {
             (asked_at, held_up) = (None, 0);
             continue;
         }
-        let is_urgent = is_beyond(LONGER_WHILE_READ) || (is_needed && held_up >= HELD_UP_MAX);
+        let is_urgent =
+            is_beyond(LONGER_WHILE_READ) || (is_needed && held_up >= BLOCKED_PURGES_MAX);
         let can_flush = space.is_none_or(|(space, _)| space.free >= space.flush_needs());
         if purged >= snapshot {
             held_up = 0;
         }
-        let done = match next(snapshot, applied, purged, asked_at, is_urgent) {
-            Step::Wait => Ok(()),
+        let done = match next_step(snapshot, applied, purged, asked_at, is_urgent) {
+            LogCompactionStep::Wait => Ok(()),
             // Skip the snapshot if the disk has no room for the flush, because a failed flush would stop the node.
-            Step::Snapshot if !can_flush => Ok(()),
-            Step::Snapshot => {
+            LogCompactionStep::Snapshot if !can_flush => Ok(()),
+            LogCompactionStep::Snapshot => {
                 asked_at = snapshot.or(Some(0));
                 raft.trigger().snapshot().await
             }
-            Step::Purge(upto) => {
+            LogCompactionStep::Purge(upto) => {
                 let Some(limit) = purge_limit(retained) else {
                     continue;
                 };
                 held_up += 1;
                 if is_urgent {
-                    peers.cut.through(upto.min(limit));
+                    peers.replication_cutoff.cut_off_through(upto.min(limit));
                 } else {
                     asked_at = None;
                 }
@@ -121,14 +122,14 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
 
 /// Returns the part of the log that is retained until it is in the backup archive. Returns `None` without an archive,
 /// or if that part has outgrown its limit.
-pub(super) fn retained(context: &Context, log: &Log) -> Option<Retained> {
+pub(super) fn retained(context: &Context, log: &Log) -> Option<RetainedLog> {
     let space = context.resources.disk.latest().map(|(space, _)| space);
     context.backups.as_ref()?.retained(log, space.as_ref())
 }
 
 /// Returns the last log index that may be purged without losing entries retained for the archive, or `None` if nothing
 /// may be purged.
-pub(super) fn purge_limit(retained: Option<Retained>) -> Option<u64> {
+pub(super) fn purge_limit(retained: Option<RetainedLog>) -> Option<u64> {
     retained.map_or(Some(u64::MAX), |retained| {
         retained.first_index.checked_sub(1)
     })
@@ -148,7 +149,7 @@ fn routine_purge(
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum LogCompactionStep {
     Wait,
     Snapshot,
     Purge(u64),
@@ -157,30 +158,30 @@ enum Step {
 /// Chooses the next step to shorten an oversized log. `asked_at` is the index that the newest snapshot had when a new
 /// one was requested. If `is_urgent`, the log is purged up to a fresh snapshot, even if a follower is still reading
 /// those entries.
-fn next(
+fn next_step(
     snapshot: Option<u64>,
     applied: Option<u64>,
     purged: Option<u64>,
     asked_at: Option<u64>,
     is_urgent: bool,
-) -> Step {
+) -> LogCompactionStep {
     let is_new = applied <= snapshot || asked_at.is_some_and(|asked_at| snapshot > Some(asked_at));
     match snapshot {
         // Purge up to the existing snapshot. A newer snapshot would only move the purge point further ahead of a
         // follower that is catching up.
         Some(snapshot) if Some(snapshot) > purged && (is_new || !is_urgent) => {
-            Step::Purge(snapshot)
+            LogCompactionStep::Purge(snapshot)
         }
         // Request a snapshot even if one may be in progress. openraft ignores the request then, but may have ignored
         // the first request for the same reason.
-        _ if applied > snapshot => Step::Snapshot,
-        _ => Step::Wait,
+        _ if applied > snapshot => LogCompactionStep::Snapshot,
+        _ => LogCompactionStep::Wait,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Step, next, routine_purge};
+    use super::{LogCompactionStep, next_step, routine_purge};
 
     #[test]
     fn a_routine_purge_ends_before_the_kept_and_the_unarchived_entries() {
@@ -194,25 +195,32 @@ mod tests {
 
     #[test]
     fn a_long_log_is_cut_at_a_new_snapshot() {
-        let next =
-            |snapshot, applied, purged, asked_at| next(snapshot, applied, purged, asked_at, false);
-        assert_eq!(next(None, None, None, None), Step::Wait);
+        let next = |snapshot, applied, purged, asked_at| {
+            next_step(snapshot, applied, purged, asked_at, false)
+        };
+        assert_eq!(next(None, None, None, None), LogCompactionStep::Wait);
         assert_eq!(
             next(Some(5), Some(5), Some(5), None),
-            Step::Wait,
+            LogCompactionStep::Wait,
             "there is nothing newer to take one of"
         );
-        assert_eq!(next(None, Some(9), None, None), Step::Snapshot);
+        assert_eq!(next(None, Some(9), None, None), LogCompactionStep::Snapshot);
         assert_eq!(
             next(None, Some(9), None, Some(0)),
-            Step::Snapshot,
+            LogCompactionStep::Snapshot,
             "it is requested until it is there"
         );
-        assert_eq!(next(Some(9), Some(12), None, Some(0)), Step::Purge(9));
-        assert_eq!(next(Some(9), Some(12), Some(9), None), Step::Snapshot);
+        assert_eq!(
+            next(Some(9), Some(12), None, Some(0)),
+            LogCompactionStep::Purge(9)
+        );
+        assert_eq!(
+            next(Some(9), Some(12), Some(9), None),
+            LogCompactionStep::Snapshot
+        );
         assert_eq!(
             next(Some(9), Some(12), Some(9), Some(0)),
-            Step::Snapshot,
+            LogCompactionStep::Snapshot,
             "consensus has cut it there already"
         );
     }
@@ -220,23 +228,23 @@ mod tests {
     #[test]
     fn a_follower_that_holds_up_the_cut_is_waited_for_until_the_log_is_far_too_long() {
         assert_eq!(
-            next(Some(9), Some(99), Some(4), None, false),
-            Step::Purge(9),
+            next_step(Some(9), Some(99), Some(4), None, false),
+            LogCompactionStep::Purge(9),
             "another snapshot would only move the cut"
         );
         assert_eq!(
-            next(Some(9), Some(99), Some(4), None, true),
-            Step::Snapshot,
+            next_step(Some(9), Some(99), Some(4), None, true),
+            LogCompactionStep::Snapshot,
             "the follower gets a new one"
         );
         assert_eq!(
-            next(Some(9), Some(99), Some(4), Some(9), true),
-            Step::Snapshot,
+            next_step(Some(9), Some(99), Some(4), Some(9), true),
+            LogCompactionStep::Snapshot,
             "it is requested until it is there"
         );
         assert_eq!(
-            next(Some(98), Some(99), Some(4), Some(9), true),
-            Step::Purge(98)
+            next_step(Some(98), Some(99), Some(4), Some(9), true),
+            LogCompactionStep::Purge(98)
         );
     }
 }

@@ -1,9 +1,9 @@
 //! Background tasks that request and compute state hashes, so that replicas can be compared. The polls in
 //! `resource_exchange.rs` carry the hashes, and `divergence.rs` compares them.
 
-use super::hand_over::{self, Cause};
+use super::hand_over::{self, HandOverCause};
 use crate::context::Context;
-use crate::divergence::Activity;
+use crate::divergence::HashActivity;
 use crate::log_throttle::LogThrottle;
 use futures_util::future::{join, join3};
 use openraft::async_runtime::WatchReceiver;
@@ -30,8 +30,8 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
             join(request_hashes(context, interval), hash(context)).await;
         }
     };
-    let handing_over = hand_over::run(context, Cause::Divergence);
-    let all = join3(hashing, judge(context), handing_over);
+    let handing_over = hand_over::run(context, HandOverCause::Divergence);
+    let all = join3(hashing, compare_hashes(context), handing_over);
     stop.run_until_cancelled(all).await;
 }
 
@@ -53,8 +53,8 @@ async fn request_hashes(context: &Context, interval: Duration) {
         if waits || !may_request(context) {
             continue;
         }
-        let is_wanted =
-            requested.elapsed() >= WANTED_EVERY && context.peers.divergence.take_wishes();
+        let is_wanted = requested.elapsed() >= WANTED_EVERY
+            && context.peers.divergence.take_comparison_requests();
         if (is_wanted || since >= interval) && request(context).await.is_some() {
             requested = Instant::now();
         }
@@ -92,7 +92,7 @@ async fn hash(context: &Context) {
         divergence.want_comparison();
     }
     loop {
-        divergence.set_activity(Activity::Paused);
+        divergence.set_activity(HashActivity::Paused);
         while !context.has_caught_up.load(Ordering::Relaxed) || is_disk_short(context) {
             context.tick(TICK).await;
         }
@@ -107,7 +107,7 @@ async fn hash(context: &Context) {
             biased;
             () = disk_short => tracing::debug!("the state is not hashed while disk space is short"),
             hash = next_hash(context) => match hash {
-                Some(hash) => divergence.hashed(hash),
+                Some(hash) => divergence.record_own_hash(hash),
                 None => return,
             },
         }
@@ -122,7 +122,7 @@ async fn next_hash(context: &Context) -> Option<StateHash> {
         mut begun,
         hash,
     } = context.machine.next_requested_hash();
-    context.peers.divergence.set_activity(Activity::Waiting);
+    context.peers.divergence.set_activity(HashActivity::Waiting);
     loop {
         tokio::select! {
             biased;
@@ -130,7 +130,7 @@ async fn next_hash(context: &Context) -> Option<StateHash> {
             Some(()) = announced.recv() => context.machine.save().await.ok()?,
         }
     }
-    context.peers.divergence.set_activity(Activity::Hashing);
+    context.peers.divergence.set_activity(HashActivity::Hashing);
     hash.await.ok()?.ok()
 }
 
@@ -140,7 +140,7 @@ fn is_disk_short(context: &Context) -> bool {
 }
 
 /// Periodically compares the state hashes received so far, and keeps the files DIVERGED and REBUILD up to date.
-async fn judge(context: &Context) {
+async fn compare_hashes(context: &Context) {
     let divergence = &context.peers.divergence;
     let rebuilding = &context.peers.rebuilding;
     let mut throttle = LogThrottle::default();

@@ -1,6 +1,6 @@
 //! Starts Raft, after checking with the peers that this node's disk was not rolled back.
 
-use super::histories::enforce;
+use super::histories::enforce_findings;
 use super::storage::OpenedStorage;
 use super::storage_failed;
 use crate::config::Config;
@@ -37,9 +37,9 @@ pub(super) async fn refuse_rollback(
             log_index = index,
             "a peer has a later membership; this node stands for no election until it has that too"
         );
-        peers.candidacy.awaits(index);
+        peers.candidacy.require_membership_at(index);
     }
-    enforce(peers, &mut LogThrottle::default())
+    enforce_findings(peers, &mut LogThrottle::default())
 }
 
 /// Builds the Raft instance, which takes ownership of the log and the state machine. Raft stays inactive until

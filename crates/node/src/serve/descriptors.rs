@@ -29,7 +29,7 @@ pub(super) fn connections(wanted: u32, others: u32) -> u32 {
         }
     }
     reserve(limit.current.map_or(needed, |limit| limit.min(needed)));
-    let fits = fits(limit.current, u64::from(others));
+    let fits = connections_within(limit.current, u64::from(others));
     if fits >= u64::from(wanted) {
         return wanted;
     }
@@ -55,7 +55,7 @@ fn reserve(count: u64) {
 
 /// Returns the number of client connections that fit within the descriptor `limit` (`None` for unlimited), besides
 /// `others` connections on the other ports.
-fn fits(limit: Option<u64>, others: u64) -> u64 {
+fn connections_within(limit: Option<u64>, others: u64) -> u64 {
     let Some(limit) = limit else { return u64::MAX };
     limit
         .saturating_sub(others + FILES)
@@ -66,7 +66,7 @@ fn fits(limit: Option<u64>, others: u64) -> u64 {
 #[cfg(test)]
 mod tests {
 
-    use super::{connections, fits};
+    use super::{connections, connections_within};
 
     #[test]
     fn the_table_of_descriptors_has_space_before_clients_come() {
@@ -79,10 +79,10 @@ mod tests {
 
     #[test]
     fn files_keep_their_descriptors_and_clients_a_few() {
-        assert_eq!(fits(None, 320), u64::MAX);
-        assert_eq!(fits(Some(11_344), 320), 10_000);
-        assert_eq!(fits(Some(1_344), 320), 336);
-        assert_eq!(fits(Some(256), 320), 64);
-        assert_eq!(fits(Some(0), 320), 1);
+        assert_eq!(connections_within(None, 320), u64::MAX);
+        assert_eq!(connections_within(Some(11_344), 320), 10_000);
+        assert_eq!(connections_within(Some(1_344), 320), 336);
+        assert_eq!(connections_within(Some(256), 320), 64);
+        assert_eq!(connections_within(Some(0), 320), 1);
     }
 }

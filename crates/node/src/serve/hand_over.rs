@@ -1,6 +1,6 @@
 //! Transfers leadership away from this node when it has diverged or is short of memory or disk space.
 
-use super::resource_exchange::{LEAD_EVERY, every};
+use super::resource_exchange::{CAPACITY_CHECK_EVERY, every};
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use openraft::async_runtime::WatchReceiver;
@@ -15,7 +15,7 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 
 /// A reason for this node to give up leadership.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum HandOverCause {
     /// This node's state hash differs from the majority's.
     Divergence,
     /// This node is short of memory or disk space, and another voter has enough.
@@ -23,8 +23,8 @@ pub(super) enum Cause {
 }
 
 /// Transfers leadership whenever this node leads and `cause` applies. Never returns.
-pub(super) async fn run(context: &Context, cause: Cause) {
-    let mut ticks = (cause == Cause::Shortage).then(|| every(LEAD_EVERY));
+pub(super) async fn run(context: &Context, cause: HandOverCause) {
+    let mut ticks = (cause == HandOverCause::Shortage).then(|| every(CAPACITY_CHECK_EVERY));
     let mut tried: Option<Instant> = None;
     let mut throttle = LogThrottle::default();
     loop {
@@ -36,18 +36,22 @@ pub(super) async fn run(context: &Context, cause: Cause) {
             continue;
         }
         match cause {
-            Cause::Divergence if context.is_diverged() => {
+            HandOverCause::Divergence if context.is_diverged() => {
                 transfer_diverged(context, &mut throttle).await;
             }
-            Cause::Shortage if tried.is_none_or(|at| at.elapsed() >= HAND_OVER_EVERY) => {
-                if let Some(what) = context.resources.own().lacks().map(|problem| problem.text)
+            HandOverCause::Shortage if tried.is_none_or(|at| at.elapsed() >= HAND_OVER_EVERY) => {
+                if let Some(what) = context
+                    .resources
+                    .own()
+                    .shortage()
+                    .map(|problem| problem.text)
                     && is_another_ample(context)
                 {
                     tried = Some(Instant::now());
                     transfer_short(context, &what).await;
                 }
             }
-            Cause::Divergence | Cause::Shortage => {}
+            HandOverCause::Divergence | HandOverCause::Shortage => {}
         }
     }
 }

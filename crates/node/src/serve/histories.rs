@@ -29,18 +29,18 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) -> Resul
         before = current;
         peers
             .histories
-            .review(|since| peers.confirmations.reach(&context.raft, since));
-        enforce(peers, &mut throttle)?;
+            .review_conflicts(|since| peers.confirmations.is_confirmed_since(&context.raft, since));
+        enforce_findings(peers, &mut throttle)?;
     }
     Ok(())
 }
 
 /// Periodically searches for nodes of this cluster that are outside the membership, and so are never polled, and
 /// compares log histories with them. Runs until `stop` is canceled. See `raft/strangers.rs`.
-pub(super) async fn meet_strangers(context: Arc<Context>, stop: CancellationToken) {
+pub(super) async fn watch_for_strangers(context: Arc<Context>, stop: CancellationToken) {
     let rounds = async {
         loop {
-            context.cluster.look_for_itself().await;
+            context.cluster.confirm_own_address().await;
             tokio::time::sleep(STRANGERS_EVERY).await;
             let members = membership(&context.raft);
             let answers = |node_id| context.resources.of(node_id).is_some();
@@ -53,7 +53,10 @@ pub(super) async fn meet_strangers(context: Arc<Context>, stop: CancellationToke
 
 /// Persists the findings about reverted disks and conflicting logs, and returns an error if they mean that this node
 /// has to stop.
-pub(super) fn enforce(peers: &Peers, throttle: &mut LogThrottle) -> Result<(), ServeError> {
+pub(super) fn enforce_findings(
+    peers: &Peers,
+    throttle: &mut LogThrottle,
+) -> Result<(), ServeError> {
     let exclusion = peers.histories.exclusion();
     if let Err(error) = peers.histories.store()
         && throttle.may_log()

@@ -2,8 +2,8 @@
 
 use super::health::Readiness;
 use crate::context::Context;
-use crate::metrics::{Metrics, StorageMetrics, Survey, gauge_of};
-use crate::transport::net::Connection;
+use crate::metrics::{Metrics, MetricsSurvey, StorageMetrics, gauge_of};
+use crate::transport::net::LimitedConnection;
 use axum::Router;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
@@ -15,7 +15,7 @@ use futures_util::future::OptionFuture;
 use futures_util::{Stream, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::WallTime;
-use ordo_server::http::{Accepted, OPENMETRICS, Shutdown};
+use ordo_server::http::{AcceptedHttpConnection, HttpShutdown, OPENMETRICS};
 use ordo_storage::log::Log;
 use ordo_storage::{LogId, StateStore};
 use ordo_wire::limits::METRICS_CACHED_FOR;
@@ -36,11 +36,11 @@ const SURVEY_EVERY: Duration = Duration::from_secs(2);
 const SURVEYED_WITHIN: Duration = Duration::from_secs(1);
 
 /// State shared by the HTTP handlers.
-struct Pages {
+struct HttpEndpoints {
     context: Arc<Context>,
     readiness: Readiness,
     log: Log,
-    cached: Mutex<Cached>,
+    cached: Mutex<MetricsCache>,
     /// Allows only one metrics page to be rendered at a time, even if the requests that started earlier renderings were
     /// canceled.
     writer: Arc<Semaphore>,
@@ -48,16 +48,16 @@ struct Pages {
 
 /// Results that the next request for `/metrics` may reuse.
 #[derive(Default)]
-struct Cached {
+struct MetricsCache {
     /// When the last metrics page was rendered, and the page.
     page: Option<(Instant, Bytes)>,
     /// When all interfaces were last scanned for metrics.
-    surveyed: Option<Instant>,
+    surveyed_at: Option<Instant>,
     /// The background task that updates the gauges of status problems.
     problems: Option<tokio::task::JoinHandle<()>>,
 }
 
-impl Pages {
+impl HttpEndpoints {
     async fn metrics(&self) -> Bytes {
         let mut cached = self.cached.lock().await;
         if let Some((at, text)) = &cached.page
@@ -67,7 +67,7 @@ impl Pages {
         }
         let mut survey = None;
         if cached
-            .surveyed
+            .surveyed_at
             .is_none_or(|at| at.elapsed() >= SURVEY_EVERY)
         {
             // A scan that a busy leader does not finish in time leaves the gauges unchanged. The survey of problems
@@ -89,14 +89,14 @@ impl Pages {
             let problems = OptionFuture::from(cached.problems.as_mut());
             let made = tokio::join!(
                 biased;
-                timeout(SURVEYED_WITHIN, Survey::make(&self.context)),
+                timeout(SURVEYED_WITHIN, MetricsSurvey::make(&self.context)),
                 timeout(SURVEYED_WITHIN, problems),
             );
             survey = made.0.ok();
-            cached.surveyed = Some(Instant::now());
+            cached.surveyed_at = Some(Instant::now());
         }
-        self.look_at_consensus();
-        self.look_at_liveness();
+        self.update_raft_gauges();
+        self.update_liveness_gauges();
         let divergence = &self.context.peers.divergence;
         self.context.metrics.divergence.show(divergence);
         let has_conflict = !self.context.peers.histories.problems().is_empty();
@@ -129,7 +129,7 @@ impl Pages {
                 let age_ms = |at| now.0.saturating_sub(times.translate(WallTime(at)));
                 context.metrics.interfaces.show(survey.as_ref(), age_ms);
             }
-            look_at_storage(&context.metrics.storage, store, &log);
+            update_storage_gauges(&context.metrics.storage, store, &log);
             Bytes::from(context.metrics.text())
         };
         let text = self.context.read_store_as(&self.writer, write).await;
@@ -138,7 +138,7 @@ impl Pages {
         text
     }
 
-    fn look_at_liveness(&self) {
+    fn update_liveness_gauges(&self) {
         let context = &self.context;
         let gauges = &self.context.metrics.liveness;
         let liveness = &context.peers.liveness;
@@ -153,9 +153,9 @@ impl Pages {
         gauges.elections_at_risk.set(has(Kind::ElectionsAtRisk));
         let status = context.cluster.describe(true, None);
         let voters = if status.leader_confirmed {
-            tolerance::assess(&status, &tolerance::Answers::new(), None, None)
+            tolerance::assess(&status, &tolerance::NodeStatusResults::new(), None, None)
         } else {
-            tolerance::Assessment::default()
+            tolerance::QuorumAssessment::default()
         };
         gauges
             .tolerated_failures
@@ -166,9 +166,9 @@ impl Pages {
     }
 
     /// Updates the Raft gauges.
-    fn look_at_consensus(&self) {
+    fn update_raft_gauges(&self) {
         let leads = self.context.proposer.leadership().borrow().run().is_some();
-        let is_apart = self.context.resources.is_apart(&self.context.raft);
+        let is_apart = self.context.resources.is_out_of_touch(&self.context.raft);
         let raft = self.context.raft.metrics();
         let raft = raft.borrow_watched();
         let gauges = &self.context.metrics.raft;
@@ -189,7 +189,7 @@ impl Pages {
 }
 
 /// Updates the storage gauges and counters. May block while RocksDB is installing a new table file.
-fn look_at_storage(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
+fn update_storage_gauges(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
     let stats = store.stats();
     gauges.log_bytes.set(gauge_of(log.bytes_on_disk()));
     gauges
@@ -212,7 +212,7 @@ fn look_at_storage(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
 
 /// Routes `/metrics`, `/healthz` (the process is running) and `/readyz` (the node is part of a working cluster).
 pub(super) fn router(readiness: Readiness, log: Log) -> Router {
-    let pages = Pages {
+    let pages = HttpEndpoints {
         context: Arc::clone(&readiness.context),
         readiness,
         log,
@@ -226,7 +226,7 @@ pub(super) fn router(readiness: Readiness, log: Log) -> Router {
         .with_state(Arc::new(pages))
 }
 
-async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
+async fn show_metrics(State(pages): State<Arc<HttpEndpoints>>) -> impl IntoResponse {
     // A client may have pipelined hundreds of requests, so let other tasks run between two of them.
     tokio::task::yield_now().await;
     ([(CONTENT_TYPE, OPENMETRICS)], pages.metrics().await)
@@ -235,7 +235,7 @@ async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
 /// Serves `/readyz`. With `?voter`, the node must also be a voter. That option is a query parameter rather than a path,
 /// so that the same probe works with older versions, which ignore the parameter.
 async fn show_ready(
-    State(pages): State<Arc<Pages>>,
+    State(pages): State<Arc<HttpEndpoints>>,
     RawQuery(query): RawQuery,
 ) -> impl IntoResponse {
     let mut ready = pages.readiness.ready();
@@ -265,15 +265,15 @@ fn quarantined(metrics: &Metrics) -> Option<String> {
 /// Serves `router` on `incoming` until `closing` resolves, then finishes the requests in flight.
 pub(super) async fn serve<S>(incoming: S, router: Router, closing: impl Future<Output = ()>)
 where
-    S: Stream<Item = io::Result<Connection>> + Unpin,
+    S: Stream<Item = io::Result<LimitedConnection>> + Unpin,
 {
     let incoming = incoming.map_ok(|connection| {
         let activity = Arc::clone(&connection.remote().activity);
-        Accepted::new(connection, move || {
+        AcceptedHttpConnection::new(connection, move || {
             // Only reset the connection's idle timer. No request takes long enough to need tracking until its end.
             activity.begin();
             activity.end();
         })
     });
-    ordo_server::http::serve(incoming, router, closing, Shutdown::Graceful).await;
+    ordo_server::http::serve(incoming, router, closing, HttpShutdown::Graceful).await;
 }

@@ -4,7 +4,7 @@
 use super::resource_exchange::{every, members};
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
-use crate::raft::{LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, probe};
+use crate::raft::{LARGE_PROBE_EVERY, LivenessSample, SMALL_PROBE_EVERY, probe};
 use futures_util::future::join5;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::WatchReceiver;
@@ -32,7 +32,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
         observe(&context),
         small,
         large,
-        give_way(&context),
+        step_down_on_fault(&context),
         avoid_leadership(&context),
     );
     stop.run_until_cancelled(all).await;
@@ -66,11 +66,11 @@ async fn observe(context: &Context) {
     }
 }
 
-fn observation(context: &Context) -> Observation {
+fn observation(context: &Context) -> LivenessSample {
     let mut problems = context.security.problems((context.wall)());
     problems.retain(|problem| problem.kind() == Kind::CertificateExpired);
     problems.extend(context.peers.rebuilding.problem());
-    problems.extend(context.resources.own().lacks());
+    problems.extend(context.resources.own().shortage());
     let mut faults: Vec<_> = problems.iter().map(|problem| problem.kind()).collect();
     faults.extend(context.is_diverged().then_some(Kind::Diverged));
     let last_log_id = context.raft.data_metrics().borrow_watched().last_log;
@@ -81,7 +81,7 @@ fn observation(context: &Context) -> Observation {
     let members = metrics.membership_config.membership();
     let others = members.nodes().filter(|(id, _)| **id != metrics.id);
     let is_installing = context.store.is_receiving_snapshot();
-    Observation {
+    LivenessSample {
         vote: Some(metrics.vote),
         leads: metrics.state.is_leader(),
         avoids_leadership: context.config.raft.avoid_leadership,
@@ -145,9 +145,9 @@ async fn send_probe(
         let has_ended = result.is_some();
         let response = result.and_then(Result::ok);
         if is_large {
-            liveness.sent_large(node_id, response.is_some());
+            liveness.record_large_request(node_id, response.is_some());
         } else {
-            liveness.probed(node_id, response, began.elapsed());
+            liveness.record_small_probe(node_id, response, began.elapsed());
         }
         if has_ended {
             return node_id;
@@ -156,7 +156,7 @@ async fn send_probe(
 }
 
 /// Polls `find` until it has returned `Some` continuously for [`BETTER_FOR`], and returns the last value.
-async fn lasting<T>(context: &Context, find: impl Fn() -> Option<T>) -> T {
+async fn wait_for_stable_successor<T>(context: &Context, find: impl Fn() -> Option<T>) -> T {
     let mut since: Option<Instant> = None;
     loop {
         context.tick(OBSERVE_EVERY).await;
@@ -175,7 +175,8 @@ async fn avoid_leadership(context: &Context) {
         return;
     }
     loop {
-        let node_id = lasting(context, || context.peers.liveness.preferred_leader()).await;
+        let node_id =
+            wait_for_stable_successor(context, || context.peers.liveness.preferred_leader()).await;
         match context.cluster.transfer(Some(node_id)).await {
             Ok(leader) => tracing::info!(
                 "leadership was transferred to node {leader} because of raft.avoid_leadership"
@@ -191,21 +192,21 @@ async fn avoid_leadership(context: &Context) {
     }
 }
 
-async fn give_way(context: &Context) {
+async fn step_down_on_fault(context: &Context) {
     let liveness = &context.peers.liveness;
     let mut throttle = LogThrottle::default();
     loop {
-        let successor = lasting(context, || {
-            if context.rules.gives_way() {
+        let successor = wait_for_stable_successor(context, || {
+            if context.rules.steps_down() {
                 liveness.successor()
             } else {
                 None
             }
         })
         .await;
-        liveness.gives_way();
+        liveness.start_backoff();
         let reason = successor.reason;
-        match context.cluster.give_way(successor.node_id).await {
+        match context.cluster.step_down_for(successor.node_id).await {
             Ok(leader) => {
                 context.metrics.liveness.step_downs.inc();
                 tracing::warn!("leadership was transferred to node {leader} because {reason}");

@@ -15,7 +15,7 @@ use crate::resources::admission::Admission;
 use crate::resources::cluster::ClusterResources;
 use crate::resources::memory;
 use ordo_core::Rules;
-use ordo_storage::{Driver, Machine, MachineHandle, MachineOptions};
+use ordo_storage::{Machine, MachineHandle, MachineOptions, WorkDriver};
 use std::sync::Arc;
 
 /// The running state machine.
@@ -25,12 +25,12 @@ pub(super) struct StartedMachine {
     /// The machine and log threads; `None` in a simulation, where async tasks replace them.
     pub(super) threads: Option<Threads>,
     pub(super) loop_tasks: LoopTasks,
-    pub(super) intake: Intake,
+    pub(super) handles: ServiceHandles,
 }
 
 /// The handles through which the gRPC services read and change the state, and the access and capacity checks on their
 /// calls. The leader loops share them.
-pub(super) struct Intake {
+pub(super) struct ServiceHandles {
     pub(super) rules: &'static dyn Rules,
     pub(super) machine: MachineHandle<Event>,
     pub(super) proposer: Proposer,
@@ -76,10 +76,10 @@ pub(super) fn start_machine<P: Components>(
         install_time: seams.install_time,
         steps: Some(metrics.steps()),
         rules: components.rules(),
-        first_saved_at: [34, 67, 100][config.node_id as usize % 3],
+        first_save_percent: [34, 67, 100][config.node_id as usize % 3],
         release_memory: match storage.store.driver() {
-            Driver::Threads => memory::give_back,
-            Driver::Tasks => || (),
+            WorkDriver::Threads => memory::give_back,
+            WorkDriver::Tasks => || (),
         },
         ..MachineOptions::default()
     };
@@ -90,7 +90,7 @@ pub(super) fn start_machine<P: Components>(
     Ok(StartedMachine {
         threads,
         loop_tasks: LoopTasks { proposing, timers },
-        intake: Intake {
+        handles: ServiceHandles {
             rules: components.rules(),
             machine: machine.handle(),
             proposer,

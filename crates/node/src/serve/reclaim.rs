@@ -10,11 +10,11 @@ mod erase;
 
 use super::compact::{purge_limit, retained};
 use crate::context::Context;
-use crate::resources::disk_space::{Reclaimed, Space};
+use crate::resources::disk_space::{DiskMeasurement, ReclaimResult};
 use erase::Eraser;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::log::Log;
-use ordo_storage::{Driver, RangeEstimate, StateStore, StoreError};
+use ordo_storage::{RangeEstimate, StateStore, StoreError, WorkDriver};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{Reason, ReclaimDiskResponse};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between checks for reclaimable disk space.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Polling interval while waiting for a condition, such as the completion of a snapshot.
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// Maximum wait for a snapshot transfer to end, for the archive to catch up, or for followers to finish reading the
@@ -53,14 +53,14 @@ type KeyRange = (Vec<u8>, Vec<u8>);
 /// simulation, where the disk is not measured, only requests are served.
 pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken) {
     let mut requests = context.resources.disk.requests();
-    let looks = context.store.driver() == Driver::Threads;
+    let looks = context.store.driver() == WorkDriver::Threads;
     let mut reclaimer = Reclaimer {
         context,
         log,
         reader: Arc::new(Semaphore::new(1)),
         estimate: None,
-        misjudged: None,
-        held_back: None,
+        overestimate: None,
+        writer_backoff: None,
         rest_until: Instant::now(),
     };
     let work = async {
@@ -76,12 +76,12 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
                     // The requester may have disconnected.
                     let _ = answer.send(reclaimer.reclaim_all().await);
                 }
-                () = sleep(EVERY), if looks => {
+                () = sleep(CHECK_EVERY), if looks => {
                     if let Some(eraser) = &mut eraser {
-                        eraser.look(&mut reclaimer).await;
+                        eraser.erase_if_due(&mut reclaimer).await;
                     }
                     // The store reports its own failures, and any other failure is retried at the next check.
-                    if let Err(failure) = reclaimer.look_if_rested().await {
+                    if let Err(failure) = reclaimer.reclaim_if_due().await {
                         tracing::debug!("no disk space was reclaimed: {}", failure.text);
                     }
                 }
@@ -99,43 +99,43 @@ struct Reclaimer {
     /// Set if the last compaction freed much less than estimated: the estimated bytes, and the backoff. Until the
     /// backoff ends, only estimated gains beyond those bytes justify another compaction. The discount expires because
     /// RocksDB may have freed the bytes first, and an equal estimate may later refer to other rows.
-    misjudged: Option<(u64, Attempt)>,
+    overestimate: Option<(u64, CompactionBackoff)>,
     /// The backoff after the last full compaction that was run because a writer was blocked for lack of disk space.
-    held_back: Option<Attempt>,
+    writer_backoff: Option<CompactionBackoff>,
     rest_until: Instant,
 }
 
 struct Estimate {
     ranges: Vec<RangeEstimate>,
     /// The applied log index and the total bytes of the table files when the estimate was made.
-    of: (u64, u64),
+    state_version: (u64, u64),
     at: Instant,
     took: Duration,
 }
 
 /// Whether a purge of the log spares the entries that are not in the backup archive yet.
 #[derive(Clone, Copy)]
-enum Unarchived {
+enum UnarchivedEntries {
     Keep,
     Purge,
 }
 
 /// The backoff after a compaction, which is not repeated until the state has changed and `pause` has passed.
-struct Attempt {
+struct CompactionBackoff {
     /// The applied log index when the compaction began.
     applied_index: u64,
     at: Instant,
     pause: Duration,
 }
 
-impl Attempt {
+impl CompactionBackoff {
     /// Starts the backoff after a compaction that has just ended. If the compaction freed little, pass the previous
     /// backoff as `futile_after`, which doubles the pause.
-    fn ended(applied_index: u64, futile_after: Option<&Self>) -> Self {
+    fn after_compaction(applied_index: u64, futile_after: Option<&Self>) -> Self {
         Self {
             applied_index,
             at: Instant::now(),
-            pause: futile_after.map_or(EVERY, |earlier| (earlier.pause * 2).min(PAUSE_MAX)),
+            pause: futile_after.map_or(CHECK_EVERY, |earlier| (earlier.pause * 2).min(PAUSE_MAX)),
         }
     }
 
@@ -145,7 +145,7 @@ impl Attempt {
 }
 
 impl Reclaimer {
-    async fn look_if_rested(&mut self) -> Result<(), Failure> {
+    async fn reclaim_if_due(&mut self) -> Result<(), Failure> {
         let Some((space, is_quiet)) = self.context.resources.disk.latest() else {
             return Ok(());
         };
@@ -155,7 +155,9 @@ impl Reclaimer {
         if !is_urgent && began < self.rest_until {
             return Ok(());
         }
-        let looked = self.look(space, is_quiet, is_held_back).await;
+        let looked = self
+            .reclaim_if_worthwhile(space, is_quiet, is_held_back)
+            .await;
         let took = began.elapsed();
         let seconds = &self.context.metrics.storage.disk_reclaim_seconds;
         seconds.inc_by(took.as_secs_f64());
@@ -165,9 +167,9 @@ impl Reclaimer {
         looked
     }
 
-    async fn look(
+    async fn reclaim_if_worthwhile(
         &mut self,
-        space: Space,
+        space: DiskMeasurement,
         is_quiet: bool,
         is_held_back: bool,
     ) -> Result<(), Failure> {
@@ -195,7 +197,7 @@ impl Reclaimer {
             .as_ref()
             .map_or(&[][..], |estimate| &estimate.ranges);
         let (ranges, gain) = worth_compacting(ranges, &space, is_quiet);
-        let misjudged_bytes = match &mut self.misjudged {
+        let misjudged_bytes = match &mut self.overestimate {
             Some((bytes, attempt)) if !attempt.may_repeat(version.0) => {
                 *bytes = gain.min(*bytes);
                 *bytes
@@ -207,10 +209,14 @@ impl Reclaimer {
         let fits = space.free + pinned >= space.compaction_needs();
         if fits && is_current && gain >= misjudged_bytes + gain_min {
             let freed = self.compact(ranges).await?;
-            let last = self.misjudged.take().map(|(_, attempt)| attempt);
-            self.misjudged =
-                (freed < gain / 4).then(|| (gain, Attempt::ended(version.0, last.as_ref())));
-            self.help_followers().await?;
+            let last = self.overestimate.take().map(|(_, attempt)| attempt);
+            self.overestimate = (freed < gain / 4).then(|| {
+                (
+                    gain,
+                    CompactionBackoff::after_compaction(version.0, last.as_ref()),
+                )
+            });
+            self.purge_log_for_full_followers().await?;
         } else if pinned >= gain_min && (is_quiet || is_held_back || space.is_tight()) {
             self.renew_snapshot().await?;
         } else if fits && is_held_back {
@@ -222,11 +228,12 @@ impl Reclaimer {
     /// Returns true if the last estimate still holds. `version` is the current applied index and table bytes. The
     /// estimate holds while the table bytes are unchanged and no sampled row has been deleted, so messages that come
     /// and go in memory do not invalidate it. When space is short, any applied entry does.
-    fn is_estimate_current(&self, version: (u64, u64), space: &Space) -> bool {
+    fn is_estimate_current(&self, version: (u64, u64), space: &DiskMeasurement) -> bool {
         self.estimate.as_ref().is_some_and(|estimate| {
             let is_deleted =
                 || space.is_short() || self.context.store.changes_sample(&estimate.ranges);
-            estimate.of == version || (estimate.of.1 == version.1 && !is_deleted())
+            estimate.state_version == version
+                || (estimate.state_version.1 == version.1 && !is_deleted())
         })
     }
 
@@ -234,26 +241,29 @@ impl Reclaimer {
     /// thinly for the estimate to find. The backoff doubles after each attempt that frees less than `gain_min` bytes.
     async fn compact_for_writer(&mut self, gain_min: u64) -> Result<(), Failure> {
         let applied_index = self.applied_index();
-        let last = self.held_back.as_ref();
+        let last = self.writer_backoff.as_ref();
         if last.is_some_and(|last| !last.may_repeat(applied_index)) {
             return Ok(());
         }
-        let freed = self.compact(vec![everything()]).await?;
+        let freed = self.compact(vec![all_keys()]).await?;
         let futile_after = if freed < gain_min {
-            self.held_back.as_ref()
+            self.writer_backoff.as_ref()
         } else {
             None
         };
-        self.held_back = Some(Attempt::ended(applied_index, futile_after));
+        self.writer_backoff = Some(CompactionBackoff::after_compaction(
+            applied_index,
+            futile_after,
+        ));
         Ok(())
     }
 
-    async fn reclaim_all(&mut self) -> Reclaimed {
-        let bytes = |space: Space| space.store.file_bytes + space.log;
+    async fn reclaim_all(&mut self) -> ReclaimResult {
+        let bytes = |space: DiskMeasurement| space.store.file_bytes + space.log;
         let bytes_before = bytes(self.space().await?);
-        self.truncate_log(Unarchived::Keep).await?;
+        self.truncate_log(UnarchivedEntries::Keep).await?;
         self.estimate().await?;
-        self.compact(vec![everything()]).await?;
+        self.compact(vec![all_keys()]).await?;
         Ok(ReclaimDiskResponse {
             bytes_before,
             bytes_after: bytes(self.space().await?),
@@ -266,7 +276,7 @@ impl Reclaimer {
         let ranges = self.context.store.estimate().await.map_err(failed)?;
         self.estimate = Some(Estimate {
             ranges,
-            of,
+            state_version: of,
             at: Instant::now(),
             took: began.elapsed(),
         });
@@ -285,7 +295,7 @@ impl Reclaimer {
             while let Some(first) = next {
                 let step = self.compact_step(first, end.clone());
                 let before;
-                (before, next) = self.context.resources.disk.compacting(step).await?;
+                (before, next) = self.context.resources.disk.run_compaction(step).await?;
                 self.renew_snapshot().await?;
                 freed += (self.removed_bytes().await? - before).max(0).unsigned_abs();
             }
@@ -337,7 +347,7 @@ impl Reclaimer {
     /// Checks that a new snapshot can be taken: no snapshot transfer is in progress, after a short wait, and the disk
     /// has room for a flush. A snapshot that is being sent pins its files, so compacting would free nothing.
     async fn check_flush(&self) -> Result<(), Failure> {
-        if !until(PEERS_WITHIN, || !self.is_transferring()).await {
+        if !poll_until(PEERS_WITHIN, || !self.is_transferring()).await {
             let text =
                 "this node is sending or receiving a snapshot; try again when that has ended";
             return Err(Failure::new(Reason::NodeFull, text));
@@ -353,16 +363,16 @@ impl Reclaimer {
     /// Purges the log if this node leads and a follower is short of disk space. Such a follower may have stopped
     /// accepting the log entries of a backlog, but could fit a snapshot of the now smaller state. openraft sends a
     /// snapshot only once the entries are purged.
-    async fn help_followers(&self) -> Result<(), Failure> {
+    async fn purge_log_for_full_followers(&self) -> Result<(), Failure> {
         if self.context.raft.is_leader() && self.context.resources.another_lacks_disk() {
-            self.truncate_log(Unarchived::Purge).await
+            self.truncate_log(UnarchivedEntries::Purge).await
         } else {
             Ok(())
         }
     }
 
     /// Takes a snapshot and purges the log up to that snapshot, except for entries that a follower is still reading.
-    async fn truncate_log(&self, unarchived: Unarchived) -> Result<(), Failure> {
+    async fn truncate_log(&self, unarchived: UnarchivedEntries) -> Result<(), Failure> {
         self.log.remove_spares();
         self.flush_log().await?;
         self.check_flush().await?;
@@ -381,20 +391,20 @@ impl Reclaimer {
             }
             // openraft ignores the trigger while an older snapshot is being built, hence the loop.
             raft.trigger().snapshot().await.map_err(failed)?;
-            until(EVERY, || indexes()[1] >= applied).await;
+            poll_until(CHECK_EVERY, || indexes()[1] >= applied).await;
         }
         if let Some(backups) = &self.context.backups {
             let snapshot = indexes()[1];
             backups.want_archived(snapshot);
-            until(PEERS_WITHIN, || backups.archive_next_index() > snapshot).await;
+            poll_until(PEERS_WITHIN, || backups.archive_next_index() > snapshot).await;
         }
         let limit = match unarchived {
-            Unarchived::Keep => purge_limit(retained(&self.context, &self.log)),
-            Unarchived::Purge => Some(u64::MAX),
+            UnarchivedEntries::Keep => purge_limit(retained(&self.context, &self.log)),
+            UnarchivedEntries::Purge => Some(u64::MAX),
         };
         if let Some(limit) = limit {
             raft.trigger().purge_log(limit).await.map_err(failed)?;
-            until(PEERS_WITHIN, || indexes()[2] >= applied.min(Some(limit))).await;
+            poll_until(PEERS_WITHIN, || indexes()[2] >= applied.min(Some(limit))).await;
         }
         self.log.remove_spares();
         self.flush_log().await
@@ -407,18 +417,18 @@ impl Reclaimer {
     }
 
     fn is_transferring(&self) -> bool {
-        self.context.store.next_snapshot_waits() || self.context.store.is_receiving_snapshot()
+        self.context.store.is_snapshot_deferred() || self.context.store.is_receiving_snapshot()
     }
 
     fn applied_index(&self) -> u64 {
         self.context.store.applied().index()
     }
 
-    async fn space(&self) -> Result<Space, Failure> {
+    async fn space(&self) -> Result<DiskMeasurement, Failure> {
         let config = Arc::clone(&self.context.config);
         let log = self.log.clone();
         let space = self.context.read_store_as(&self.reader, move |store| {
-            Space::measure(&config, store, &log)
+            DiskMeasurement::measure(&config, store, &log)
         });
         let space = space.await.ok_or_else(|| failed(StoreError::Stopped))?;
         space.map_err(failed)
@@ -427,7 +437,7 @@ impl Reclaimer {
 
 /// Returns the interval until the next estimate, given how long the last one `took`. A busy node with enough disk space
 /// spends at most 0.5% of one core on estimates.
-fn estimate_every(space: &Space, is_quiet: bool, took: Duration) -> Duration {
+fn estimate_every(space: &DiskMeasurement, is_quiet: bool, took: Duration) -> Duration {
     let seconds = Duration::from_secs;
     match (space.is_short(), is_quiet) {
         (true, _) => (took * 10).clamp(seconds(2), seconds(15)),
@@ -440,7 +450,7 @@ fn estimate_every(space: &Space, is_quiet: bool, took: Duration) -> Duration {
 /// with the estimated bytes freed. The required fraction is lower when disk space is short.
 fn worth_compacting(
     ranges: &[RangeEstimate],
-    space: &Space,
+    space: &DiskMeasurement,
     is_quiet: bool,
 ) -> (Vec<KeyRange>, u64) {
     // Count the gain from compressing live rows only when space is short, because most live rows are deleted soon
@@ -490,12 +500,12 @@ fn worth_compacting(
     }
 }
 
-fn everything() -> KeyRange {
+fn all_keys() -> KeyRange {
     (vec![0], vec![0xff])
 }
 
 /// Polls until `holds` returns true. Returns false if that takes longer than `within`.
-async fn until(within: Duration, holds: impl Fn() -> bool) -> bool {
+async fn poll_until(within: Duration, holds: impl Fn() -> bool) -> bool {
     let began = Instant::now();
     while !holds() {
         if began.elapsed() >= within {
@@ -506,7 +516,7 @@ async fn until(within: Duration, holds: impl Fn() -> bool) -> bool {
     true
 }
 
-fn no_space(action: &str, needed: u64, space: &Space) -> Failure {
+fn no_space(action: &str, needed: u64, space: &DiskMeasurement) -> Failure {
     let text = format!(
         "this node needs {needed} bytes of free disk space to {action} its state, and has {}; deliver or discard \
          messages, or enlarge the disk",
@@ -522,8 +532,8 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::{Attempt, EVERY, KeyRange, worth_compacting};
-    use crate::resources::disk_space::{DiskLimits, Space};
+    use super::{CHECK_EVERY, CompactionBackoff, KeyRange, worth_compacting};
+    use crate::resources::disk_space::{DiskLimits, DiskMeasurement};
     use ordo_storage::{RangeEstimate, StoreUsage};
 
     const MIB: u64 = 1 << 20;
@@ -549,7 +559,7 @@ mod tests {
             compressible_bytes: compressible_mib * MIB,
             sampled_keys: Vec::new(),
         });
-        let space = Space {
+        let space = DiskMeasurement {
             limits: DiskLimits {
                 segment: 64 * MIB,
                 floor: 256 * MIB,
@@ -570,10 +580,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_futile_compaction_is_repeated_after_a_change_and_a_growing_pause() {
-        let second = Attempt::ended(7, Some(&Attempt::ended(5, None)));
-        tokio::time::advance(EVERY).await;
+        let second = CompactionBackoff::after_compaction(
+            7,
+            Some(&CompactionBackoff::after_compaction(5, None)),
+        );
+        tokio::time::advance(CHECK_EVERY).await;
         assert!(!second.may_repeat(8));
-        tokio::time::advance(EVERY).await;
+        tokio::time::advance(CHECK_EVERY).await;
         assert!(second.may_repeat(8) && !second.may_repeat(7));
     }
 

@@ -3,10 +3,10 @@
 use super::Measure;
 use crate::backup_status::BackupStatus;
 use crate::config::{AccessMode, Config};
-use crate::limits::RESOURCES_ASKED_EVERY;
+use crate::limits::RESOURCE_POLL_INTERVAL;
 use crate::proposer::WallClock;
 use crate::raft::{Peers, Raft, ask_resources};
-use crate::resources::cluster::{ClusterResources, Misplaced};
+use crate::resources::cluster::{AddressMismatch, ClusterResources};
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::Member;
@@ -18,10 +18,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between checks that this node is reachable at its public address in the membership.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const ADDRESS_CHECK_EVERY: Duration = Duration::from_secs(10);
 /// Interval at which a leader that is short of memory or disk checks for a successor, and at which a simulation's
 /// resources are measured.
-pub(super) const LEAD_EVERY: Duration = Duration::from_millis(500);
+pub(super) const CAPACITY_CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Periodically updates this node's memory use and free disk space from `measure`, until `stop` is canceled.
 pub(super) async fn measure_by(
@@ -30,16 +30,16 @@ pub(super) async fn measure_by(
     raft: Raft,
     stop: CancellationToken,
 ) {
-    let mut ticks = every(LEAD_EVERY);
-    while next(&mut ticks, &stop).await {
+    let mut ticks = every(CAPACITY_CHECK_EVERY);
+    while next_tick(&mut ticks, &stop).await {
         let (memory, disk_free) = measure();
-        resources.measured(&raft, memory, disk_free);
+        resources.record_measurement(&raft, memory, disk_free);
     }
 }
 
 /// Polls the other members for their resources, settings and clocks, until `stop` is canceled. Also checks that peers
 /// and clients can still reach this node at its addresses in the membership.
-pub(super) async fn ask_others(
+pub(super) async fn poll_members(
     config: Arc<Config>,
     backups: Option<Arc<BackupStatus>>,
     resources: Arc<ClusterResources>,
@@ -48,10 +48,10 @@ pub(super) async fn ask_others(
     wall: WallClock,
     stop: CancellationToken,
 ) {
-    let mut ticks = every(RESOURCES_ASKED_EVERY);
+    let mut ticks = every(RESOURCE_POLL_INTERVAL);
     let mut looked = Instant::now();
     let mut looked_for = None;
-    while next(&mut ticks, &stop).await {
+    while next_tick(&mut ticks, &stop).await {
         let members = members(&raft);
         let own = resources.node_id();
         let others = members.iter().filter(|(node_id, _)| **node_id != own);
@@ -83,16 +83,16 @@ pub(super) async fn ask_others(
             resources.set_misplaced(None);
             continue;
         };
-        let cut_off = resources.cut_off(member, reached);
+        let cut_off = resources.check_reachability(member, reached);
         let known = resources.misplaced().is_some_and(|before| before.cut_off);
         if cut_off.is_some() || known {
             resources.set_misplaced(cut_off);
-        } else if looked.elapsed() >= LOOK_EVERY
+        } else if looked.elapsed() >= ADDRESS_CHECK_EVERY
             || looked_for.as_ref().is_some_and(|before| before != member)
         {
             looked = Instant::now();
             looked_for = Some(member.clone());
-            resources.set_misplaced(hidden(&config, &peers, member).await);
+            resources.set_misplaced(check_own_public_address(&config, &peers, member).await);
         }
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn every(period: Duration) -> tokio::time::Interval {
 }
 
 /// Waits for the next tick. Returns false if `stop` is canceled first.
-async fn next(ticks: &mut tokio::time::Interval, stop: &CancellationToken) -> bool {
+async fn next_tick(ticks: &mut tokio::time::Interval, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
@@ -124,7 +124,11 @@ pub(super) fn members(raft: &Raft) -> BTreeMap<u64, Member> {
 /// Returns a problem if this node does not answer at its public address in the membership. The address is tested only
 /// if it differs from the configuration, because an address that works for clients may be unreachable from this
 /// machine.
-async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Misplaced> {
+async fn check_own_public_address(
+    config: &Config,
+    peers: &Peers,
+    member: &Member,
+) -> Option<AddressMismatch> {
     let bound = config.public;
     let elsewhere =
         bound.port() != 0 && !bound.ip().is_unspecified() && bound.to_string() != member.public;
@@ -150,7 +154,7 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
         config.node_id,
         config.peer_address().unwrap_or_else(|| member.peer.clone())
     );
-    Some(Misplaced {
+    Some(AddressMismatch {
         text,
         cut_off: false,
     })
@@ -172,7 +176,7 @@ mod tests {
             public: new.clone(),
             storage_id: context.identity.storage_id(),
         };
-        let text = hidden(&context.config, &context.peers, &old)
+        let text = check_own_public_address(&context.config, &context.peers, &old)
             .await
             .unwrap()
             .text;

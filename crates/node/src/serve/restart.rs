@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// Timeout for the stopped node's tasks and threads to release the state store, the data directory and the ports.
 const RELEASED_WITHIN: Duration = Duration::from_secs(30);
-const AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Stops `node` and starts a new instance with the same configuration. If that fails, the rebuild continues when the
 /// process is next started.
@@ -33,7 +33,7 @@ pub(super) async fn restart(node: ServeHandle) -> Result<ServeHandle, ServeError
             Err(ServeError::Identity(IdentityError::InUse(_)) | ServeError::Listen { .. })
                 if Instant::now() < until =>
             {
-                sleep(AGAIN).await;
+                sleep(RETRY_DELAY).await;
             }
             started => return started,
         }

@@ -25,7 +25,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
         loop {
             sleep(pause).await;
             let began = Instant::now();
-            let damage = pass(&context).await;
+            let damage = scrub_once(&context).await;
             pause = PAUSE_MIN.max(began.elapsed() * PAUSE_FACTOR);
             // Scrub again sooner after finding damage, so that the problem clears soon after the damaged file is
             // deleted or replaced.
@@ -40,7 +40,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 }
 
 /// Verifies all log and state files once. Returns a description of the first damage found, if any.
-async fn pass(context: &Context) -> Option<String> {
+async fn scrub_once(context: &Context) -> Option<String> {
     let log = context.cluster.log.clone();
     let store = context.store.clone();
     let mut scrub = Scrub::new(log, context.identity.directory("log"), store);

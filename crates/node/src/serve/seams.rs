@@ -2,7 +2,7 @@
 
 use super::storage::SimulatedStorage;
 use crate::proposer::WallClock;
-use crate::transport::net::{Dial, Listening, TcpDial};
+use crate::transport::net::{ConnectionSource, Dial, TcpDial};
 use ordo_backup::Repository;
 use ordo_wire::lease::BootClock;
 use rand::SeedableRng;
@@ -17,11 +17,11 @@ pub type Measure = Arc<dyn Fn() -> (Option<u64>, Option<u64>) + Send + Sync>;
 /// A node's dependencies on the outside world. Tests and simulations replace some of them.
 pub struct Seams {
     /// Source of client connections. With `None`, the node binds the configured address.
-    pub public: Option<Listening>,
+    pub public: Option<ConnectionSource>,
     /// Source of connections from other nodes. With `None`, the node binds the configured address.
-    pub peer: Option<Listening>,
+    pub peer: Option<ConnectionSource>,
     /// Source of connections for health checks and metrics. With `None`, the node binds the configured address.
-    pub http: Option<Listening>,
+    pub http: Option<ConnectionSource>,
     /// Connects to other nodes.
     pub dial: Arc<dyn Dial>,
     /// The wall clock, in milliseconds since the Unix epoch.

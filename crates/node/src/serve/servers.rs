@@ -9,7 +9,7 @@ use crate::limits::{PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
 use crate::raft::{HandOver, PeerService, WINDOW_BYTES};
 use crate::services;
 use crate::transport::keep_alive::{PING_AFTER, PING_TIMEOUT};
-use crate::transport::net::{Connection, ConnectionTracker, Listening};
+use crate::transport::net::{ConnectionSource, ConnectionTracker, LimitedConnection};
 use crate::transport::request_limiter::{self, RequestLimiter};
 use futures_util::{FutureExt, TryStreamExt};
 use ordo_storage::log::Log;
@@ -74,9 +74,9 @@ pub(super) const SERVICES: [&str; 11] = [
 ];
 
 pub(super) struct Listeners {
-    pub(super) public: Listening,
-    pub(super) peer: Listening,
-    pub(super) http: Listening,
+    pub(super) public: ConnectionSource,
+    pub(super) peer: ConnectionSource,
+    pub(super) http: ConnectionSource,
 }
 
 impl Listeners {
@@ -88,20 +88,20 @@ impl Listeners {
 
 pub(super) async fn listen(config: &Config, seams: &mut Seams) -> Result<Listeners, ServeError> {
     Ok(Listeners {
-        public: one("public", config.public, seams.public.take()).await?,
-        peer: one("peer", config.peer, seams.peer.take()).await?,
-        http: one("http", config.http, seams.http.take()).await?,
+        public: bind_unless_given("public", config.public, seams.public.take()).await?,
+        peer: bind_unless_given("peer", config.peer, seams.peer.take()).await?,
+        http: bind_unless_given("http", config.http, seams.http.take()).await?,
     })
 }
 
-async fn one(
+async fn bind_unless_given(
     key: &'static str,
     address: SocketAddr,
-    given: Option<Listening>,
-) -> Result<Listening, ServeError> {
+    given: Option<ConnectionSource>,
+) -> Result<ConnectionSource, ServeError> {
     match given {
         Some(listening) => Ok(listening),
-        None => Listening::bind(address)
+        None => ConnectionSource::bind(address)
             .await
             .map_err(|error| ServeError::Listen {
                 key,
@@ -163,7 +163,7 @@ pub(super) fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> 
 /// Starts the server for clients.
 fn serve_clients(
     readiness: Readiness,
-    mut listening: Listening,
+    mut listening: ConnectionSource,
     closing: &CancellationToken,
     tasks: &mut Tasks,
 ) -> ConnectionTracker {
@@ -172,7 +172,7 @@ fn serve_clients(
     let connections = descriptors::connections(limits.connections, OTHER_CONNECTIONS);
     let partial = usize::try_from(limits.memory_bytes / PARTIAL_SHARE).unwrap_or(usize::MAX);
     let calls = connections as usize * CALLS_PER_CONNECTION;
-    let limiter = RequestLimiter::new(calls, partial, request_limiter::public);
+    let limiter = RequestLimiter::new(calls, partial, request_limiter::public_limits);
     let server = Server::builder()
         .max_concurrent_streams(limits.streams_per_connection)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -183,7 +183,7 @@ fn serve_clients(
         .http2_max_local_error_reset_streams(Some(RESETS_OWN_MAX))
         .http2_keepalive_interval(Some(CLIENT_KEEP_ALIVE))
         .http2_keepalive_timeout(Some(CLIENT_KEEP_ALIVE))
-        .layer(services::Fence::new(Arc::clone(&context.gate)))
+        .layer(services::IncarnationFence::new(Arc::clone(&context.gate)))
         .layer(limiter)
         .layer(services::Authorize::new(Arc::clone(&context)))
         .add_routes(services::router(Arc::clone(&context)))
@@ -195,10 +195,10 @@ fn serve_clients(
     listening.incoming = Box::pin(listening.incoming.inspect_ok(move |_| {
         accepted.fetch_add(1, Ordering::Relaxed);
     }));
-    let (incoming, open) = listening.bounded(connections, HTTP2_HELLO_BYTES, security);
+    let (incoming, open) = listening.with_limits(connections, HTTP2_HELLO_BYTES, security);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
-        ended(
+        server_result(
             "public",
             server.serve_with_incoming_shutdown(incoming, closed).await,
         )
@@ -223,7 +223,7 @@ fn reflection() -> tonic_reflection::server::Builder<'static> {
 /// Starts the server for the other nodes.
 fn serve_peers(
     context: &Context,
-    listening: Listening,
+    listening: ConnectionSource,
     closing: &CancellationToken,
     tasks: &mut Tasks,
 ) -> ConnectionTracker {
@@ -254,15 +254,15 @@ fn serve_peers(
         .layer(RequestLimiter::new(
             PEER_CALLS,
             PEER_PARTIAL_BYTES,
-            request_limiter::peer,
+            request_limiter::peer_limits,
         ))
         .add_service(service);
     let security = context.security.port(Port::Peer);
-    let (incoming, open) = listening.bounded(PEER_CONNECTIONS, HTTP2_HELLO_BYTES, security);
-    let incoming = incoming.map_ok(Connection::kept_alive);
+    let (incoming, open) = listening.with_limits(PEER_CONNECTIONS, HTTP2_HELLO_BYTES, security);
+    let incoming = incoming.map_ok(LimitedConnection::with_keep_alive);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
-        ended(
+        server_result(
             "peer",
             server.serve_with_incoming_shutdown(incoming, closed).await,
         )
@@ -274,13 +274,13 @@ fn serve_peers(
 fn serve_pages(
     readiness: Readiness,
     log: &Log,
-    listening: Listening,
+    listening: ConnectionSource,
     closing: &CancellationToken,
     tasks: &mut Tasks,
 ) -> ConnectionTracker {
     let security = readiness.context.security.port(Port::Http);
     let router = http::router(readiness, log.clone());
-    let (incoming, open) = listening.bounded(HTTP_CONNECTIONS, HTTP1_HELLO_BYTES, security);
+    let (incoming, open) = listening.with_limits(HTTP_CONNECTIONS, HTTP1_HELLO_BYTES, security);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
         http::serve(incoming, router, closed).await;
@@ -289,7 +289,7 @@ fn serve_pages(
     open
 }
 
-fn ended(
+fn server_result(
     server: &'static str,
     result: Result<(), impl std::error::Error>,
 ) -> Result<(), ServeError> {

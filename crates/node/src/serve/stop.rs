@@ -19,13 +19,13 @@ const DRAIN_WITHIN: Duration = Duration::from_secs(6);
 /// Timeout for openraft to shut down.
 const RAFT_WITHIN: Duration = Duration::from_secs(5);
 /// Timeout for connection tasks to exit after their connections are forcibly closed.
-const CUT_WITHIN: Duration = Duration::from_secs(1);
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 /// Timeout for the runtime's blocking tasks to finish, as the last step of a shutdown.
 const RUNTIME_WITHIN: Duration = Duration::from_secs(5);
 
 /// Shuts `runtime` down and waits until the state store is closed (see [`wait_before_exit`]). Call this after
 /// [`serve`](super::serve), whatever the result, and before `main` returns.
-pub fn leave(runtime: Runtime) {
+pub fn shut_down_runtime(runtime: Runtime) {
     runtime.shutdown_timeout(RUNTIME_WITHIN);
     if !wait_before_exit() {
         tracing::warn!("the state is still being read; the process ends without closing it");
@@ -34,7 +34,7 @@ pub fn leave(runtime: Runtime) {
 
 impl ServeHandle {
     /// Waits for a fatal failure of the node: a disk error, damaged data, or a server or Raft that has stopped.
-    pub async fn failed(&mut self) -> ServeError {
+    pub async fn wait_for_failure(&mut self) -> ServeError {
         let Servers {
             tasks, peer_task, ..
         } = &mut self.servers;
@@ -123,7 +123,7 @@ impl ServeHandle {
         self.servers.peers_closing.cancel();
         self.servers.peer_task.0.shutdown().await;
         for open in self.servers.open {
-            open.cut(CUT_WITHIN).await;
+            open.close_all(CLOSE_WITHIN).await;
         }
         let flushed = self.context.machine.stop().await.map_err(storage_failed);
         let failure = self.log.failure();

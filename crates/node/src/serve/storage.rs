@@ -3,7 +3,7 @@
 use super::storage_failed;
 use crate::config::Config;
 use crate::error::ServeError;
-use crate::identity::Identity;
+use crate::identity::NodeIdentity;
 use crate::resources::disk_space::DiskLimits;
 use openraft::storage::RaftLogStorage;
 use ordo_storage::engine::EngineFactory;
@@ -67,7 +67,7 @@ pub(super) struct OpenedStorage {
 /// Opens the log and the state store, and starts the log writer.
 pub(super) async fn open_storage(
     config: &Config,
-    identity: &Identity,
+    identity: &NodeIdentity,
     simulated: Option<SimulatedStorage>,
 ) -> Result<OpenedStorage, ServeError> {
     let cache_bytes_max = usize::try_from(config.limits.cache_bytes).unwrap_or(usize::MAX);

@@ -2,10 +2,10 @@
 
 use crate::context::Context;
 use crate::leader::LeaderView;
-use crate::metrics::Survey;
+use crate::metrics::MetricsSurvey;
 use std::sync::Arc;
 
-impl Survey {
+impl MetricsSurvey {
     /// Collects the metrics of all interfaces from the machine thread, in slices. Returns `None` if this node is not
     /// the leader.
     pub(super) async fn make(context: &Context) -> Option<Self> {
@@ -13,12 +13,12 @@ impl Survey {
         let mut next = Some(Arc::from(""));
         while let Some(after) = next {
             let look = move |view: LeaderView<'_>| {
-                let next = survey.look_at_some(view.state, view.cluster_time(), &after);
+                let next = survey.scan_batch(view.state, view.cluster_time(), &after);
                 view.leads().then_some((survey, next))
             };
             (survey, next) = context.ask(look).await??;
         }
-        let in_work = |view: LeaderView<'_>| view.in_work();
+        let in_work = |view: LeaderView<'_>| view.assigned_interfaces();
         Some(survey.finish(context.ask(in_work).await?))
     }
 }

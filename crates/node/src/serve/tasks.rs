@@ -1,6 +1,6 @@
 //! Starts a node's background tasks.
 
-use super::hand_over::{self, Cause};
+use super::hand_over::{self, HandOverCause};
 use super::servers::{Servers, Tasks};
 use super::watch_raft::watch_raft;
 use super::{
@@ -10,9 +10,9 @@ use super::{
 use crate::context::Context;
 use crate::leader::{Timers, forget_old_records};
 use crate::proposer::{ProposerTask, Replicate};
-use crate::resources::monitor::{self, Monitor};
+use crate::resources::monitor::{self, ResourceMonitor};
 use futures_util::FutureExt;
-use ordo_storage::Driver;
+use ordo_storage::WorkDriver;
 use ordo_storage::log::Log;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -53,7 +53,7 @@ pub(super) fn spawn(
         .map(Ok),
     );
     // These tasks examine the real disk and files, on which a simulation must not depend.
-    if context.store.driver() == Driver::Threads {
+    if context.store.driver() == WorkDriver::Threads {
         tasks.spawn(write_backpressure::watch(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(checks::run(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(scrub::run(Arc::clone(context), closing.clone()).map(Ok));
@@ -62,15 +62,19 @@ pub(super) fn spawn(
     tasks.spawn(crate::repairs::check_repairs(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(liveness::run(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(histories::run(Arc::clone(context), closing.clone()));
-    tasks.spawn(histories::meet_strangers(Arc::clone(context), closing.clone()).map(Ok));
+    tasks.spawn(histories::watch_for_strangers(Arc::clone(context), closing.clone()).map(Ok));
     watch_resources(context, log, measure, closing, tasks);
     tasks.spawn(compact::watch(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     tasks.spawn(reclaim::run(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     let cluster = Arc::clone(&context.cluster);
-    tasks.spawn(cluster.end_changes(closing.clone()).map(Ok));
+    tasks.spawn(
+        cluster
+            .complete_interrupted_changes(closing.clone())
+            .map(Ok),
+    );
     let starting = Arc::clone(context);
     tasks.spawn(async move {
-        let caught_up = starting.notice_catching_up();
+        let caught_up = starting.wait_until_caught_up();
         starting.stop.run_until_cancelled(caught_up).await;
         Ok(())
     });
@@ -107,8 +111,8 @@ fn watch_resources(
                 resource_exchange::measure_by(measure, resources, raft, closing.clone()).map(Ok),
             );
         }
-        (None, Driver::Threads) => {
-            let monitor = Monitor {
+        (None, WorkDriver::Threads) => {
+            let monitor = ResourceMonitor {
                 config: Arc::clone(&context.config),
                 store: context.store.clone(),
                 log: log.clone(),
@@ -131,7 +135,7 @@ fn watch_resources(
     let backups = context.backups.clone();
     let wall = Arc::clone(&context.wall);
     tasks.spawn(
-        resource_exchange::ask_others(
+        resource_exchange::poll_members(
             config,
             backups,
             resources,
@@ -148,7 +152,7 @@ fn watch_resources(
         tokio::select! {
             biased;
             () = closing.cancelled() => {}
-            () = hand_over::run(&context, Cause::Shortage) => {}
+            () = hand_over::run(&context, HandOverCause::Shortage) => {}
         }
         Ok(())
     });

@@ -11,10 +11,10 @@ use super::{Seams, start};
 use crate::config::{Config, PeerConfig};
 use crate::context::READERS_MAX;
 use crate::error::ServeError;
-use crate::membership::Membership;
+use crate::membership::MembershipManager;
 use crate::raft::PeerNetwork;
 use crate::services::tests::cluster::{Cluster, get, listener};
-use crate::transport::net::{Dial, Io, Listening, TcpDial};
+use crate::transport::net::{ConnectionSource, Dial, Io, TcpDial};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
@@ -43,7 +43,7 @@ impl Cluster {
     /// Makes a call as the CLI does: on whichever node leads, and again after a refusal that may end by itself.
     async fn ask_leader<T>(
         &self,
-        call: impl AsyncFn(&Membership) -> Result<T, Failure>,
+        call: impl AsyncFn(&MembershipManager) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         eventually("a leader gives a final answer", async || {
             let leaders = self.nodes.values().filter(|node| node.is_leader());
@@ -289,7 +289,11 @@ async fn a_node_that_still_reads_what_is_to_be_cut_gets_a_snapshot() {
         written = cluster.write().await;
     }
     // But for this it would get the entries: all of them are there.
-    cluster.context(leader).peers.cut.through(written);
+    cluster
+        .context(leader)
+        .peers
+        .replication_cutoff
+        .cut_off_through(written);
     cluster.start_node(late, Seams::default()).await;
     let raft = cluster.context(leader).raft.clone();
     raft.trigger().snapshot().await.unwrap();
@@ -354,8 +358,8 @@ async fn a_node_that_lost_its_directory_has_no_say_until_it_is_added_again() {
 
     let written = cluster.write().await;
     let member = cluster.peers[wiped as usize - 1].clone();
-    let add = async |admin: &Membership| admin.add(member.clone(), false).await;
-    let promote = async |admin: &Membership| admin.promote(wiped).await;
+    let add = async |admin: &MembershipManager| admin.add(member.clone(), false).await;
+    let promote = async |admin: &MembershipManager| admin.promote(wiped).await;
     let refusal = cluster.ask_leader(&add).await.unwrap_err();
     assert!(refusal.text.contains("is already a member"), "{refusal:?}");
     let refusal = cluster.ask_leader(&promote).await.unwrap_err();
@@ -397,7 +401,7 @@ async fn a_node_that_lost_its_directory_has_no_say_until_it_is_added_again() {
         let added = cluster.ask_leader(async |admin| admin.add(node.clone(), false).await);
         added.await.unwrap();
     }
-    let transfer = async |admin: &Membership| admin.transfer(Some(wiped)).await;
+    let transfer = async |admin: &MembershipManager| admin.transfer(Some(wiped)).await;
     let refusal = cluster.ask_leader(&transfer).await.unwrap_err();
     assert!(refusal.text.contains("is not a voter"), "{refusal:?}");
     until("the new learner has everything", || {
@@ -463,7 +467,7 @@ async fn a_node_that_was_moved_is_found_by_the_only_one_that_can_lead() {
     let peer = listener().await;
     cluster.peers[moves as usize - 1].peer = peer.local_addr().unwrap().to_string();
     let seams = Seams {
-        peer: Some(Listening::on(peer).unwrap()),
+        peer: Some(ConnectionSource::from_listener(peer).unwrap()),
         ..Seams::default()
     };
     cluster.start_node(moves, seams).await;

@@ -26,10 +26,10 @@ const FAILURES_REPORTED: u32 = 3;
 
 /// Reloads changed TLS files and tests handshakes with the other members. Never returns.
 pub(super) async fn run(context: Arc<Context>) {
-    tokio::join!(follow_files(&context), try_members(&context));
+    tokio::join!(reload_changed_files(&context), test_handshakes(&context));
 }
 
-async fn follow_files(context: &Context) {
+async fn reload_changed_files(context: &Context) {
     let dialer = &context.peers.dialer;
     loop {
         sleep(RELOAD_EVERY).await;
@@ -43,7 +43,8 @@ async fn follow_files(context: &Context) {
         if let (Some(Ok(read)), Some(in_use)) = (&files, &dialer.connector)
             && let Some(renewed) = &read.renewed
             && let Some(error) =
-                objection((dialer, Some(in_use)), (dialer, renewed), &others(context)).await
+                test_renewed_files((dialer, Some(in_use)), (dialer, renewed), &others(context))
+                    .await
         {
             files = Some(Err(error));
         }
@@ -54,7 +55,7 @@ async fn follow_files(context: &Context) {
 
 /// Tests the peer TLS settings of `next`, the configuration that a restart would load, against the other members.
 /// Returns an error text if a member would refuse the connection.
-pub(super) async fn objection_to_restart(context: &Context, next: &Config) -> Option<String> {
+pub(super) async fn test_restart_settings(context: &Context, next: &Config) -> Option<String> {
     let dialer = &*context.peers.dialer;
     if next.tls == dialer.tls {
         return None;
@@ -74,13 +75,13 @@ pub(super) async fn objection_to_restart(context: &Context, next: &Config) -> Op
         ConnectionMetrics::default(),
     );
     let in_use = (dialer, dialer.connector.as_deref());
-    let error = objection(in_use, (&trial, &renewed), &others(context)).await?;
+    let error = test_renewed_files(in_use, (&trial, &renewed), &others(context)).await?;
     Some(error.text)
 }
 
 /// Tests the `renewed` TLS files against each member. Returns an error if a handshake is refused with those files but
 /// not with the files `in_use`. Members that are down are ignored.
-async fn objection(
+async fn test_renewed_files(
     (dialer, in_use): (&PeerDialer, Option<&Connector>),
     (trial, renewed): (&PeerDialer, &Connector),
     members: &BTreeMap<u64, String>,
@@ -101,7 +102,7 @@ async fn objection(
     join_all(trials).await.into_iter().flatten().next()
 }
 
-async fn try_members(context: &Context) {
+async fn test_handshakes(context: &Context) {
     let dialer = &context.peers.dialer;
     let Some(connector) = &dialer.connector else {
         return;
@@ -131,7 +132,7 @@ async fn try_members(context: &Context) {
                     let count = failures.entry(*node_id).or_default();
                     *count = count.saturating_add(1);
                     if error.is_refusal() || *count >= FAILURES_REPORTED {
-                        dialer.failed(*node_id, address, error);
+                        dialer.record_failure(*node_id, address, error);
                     }
                 }
                 Err(_) if !failures.contains_key(node_id) => {}

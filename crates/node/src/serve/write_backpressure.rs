@@ -24,14 +24,17 @@ pub(super) async fn watch(context: Arc<Context>, stop: CancellationToken) {
         let asked = context.store.clone();
         let behind = tokio::task::spawn_blocking(move || {
             asked.regulate_compaction();
-            (asked.behind(), asked.flush_progress())
+            (asked.backpressure_reason(), asked.flush_progress())
         })
         .await;
         let Ok((behind, (flushed_bytes, has_work))) = behind else {
             // The runtime is shutting down.
             return;
         };
-        context.peers.liveness.flushed(flushed_bytes, has_work);
+        context
+            .peers
+            .liveness
+            .record_flush_progress(flushed_bytes, has_work);
         if behind.is_some() != was_behind {
             was_behind = behind.is_some();
             match &behind {

@@ -1,16 +1,16 @@
 //! The Access service, which manages tokens, grants and denied certificates. Every RPC except `GetCaller` requires an
 //! admin on all interfaces.
 
-use super::admin::{Answer, Operator};
+use super::admin::{Answer, OperatorActions};
 use super::authorize::first_admins;
 use crate::access::Caller;
 use crate::calls::arguments::limit_of;
 use crate::calls::change::{propose, unexpected};
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::context::Context;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use crate::services::unary::methods;
 use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};
@@ -34,13 +34,13 @@ const MATCHED_AT_ONCE: usize = 2_000;
 
 /// Implements `AccessService`.
 pub(super) struct AccessControl {
-    reader: Reader,
+    reader: StateReader,
 }
 
 impl AccessControl {
     pub(super) const fn new(context: Arc<Context>) -> Self {
         Self {
-            reader: Reader { context },
+            reader: StateReader { context },
         }
     }
 
@@ -58,8 +58,8 @@ impl AccessControl {
 
     /// Prepares an access change by the caller of `request`: checks the feature level, and stores the bootstrap admins
     /// if the state has no admin yet.
-    async fn admin<T>(&self, request: &Request<T>) -> Result<Operator, Failure> {
-        let admin = Operator::of(&self.reader, request)?;
+    async fn prepare_change<T>(&self, request: &Request<T>) -> Result<OperatorActions, Failure> {
+        let admin = OperatorActions::of(&self.reader, request)?;
         admin
             .require_level(
                 FeatureLevel::ACCESS_CONTROL,
@@ -75,7 +75,11 @@ impl AccessControl {
         Ok(admin)
     }
 
-    async fn propose(&self, admin: &Operator, change: AccessChange) -> Result<Reply, Failure> {
+    async fn propose(
+        &self,
+        admin: &OperatorActions,
+        change: AccessChange,
+    ) -> Result<Reply, Failure> {
         let now = self.now();
         admin
             .change(Command::ChangeAccess(ChangeAccess { now, change }))
@@ -83,7 +87,7 @@ impl AccessControl {
     }
 
     /// Applies an access change. Returns false if the state already matched, so that nothing changed.
-    async fn change(&self, admin: &Operator, change: AccessChange) -> Result<bool, Failure> {
+    async fn change(&self, admin: &OperatorActions, change: AccessChange) -> Result<bool, Failure> {
         match self.propose(admin, change).await? {
             Reply::AccessChanged { changed } => Ok(changed),
             other => Err(unexpected(&other)),
@@ -96,7 +100,7 @@ impl AccessControl {
         let mut counts = (0, 0);
         let mut next = Some(Arc::<str>::from(""));
         while let Some(from) = next {
-            let scope = Scope::with_prefix(&grant.prefix);
+            let scope = InterfaceScope::with_prefix(&grant.prefix);
             let grant = grant.clone();
             let count = move |view: LeaderView<'_>| {
                 let mut interfaces = scope.interfaces_from(view.state, &from);
@@ -170,7 +174,7 @@ impl AccessControl {
                 format!("valid_for_ms is {valid_for_ms}; allowed: {min} (1 s) to {max} (10 years)");
             return Err(Failure::field("valid_for_ms", text).into());
         }
-        let admin = self.admin(&request).await?;
+        let admin = self.prepare_change(&request).await?;
         let rng = &self.reader.context.rng;
         let secret = Secret::from_random(rng.lock().random());
         let now = self.now();
@@ -217,7 +221,7 @@ impl AccessControl {
         request: Request<v1::RevokeTokenRequest>,
     ) -> Answer<v1::RevokeTokenResponse> {
         let identity = token_identity("name", &request.get_ref().name)?;
-        let admin = self.admin(&request).await?;
+        let admin = self.prepare_change(&request).await?;
         let changed = self
             .change(&admin, AccessChange::RevokeToken { identity })
             .await?;
@@ -229,14 +233,14 @@ impl AccessControl {
         request: Request<v1::GrantRoleRequest>,
     ) -> Answer<v1::GrantRoleResponse> {
         let (identity, grant) = grant_of(request.get_ref().grant.clone().unwrap_or_default())?;
-        let admin = self.admin(&request).await?;
+        let admin = self.prepare_change(&request).await?;
         let (with_prefix, interfaces) = self.count_matches(&grant).await?;
         let is_for_all = grant.prefix.is_empty() && grant.part.is_empty();
         if interfaces == 0 && !is_for_all && !request.get_ref().allow_unmatched {
             let access = self.access().await?;
             let existing = access.grants_of(&identity);
             if !existing.is_some_and(|grants| grants.contains(&grant)) {
-                return Err(unmatched(&grant, with_prefix).into());
+                return Err(unmatched_grant_failure(&grant, with_prefix).into());
             }
         }
         let changed = self
@@ -253,7 +257,7 @@ impl AccessControl {
         request: Request<v1::RevokeRoleRequest>,
     ) -> Answer<v1::RevokeRoleResponse> {
         let (identity, grant) = grant_of(request.get_ref().grant.clone().unwrap_or_default())?;
-        let admin = self.admin(&request).await?;
+        let admin = self.prepare_change(&request).await?;
         self.change(&admin, AccessChange::Revoke { identity, grant })
             .await?;
         Ok(Response::new(v1::RevokeRoleResponse {}))
@@ -355,7 +359,7 @@ impl AccessControl {
             );
             return Err(Failure::new(Reason::LastAdmin, text).into());
         }
-        let admin = self.admin(&request).await?;
+        let admin = self.prepare_change(&request).await?;
         let serial = serial.to_string();
         let changed = self
             .change(&admin, AccessChange::SetDenied { serial, denied })
@@ -383,7 +387,7 @@ impl AccessControl {
             let text = format!("days is {days}; allowed: 1 to {AUDIT_DAYS_MAX}");
             return Err(Failure::field("days", text).into());
         }
-        let admin = self.admin(&request).await?;
+        let admin = self.prepare_change(&request).await?;
         match self
             .propose(&admin, AccessChange::SetAuditRetention { days })
             .await?
@@ -409,7 +413,7 @@ fn has_part(interface: &Interface, grant: &RoleGrant) -> bool {
 
 /// Builds the failure for a grant that matches no interface. `with_prefix` is the number of interfaces that match at
 /// least the grant's prefix.
-fn unmatched(grant: &RoleGrant, with_prefix: u64) -> Failure {
+fn unmatched_grant_failure(grant: &RoleGrant, with_prefix: u64) -> Failure {
     let RoleGrant { role, prefix, part } = grant;
     let (reason, what) = match role {
         _ if with_prefix == 0 && !prefix.is_empty() => (

@@ -13,21 +13,21 @@ mod parameters;
 mod search;
 mod status;
 
-pub(super) use actions::Operator;
-pub(super) use actions::producer::Producer;
-pub(super) use backup::Backups;
+pub(super) use actions::OperatorActions;
+pub(super) use actions::producer::ProducerActions;
+pub(super) use backup::BackupHandler;
 pub(super) use contents::Answer;
-pub(super) use search::Searches;
-pub(super) use status::Statuses;
+pub(super) use search::SearchHandler;
+pub(super) use status::StatusHandler;
 
 use crate::access::Caller;
 use crate::calls::audit::Actor;
 use crate::calls::ids::bytes_of;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::context::Context;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use crate::services::unary::methods;
-use actions::consumer::Consumer;
+use actions::consumer::ConsumerActions;
 use contents::respond;
 use disclosure::Disclosure;
 use ordo_core::access::Role;
@@ -39,28 +39,32 @@ use tonic::Request;
 
 /// Implements `AdminService`. Each call gets a new [`OperatorActions`], which holds that call's caller and audit
 /// details.
-pub(super) struct Admin {
-    reader: Reader,
-    consumer: Consumer,
+pub(super) struct AdminHandler {
+    reader: StateReader,
+    consumer: ConsumerActions,
 }
 
-impl Admin {
+impl AdminHandler {
     pub(super) fn new(context: Arc<Context>) -> Self {
-        let reader = Reader { context };
+        let reader = StateReader { context };
         Self {
-            consumer: Consumer::new(reader.clone()),
+            consumer: ConsumerActions::new(reader.clone()),
             reader,
         }
     }
 
     /// Checks that `interface` is in the caller's scope, and returns the [`OperatorActions`] for the call.
-    fn operator<T>(&self, request: &Request<T>, interface: &str) -> Result<Operator, Failure> {
+    fn operator<T>(
+        &self,
+        request: &Request<T>,
+        interface: &str,
+    ) -> Result<OperatorActions, Failure> {
         Caller::of(request).check(interface)?;
-        Operator::of(&self.reader, request)
+        OperatorActions::of(&self.reader, request)
     }
 }
 
-ordo_wire::unary_methods!(AdminService, methods, Admin);
+ordo_wire::unary_methods!(AdminService, methods, AdminHandler);
 
 /// Generates RPC handlers that each delegate to a method of [`OperatorActions`]. In `Request.field`, the optional field
 /// names an interface that must be in the caller's scope.
@@ -68,13 +72,13 @@ macro_rules! operator_calls {
     ($($rpc:ident($request:ident $(.$interface:ident)?) -> $response:ident = $method:ident;)*) => {$(
         async fn $rpc(&self, request: Request<v1::$request>) -> Answer<v1::$response> {
             $(Caller::of(&request).check(&request.get_ref().$interface)?;)?
-            let operator = Operator::of(&self.reader, &request)?;
+            let operator = OperatorActions::of(&self.reader, &request)?;
             respond(operator.$method(request.into_inner()).await)
         }
     )*};
 }
 
-impl Admin {
+impl AdminHandler {
     operator_calls! {
         create_interface(CreateInterfaceRequest.name) -> CreateInterfaceResponse = create;
         update_interface(UpdateInterfaceRequest.name) -> UpdateInterfaceResponse = update;
@@ -119,7 +123,7 @@ impl Admin {
         &self,
         request: Request<v1::ListInterfacesRequest>,
     ) -> Answer<v1::ListInterfacesResponse> {
-        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        let scope = InterfaceScope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
         respond(self.reader.list(scope, request.into_inner()).await)
     }
 
@@ -136,7 +140,7 @@ impl Admin {
         request: Request<v1::ReleaseInterfacesRequest>,
     ) -> Answer<v1::ReleaseInterfacesResponse> {
         let operator = match request.get_ref().name.as_str() {
-            "" => Operator::of(&self.reader, &request)?,
+            "" => OperatorActions::of(&self.reader, &request)?,
             name => self.operator(&request, name)?,
         };
         respond(operator.release(request.into_inner()).await)
@@ -162,7 +166,8 @@ impl Admin {
         &self,
         request: Request<v1::GetMessageRequest>,
     ) -> Answer<v1::GetMessageResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         respond(disclosure.message(request.into_inner()).await)
     }
 
@@ -170,7 +175,8 @@ impl Admin {
         &self,
         request: Request<v1::FindMessagesRequest>,
     ) -> Answer<v1::FindMessagesResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         respond(disclosure.found(request.into_inner()).await)
     }
 
@@ -198,7 +204,8 @@ impl Admin {
         &self,
         request: Request<v1::ExplainInterfaceRequest>,
     ) -> Answer<v1::ExplainInterfaceResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         respond(disclosure.explain().await)
     }
 
@@ -206,7 +213,8 @@ impl Admin {
         &self,
         request: Request<v1::ListDeadLettersRequest>,
     ) -> Answer<v1::ListDeadLettersResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         respond(disclosure.dead_letters(request.into_inner()).await)
     }
 
@@ -214,7 +222,8 @@ impl Admin {
         &self,
         request: Request<v1::GetDeadLetterRequest>,
     ) -> Answer<v1::GetDeadLetterResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         respond(disclosure.dead_letter(request.into_inner()).await)
     }
 
@@ -222,8 +231,9 @@ impl Admin {
         &self,
         request: Request<v1::RedriveDeadLettersRequest>,
     ) -> Answer<v1::RedriveDeadLettersResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
-        let operator = Operator::of(&self.reader, &request)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
+        let operator = OperatorActions::of(&self.reader, &request)?;
         respond(
             operator
                 .redrive_all(request.into_inner(), &disclosure)
@@ -235,8 +245,9 @@ impl Admin {
         &self,
         request: Request<v1::DiscardDeadLettersRequest>,
     ) -> Answer<v1::DiscardDeadLettersResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
-        let operator = Operator::of(&self.reader, &request)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
+        let operator = OperatorActions::of(&self.reader, &request)?;
         respond(
             operator
                 .discard_all(request.into_inner(), &disclosure)
@@ -248,7 +259,7 @@ impl Admin {
         &self,
         request: Request<v1::ListRepairsRequest>,
     ) -> Answer<v1::ListRepairsResponse> {
-        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        let scope = InterfaceScope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
         respond(self.reader.repairs(scope, request.into_inner()).await)
     }
 
@@ -302,7 +313,7 @@ impl Admin {
         request: Request<v1::NoteOversizedRequest>,
     ) -> Answer<v1::NoteOversizedResponse> {
         Caller::of(&request).check(&request.get_ref().interface)?;
-        let producer = Producer::new(Arc::clone(&self.reader.context));
+        let producer = ProducerActions::new(Arc::clone(&self.reader.context));
         respond(producer.note_oversized(request.into_inner()).await)
     }
 
@@ -311,14 +322,14 @@ impl Admin {
         request: Request<v1::ReportGatewayRequest>,
     ) -> Answer<v1::ReportGatewayResponse> {
         let caller = Caller::of(&request);
-        self.reader.confirm().await?;
+        self.reader.confirm_leadership().await?;
         let context = &self.reader.context;
         let gateways = &context.peers.checks.gateways;
         let term = context.cluster.leading_term();
         if let Some(former) = &caller.first_identity {
-            gateways.pass_on(term, former, caller.identity());
+            gateways.transfer_warnings(term, former, caller.identity());
         }
-        respond(gateways.take(
+        respond(gateways.merge_report(
             term,
             caller.identity(),
             caller.address(),
@@ -356,7 +367,7 @@ impl Admin {
         &self,
         request: Request<v1::RaiseFeatureLevelRequest>,
     ) -> Answer<v1::RaiseFeatureLevelResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = OperatorActions::of(&self.reader, &request)?;
         respond(operator.raise_level().await)
     }
 

@@ -3,20 +3,20 @@
 
 mod rechecked;
 
-use crate::access::permissions::{Permission, Rpc};
+use crate::access::permissions::{Permission, RpcAccessRule};
 use crate::access::{Caller, Credential, not_current};
-use crate::calls::leadership::{lead, not_leader};
-use crate::checks::cut_off_clients::Client;
+use crate::calls::leadership::{not_leader, require_leadership};
+use crate::checks::cut_off_clients::ReportingClient;
 use crate::config::AccessMode;
 use crate::context::Context;
-use crate::transport::net::Remote;
+use crate::transport::net::RemoteInfo;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 use ordo_core::{AccessChange, ChangeAccess, Command, FeatureLevel, Operate};
 use ordo_wire::status::{Failure, UNREACHABLE_LEADER};
 use ordo_wire::v1::Reason;
-use rechecked::Rechecked;
+use rechecked::RecheckingBody;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -55,10 +55,10 @@ impl Authorize {
 }
 
 impl<S> Layer<S> for Authorize {
-    type Service = Authorized<S>;
+    type Service = AuthorizeService<S>;
 
-    fn layer(&self, inner: S) -> Authorized<S> {
-        Authorized {
+    fn layer(&self, inner: S) -> AuthorizeService<S> {
+        AuthorizeService {
             inner,
             layer: self.clone(),
         }
@@ -67,12 +67,12 @@ impl<S> Layer<S> for Authorize {
 
 /// A service wrapped by [`Authorize`], which passes on only the calls that are admitted.
 #[derive(Clone)]
-pub(crate) struct Authorized<S> {
+pub(crate) struct AuthorizeService<S> {
     inner: S,
     layer: Authorize,
 }
 
-impl<S> Service<Request<Body>> for Authorized<S>
+impl<S> Service<Request<Body>> for AuthorizeService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
     S::Future: Send + 'static,
@@ -86,7 +86,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let Some(rpc) = Rpc::of(request.uri().path()) else {
+        let Some(rpc) = RpcAccessRule::of(request.uri().path()) else {
             return Box::pin(async { Ok(Status::unimplemented("").into_http()) });
         };
         if rpc.permission == Permission::Open {
@@ -96,13 +96,13 @@ where
                 return Box::pin(async { Ok(refused.into_http()) });
             };
             let response = self.inner.call(request);
-            return Box::pin(async { Ok(holding(response.await?, permit)) });
+            return Box::pin(async { Ok(attach_permit(response.await?, permit)) });
         }
         // Move the service that `poll_ready` was called on into the future, and keep the clone, which may not be ready.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let context = Arc::clone(&self.layer.context);
-        let remote = request.extensions().get::<Remote>().cloned();
+        let remote = request.extensions().get::<RemoteInfo>().cloned();
         let remote = remote.expect("every connection has one");
         let credential = Credential::of(request.headers(), remote.session.certificate.clone());
         let first_token = Credential::first_token(request.headers());
@@ -120,17 +120,17 @@ where
             // Record the call for the status's list of insecure clients. Skip a refused caller whose credentials are
             // unverified, because a node may redirect to the leader without checking them.
             if caller.identity().is_some() || !has_credential || admitted.is_ok() {
-                remote.saw_call(caller.identity());
+                remote.record_call(caller.identity());
             }
-            let permit = match admitted.and_then(|()| caller.begin(remote.id)) {
+            let permit = match admitted.and_then(|()| caller.acquire_permit(remote.id)) {
                 Ok(permit) => permit,
                 Err(failure) => return Ok(failure.to_status().into_http()),
             };
             if caller.is_enforced() && !rpc.rechecks_itself() {
-                request = request.map(|body| Body::new(Rechecked::new(body, caller.clone())));
+                request = request.map(|body| Body::new(RecheckingBody::new(body, caller.clone())));
             }
             let unreachable = request.headers_mut().remove(UNREACHABLE_LEADER);
-            let client = Client {
+            let client = ReportingClient {
                 address: address.map(|address| address.to_canonical()),
                 identity: caller.identity().cloned(),
             };
@@ -140,7 +140,7 @@ where
                 let cut_off = &context.peers.checks.cut_off_clients;
                 cut_off.report(context.cluster.live_leader(), client);
             }
-            Ok(holding(response, permit))
+            Ok(attach_permit(response, permit))
         };
         Box::pin(call.instrument(span))
     }
@@ -154,7 +154,7 @@ fn redirects_to(response: &Response<Body>, address: &HeaderValue) -> bool {
 }
 
 /// Attaches `permit` to the response body, so that the permit is released only when the call ends.
-fn holding(response: Response<Body>, permit: impl Send + 'static) -> Response<Body> {
+fn attach_permit(response: Response<Body>, permit: impl Send + 'static) -> Response<Body> {
     let hold = move |status| {
         let _held = &permit;
         status
@@ -167,13 +167,13 @@ fn holding(response: Response<Body>, permit: impl Send + 'static) -> Response<Bo
 async fn admit(
     context: &Context,
     caller: &mut Caller,
-    rpc: Rpc,
+    rpc: RpcAccessRule,
     has_credential: bool,
 ) -> Result<(), Failure> {
     let gate = &context.gate;
     let arrived = Instant::now();
     if has_credential && rpc.permission == Permission::AccessControl {
-        lead(context).await?;
+        require_leadership(context).await?;
     }
     // A call without credentials gets the same result whatever the tokens and grants are.
     let needs_state = gate.mode == AccessMode::Required && has_credential;
@@ -181,7 +181,7 @@ async fn admit(
     // A newly elected leader confirms its copy on demand, instead of refusing calls until the next periodic
     // confirmation.
     if needs_leader && !gate.is_current() && !(leads(context) && catch_up(context, arrived).await) {
-        return Err(behind(context));
+        return Err(stale_access_failure(context));
     }
     let Err(failure) = caller.admit() else {
         return Ok(());
@@ -196,7 +196,7 @@ async fn admit(
         return caller.deny(|| failure);
     }
     if !catch_up(context, arrived).await && needs_leader {
-        return Err(behind(context));
+        return Err(stale_access_failure(context));
     }
     caller.admit().or_else(|failure| caller.deny(|| failure))
 }
@@ -219,7 +219,7 @@ async fn catch_up(context: &Context, at: Instant) -> bool {
 
 /// Builds the failure for a call to a node whose copy of the tokens and grants may be stale, with a redirect to the
 /// leader.
-fn behind(context: &Context) -> Failure {
+fn stale_access_failure(context: &Context) -> Failure {
     let hint = not_leader(context);
     match hint.reason {
         Reason::NotLeader => Failure {

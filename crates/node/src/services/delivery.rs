@@ -8,28 +8,29 @@ mod positions;
 mod subscribe;
 
 use super::bounds::{EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS};
-use super::outstanding::Outstanding;
+use super::outstanding::InFlightQueue;
 use super::stream::session_row::SessionRow;
 use super::stream::{
-    ResponseStream, Responses, Stream, end, others_turn, received, spawn, while_permitted,
+    ClientStreamState, ResponseStream, Responses, end, frame_or_end, spawn, while_permitted,
+    yield_to_other_tasks,
 };
 use crate::access::Caller;
 use crate::calls::ids::bytes_of;
-use crate::calls::leadership::failed;
-use crate::calls::response_size::{ResponseSize, Written};
-use crate::calls::store::{body_bytes, read_ahead, with_body};
+use crate::calls::leadership::proposal_failure;
+use crate::calls::response_size::{FrameWriteResult, ResponseSize};
+use crate::calls::store::{body_bytes, prefetch_bodies, with_body};
 use crate::context::Context;
-use crate::leader::{Content, DeliverPush, Delivery, DestinationKey, Event, LastSeen};
+use crate::leader::{DeliverPush, Delivery, DeliveryContent, DestinationKey, Event, LastSeen};
 use crate::limits::STREAM_QUORUM_RECHECK;
-use crate::proposer::Proposed;
+use crate::proposer::ProposalResult;
 use crate::resources::admission::SubscriptionPermits;
 use crate::transport::service::service;
-use answer::{Answers, Granted};
+use answer::{PendingAnswers, SubscriptionGrant};
 use heartbeats::Heartbeats;
 use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::delivery::write_deliveries;
-use ordo_wire::encoded::{self, Encoded};
+use ordo_wire::encoded::{self, EncodedMessage};
 use ordo_wire::limits::REASON_BYTES_MAX;
 use ordo_wire::request::{check_bytes, name_of};
 use ordo_wire::servers::delivery_service_server::DeliveryService;
@@ -38,7 +39,7 @@ use ordo_wire::v1::{self, subscription_state};
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use subscribe::Claims;
+use subscribe::PrefixSubscriptions;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -46,31 +47,31 @@ use tonic::{Request, Response, Status, Streaming};
 const ANSWER_FRAMES: usize = 64;
 
 /// Implements [`DeliveryService`].
-pub(super) struct Deliver {
+pub(super) struct DeliveryHandler {
     context: Arc<Context>,
 }
 
-impl Deliver {
+impl DeliveryHandler {
     pub(super) const fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 }
 
 service! {
-    impl DeliveryService for Deliver {
-        type DeliverStream = ResponseStream<Encoded>;
-        fn deliver(Streaming<v1::DeliverRequest>) -> ResponseStream<Encoded>;
+    impl DeliveryService for DeliveryHandler {
+        type DeliverStream = ResponseStream<EncodedMessage>;
+        fn deliver(Streaming<v1::DeliverRequest>) -> ResponseStream<EncodedMessage>;
     }
 }
 
-impl Deliver {
+impl DeliveryHandler {
     async fn deliver(
         &self,
         request: Request<Streaming<v1::DeliverRequest>>,
-    ) -> Result<Response<ResponseStream<Encoded>>, Status> {
-        let stream = Stream::open(&self.context, Caller::of(&request)).await?;
+    ) -> Result<Response<ResponseStream<EncodedMessage>>, Status> {
+        let stream = ClientStreamState::open(&self.context, Caller::of(&request)).await?;
         let (push, pushes) = mpsc::unbounded_channel();
-        let pump = Pump {
+        let pump = DeliveryStreamTask {
             permits: SubscriptionPermits::new(&self.context.admission),
             stream,
             row: SessionRow::default(),
@@ -78,11 +79,11 @@ impl Deliver {
             last_seen: LastSeen::now(),
             heartbeats: Heartbeats::default(),
             subscriptions: BTreeMap::new(),
-            claims: Claims::default(),
+            claims: PrefixSubscriptions::default(),
             open_queries: None,
             out: VecDeque::new(),
             delivering: BTreeSet::new(),
-            pending: Outstanding::new(ANSWER_FRAMES),
+            pending: InFlightQueue::new(ANSWER_FRAMES),
             next: v1::DeliverResponse::default(),
         };
         Ok(spawn(|responses| {
@@ -92,8 +93,8 @@ impl Deliver {
 }
 
 /// The task that serves one consumer's delivery stream.
-struct Pump {
-    stream: Stream,
+struct DeliveryStreamTask {
+    stream: ClientStreamState,
     row: SessionRow,
     permits: SubscriptionPermits,
     push: mpsc::UnboundedSender<DeliverPush>,
@@ -101,8 +102,8 @@ struct Pump {
     heartbeats: Heartbeats,
     /// The grant and progress of each subscription, by subscription number. The value is `None` until the subscription
     /// is granted.
-    subscriptions: BTreeMap<u32, Option<Granted>>,
-    claims: Claims,
+    subscriptions: BTreeMap<u32, Option<SubscriptionGrant>>,
+    claims: PrefixSubscriptions,
     /// The number of unanswered queries for the receiver's stored positions, and when they were sent. `None` if no
     /// query is open.
     open_queries: Option<(usize, tokio::time::Instant)>,
@@ -112,17 +113,17 @@ struct Pump {
     /// becomes empty.
     delivering: BTreeSet<u32>,
     /// Frames of answers whose proposals are in flight, oldest first.
-    pending: Outstanding<Answers>,
+    pending: InFlightQueue<PendingAnswers>,
     /// The parts of the next response that have accumulated so far, except for deliveries.
     next: v1::DeliverResponse,
 }
 
-impl Pump {
+impl DeliveryStreamTask {
     async fn run(
         mut self,
         mut incoming: Streaming<v1::DeliverRequest>,
         mut pushes: mpsc::UnboundedReceiver<DeliverPush>,
-        responses: Responses<Encoded>,
+        responses: Responses<EncodedMessage>,
     ) {
         let context = Arc::clone(&self.stream.context);
         let _open = context.metrics.stream("delivery");
@@ -152,7 +153,7 @@ impl Pump {
                 numbers: numbers.to_vec(),
             };
             // This fails only if the machine thread has stopped, which then needs no notification.
-            let _ = self.stream.tell(left, numbers.len()).await;
+            let _ = self.stream.send_event(left, numbers.len()).await;
         }
     }
 
@@ -161,7 +162,7 @@ impl Pump {
         &mut self,
         incoming: &mut Streaming<v1::DeliverRequest>,
         pushes: &mut mpsc::UnboundedReceiver<DeliverPush>,
-        responses: &Responses<Encoded>,
+        responses: &Responses<EncodedMessage>,
     ) -> Result<(), Failure> {
         let context = Arc::clone(&self.stream.context);
         loop {
@@ -176,12 +177,12 @@ impl Pump {
                 .is_some_and(|push| may_deliver || !is_delivery(push));
             let held_back = !delivers && !self.out.is_empty();
             let writes = self.next != v1::DeliverResponse::default() || delivers;
-            let read_by = self.stream.read_by(writes);
+            let read_by = self.stream.read_deadline(writes);
             tokio::select! {
                 biased;
-                failure = self.stream.lost() => return Err(failure),
+                failure = self.stream.wait_until_invalid() => return Err(failure),
                 committed = self.row.committed(&context) => committed?,
-                (answers, proposed) = self.pending.next() => self.answered(answers, proposed)?,
+                (answers, proposed) = self.pending.next() => self.handle_replies(answers, proposed)?,
                 number = self.heartbeats.next(&context) => self.next.heartbeat = number,
                 Some(push) = pushes.recv() => {
                     self.queue(push);
@@ -193,18 +194,18 @@ impl Pump {
                 }
                 permit = responses.reserve(), if writes => {
                     let Ok(permit) = permit else { return Ok(()) };
-                    self.stream.renew_patience();
-                    self.read_ahead().await;
-                    let response = self.response(self.may_deliver())?;
+                    self.stream.reset_read_timeout();
+                    self.prefetch_next_bodies().await;
+                    let response = self.build_response(self.may_deliver())?;
                     permit.send(Ok(response));
                 }
                 frame = incoming.message(), if reads => {
-                    let Some(frame) = received(frame, responses).await else { return Ok(()) };
-                    self.frame(frame).await?;
-                    others_turn().await;
+                    let Some(frame) = frame_or_end(frame, responses).await else { return Ok(()) };
+                    self.handle_frame(frame).await?;
+                    yield_to_other_tasks().await;
                 }
                 () = tokio::time::sleep(STREAM_QUORUM_RECHECK), if held_back => {}
-                () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
+                () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.read_timeout_failure()),
             }
         }
     }
@@ -234,7 +235,7 @@ impl Pump {
     }
 
     /// Handles one request frame from the consumer.
-    async fn frame(&mut self, frame: v1::DeliverRequest) -> Result<(), Failure> {
+    async fn handle_frame(&mut self, frame: v1::DeliverRequest) -> Result<(), Failure> {
         let bytes = frame.encoded_len();
         let context = Arc::clone(&self.stream.context);
         // Record the consumer as alive before handling the rest of the frame. A subscription counts as a heartbeat.
@@ -255,7 +256,7 @@ impl Pump {
         }
         if !frame.answers.is_empty() {
             let level = context.peers.levels.cluster.get();
-            let (answers, commands) = Answers::check(
+            let (answers, commands) = PendingAnswers::check(
                 context.rules,
                 level,
                 context.proposer.applied_index(),
@@ -274,7 +275,9 @@ impl Pump {
                     interface: granted.interface,
                     destination: granted.destination,
                 };
-                self.stream.tell(Event::RelayReport(key, report), 1).await?;
+                self.stream
+                    .send_event(Event::RelayReport(key, report), 1)
+                    .await?;
             }
         }
         for offer in frame.yields {
@@ -282,23 +285,27 @@ impl Pump {
                 self.key_of(offer.subscription),
                 name_of("interface", offer.interface)?,
             );
-            self.stream.tell(event, 1).await?;
+            self.stream.send_event(event, 1).await?;
         }
         for number in frame.unsubscribe {
             let event = Event::Unsubscribe(self.key_of(number));
-            self.stream.tell(event, 1).await?;
+            self.stream.send_event(event, 1).await?;
         }
         if frame.heartbeat != 0 {
-            self.heartbeats.arrived(frame.heartbeat);
+            self.heartbeats.record_arrival(frame.heartbeat);
         }
         Ok(())
     }
 
     /// Converts the state machine's replies for the oldest frame of answers to results, and queues them for the
     /// consumer.
-    fn answered(&mut self, answers: Answers, proposed: Proposed) -> Result<(), Failure> {
+    fn handle_replies(
+        &mut self,
+        answers: PendingAnswers,
+        proposed: ProposalResult,
+    ) -> Result<(), Failure> {
         let context = &self.stream.context;
-        let replies = proposed.map_err(|error| failed(context, error))?;
+        let replies = proposed.map_err(|error| proposal_failure(context, error))?;
         self.next
             .results
             .append(&mut answers.results(context, replies));
@@ -306,7 +313,7 @@ impl Pump {
     }
 
     /// Prefetches the message bodies for the next frame into memory.
-    async fn read_ahead(&self) {
+    async fn prefetch_next_bodies(&self) {
         let deliveries = self.out.iter().filter_map(|push| match push {
             DeliverPush::Deliveries {
                 number, deliveries, ..
@@ -317,25 +324,25 @@ impl Pump {
             deliveries
                 .iter()
                 .filter_map(|delivery| match delivery.content {
-                    Content::Message {
+                    DeliveryContent::Message {
                         body, header_rows, ..
                     } => Some(BodyLocation {
                         interface: granted.interface,
                         body,
                         header_rows,
                     }),
-                    Content::Skip { .. } => None,
+                    DeliveryContent::Skip { .. } => None,
                 })
         });
         let bodies: Vec<_> = bodies.take(FRAME_ITEMS).collect();
-        read_ahead(&self.stream.context, &bodies).await;
+        prefetch_bodies(&self.stream.context, &bodies).await;
     }
 
     /// Builds the next response frame from the queued items, up to the frame size limit. Message bodies are read from
     /// the store here.
-    fn response(&mut self, may_deliver: bool) -> Result<Encoded, Failure> {
+    fn build_response(&mut self, may_deliver: bool) -> Result<EncodedMessage, Failure> {
         let pushes = self.out.len().min(FRAME_ITEMS);
-        let mut frame = Encoded(Vec::with_capacity(pushes * ITEM_BYTES));
+        let mut frame = EncodedMessage(Vec::with_capacity(pushes * ITEM_BYTES));
         let mut size = ResponseSize::frame();
         let mut response = v1::DeliverResponse {
             states: size.take(&mut self.next.states),
@@ -436,7 +443,7 @@ impl Pump {
         epoch: Epoch,
         deliveries: Vec<Delivery>,
         size: &mut ResponseSize,
-        to: &mut Encoded,
+        to: &mut EncodedMessage,
     ) -> Result<(usize, Vec<Delivery>), Failure> {
         let mut sent = 0;
         let mut left = deliveries.into_iter();
@@ -452,9 +459,9 @@ impl Pump {
             let sequence = next.sequence;
             let begin = to.0.len();
             match write_delivery(&self.stream.context, granted.interface, next, size, to)? {
-                Written::Yes => {}
-                Written::NextFrame => break,
-                Written::Gone => {
+                FrameWriteResult::Added => {}
+                FrameWriteResult::NextFrame => break,
+                FrameWriteResult::Gone => {
                     // The body is gone because the message was acknowledged under another epoch meanwhile. No later
                     // message may be sent under this epoch.
                     tracing::debug!(interface = %granted.interface, %sequence, %epoch, "a delivery was already acknowledged under another epoch");
@@ -492,7 +499,7 @@ impl Pump {
                 has_breaker,
                 expects_position,
             } => {
-                let granted = Granted {
+                let granted = SubscriptionGrant {
                     interface,
                     destination,
                     epoch,
@@ -553,21 +560,21 @@ fn write_delivery(
     interface: InterfaceId,
     delivery: &Delivery,
     size: &ResponseSize,
-    to: &mut Encoded,
-) -> Result<Written, Failure> {
-    let Content::Message {
+    to: &mut EncodedMessage,
+) -> Result<FrameWriteResult, Failure> {
+    let DeliveryContent::Message {
         body, header_rows, ..
     } = delivery.content
     else {
         encode(to, delivery, &[], &[]);
-        return Ok(Written::Yes);
+        return Ok(FrameWriteResult::Added);
     };
     let read = |payload: &PayloadRow, headers: Vec<Header>| {
         if !size.admits_body(body_bytes(&payload.payload, &headers)) {
-            return Written::NextFrame;
+            return FrameWriteResult::NextFrame;
         }
         encode(to, delivery, &payload.payload, &headers);
-        Written::Yes
+        FrameWriteResult::Added
     };
     let place = BodyLocation {
         interface,
@@ -575,14 +582,14 @@ fn write_delivery(
         header_rows,
     };
     let written = with_body(context, delivery.sequence, place, read)?;
-    Ok(written.unwrap_or(Written::Gone))
+    Ok(written.unwrap_or(FrameWriteResult::Gone))
 }
 
 /// Appends one encoded `Delivery` to the protobuf message `Deliveries` in `to`.
-fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Header]) {
+fn encode(to: &mut EncodedMessage, delivery: &Delivery, payload: &[u8], headers: &[Header]) {
     let message_id = delivery.message_id.0;
     let content = match &delivery.content {
-        Content::Message {
+        DeliveryContent::Message {
             body,
             accepted_at,
             redrive_of,
@@ -590,7 +597,7 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
             resend_of,
             key,
             ..
-        } => encoded::delivery::Content::Message {
+        } => encoded::delivery::BorrowedContent::Message {
             message_id,
             headers,
             payload,
@@ -602,16 +609,16 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
             edits: body.edits().into(),
             key: key.as_ref().map_or(&[], |key| key.bytes()),
         },
-        Content::Skip {
+        DeliveryContent::Skip {
             reason,
             dead_letter,
-        } => encoded::delivery::Content::Skip {
+        } => encoded::delivery::BorrowedContent::Skip {
             reason: *reason,
             message_id,
             dead_letter: *dead_letter,
         },
     };
-    encoded::delivery::Delivery {
+    encoded::delivery::BorrowedDelivery {
         sequence: delivery.sequence.0,
         attempts: delivery.attempts,
         content,
@@ -633,7 +640,7 @@ mod tests {
 
     #[test]
     fn deliveries_are_sent_with_all_of_their_fields() {
-        let content = Content::Message {
+        let content = DeliveryContent::Message {
             body: BodyId::of(Sequence(4)).edited(5),
             header_rows: 1,
             accepted_at: WallTime(6),
@@ -652,7 +659,7 @@ mod tests {
             content,
         };
         let skip = Delivery {
-            content: Content::Skip {
+            content: DeliveryContent::Skip {
                 reason: v1::SkipReason::Filtered,
                 dead_letter: true,
             },
@@ -662,7 +669,7 @@ mod tests {
             name: "source".to_owned(),
             value: "ward".to_owned(),
         };
-        let mut frame = Encoded::default();
+        let mut frame = EncodedMessage::default();
         encode(&mut frame, &message, b"payload", &[header]);
         encode(&mut frame, &skip, &[], &[]);
 

@@ -13,31 +13,31 @@ use tower::{Layer, Service};
 
 /// The tower layer that refuses calls if this node belongs to an outdated incarnation or a superseded cluster.
 #[derive(Clone)]
-pub(crate) struct Fence(Arc<Gate>);
+pub(crate) struct IncarnationFence(Arc<Gate>);
 
-impl Fence {
+impl IncarnationFence {
     pub(crate) const fn new(gate: Arc<Gate>) -> Self {
         Self(gate)
     }
 }
 
-impl<S> Layer<S> for Fence {
-    type Service = Fenced<S>;
+impl<S> Layer<S> for IncarnationFence {
+    type Service = FenceService<S>;
 
-    fn layer(&self, inner: S) -> Fenced<S> {
+    fn layer(&self, inner: S) -> FenceService<S> {
         let gate = Arc::clone(&self.0);
-        Fenced { inner, gate }
+        FenceService { inner, gate }
     }
 }
 
 /// A service wrapped by [`IncarnationFence`], which checks the client's incarnation before passing on a call.
 #[derive(Clone)]
-pub(crate) struct Fenced<S> {
+pub(crate) struct FenceService<S> {
     inner: S,
     gate: Arc<Gate>,
 }
 
-impl<S> Service<Request<Body>> for Fenced<S>
+impl<S> Service<Request<Body>> for FenceService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
     S::Future: Send + 'static,

@@ -7,20 +7,21 @@ mod outcomes;
 #[cfg(test)]
 mod tests;
 
-pub(super) use outcomes::Outcomes;
+pub(super) use outcomes::OutcomeHandler;
 
 use super::bounds::{ENDS_WITHIN, RESULTS};
-use super::outstanding::Outstanding;
+use super::outstanding::InFlightQueue;
 use super::stream::{
-    ResponseStream, Responses, Stream, broken, end, others_turn, spawn, while_permitted,
+    ClientStreamState, ResponseStream, Responses, end, end_after_read_error, spawn,
+    while_permitted, yield_to_other_tasks,
 };
 use crate::access::Caller;
-use crate::calls::leadership::{failed, not_leader, run_ended, stopped};
+use crate::calls::leadership::{not_leader, proposal_failure, run_ended, stopped};
 use crate::calls::response_size::ResponseSize;
 use crate::context::Context;
-use crate::proposer::{LeadershipStatus, Proposed, RunId};
+use crate::proposer::{LeadershipStatus, ProposalResult, RunId};
 use crate::transport::service::service;
-use accept::{Acceptor, Frame};
+use accept::{IngestAcceptor, PendingIngestFrame};
 use futures_util::{Stream as Frames, StreamExt};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -39,40 +40,40 @@ const STREAM_FRAMES: usize = 256;
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(5);
 
 /// Implements [`IngestService`].
-pub(super) struct Ingest {
+pub(super) struct IngestHandler {
     context: Arc<Context>,
 }
 
-impl Ingest {
+impl IngestHandler {
     pub(super) const fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 }
 
 service! {
-    impl IngestService for Ingest {
+    impl IngestService for IngestHandler {
         type IngestStream = ResponseStream<v1::IngestResponse>;
         fn ingest(Streaming<v1::IngestRequest>) -> ResponseStream<v1::IngestResponse>;
     }
 }
 
-impl Ingest {
+impl IngestHandler {
     async fn ingest(
         &self,
         request: Request<Streaming<v1::IngestRequest>>,
     ) -> Result<Response<ResponseStream<v1::IngestResponse>>, Status> {
-        let stream = Stream::open(&self.context, Caller::of(&request)).await?;
-        let pump = Pump::new(stream);
+        let stream = ClientStreamState::open(&self.context, Caller::of(&request)).await?;
+        let pump = IngestStreamTask::new(stream);
         Ok(spawn(|responses| pump.run(request.into_inner(), responses)))
     }
 }
 
 /// The task that serves one producer's ingest stream.
-struct Pump {
-    stream: Stream,
-    acceptor: Acceptor,
+struct IngestStreamTask {
+    stream: ClientStreamState,
+    acceptor: IngestAcceptor,
     /// Frames that are waiting for their results, oldest first.
-    pending: Outstanding<Frame>,
+    pending: InFlightQueue<PendingIngestFrame>,
     /// Results that have not been written to the stream yet. Their messages no longer hold an admission permit.
     results: VecDeque<v1::IngestResult>,
     /// Set once the stream is closing: the failure to send after the remaining results, and the deadline after which
@@ -80,13 +81,13 @@ struct Pump {
     ends: Option<(Failure, Instant)>,
 }
 
-impl Pump {
-    fn new(stream: Stream) -> Self {
-        let acceptor = Acceptor::new(Arc::clone(&stream.context), stream.run);
+impl IngestStreamTask {
+    fn new(stream: ClientStreamState) -> Self {
+        let acceptor = IngestAcceptor::new(Arc::clone(&stream.context), stream.run);
         Self {
             stream,
             acceptor,
-            pending: Outstanding::new(STREAM_FRAMES),
+            pending: InFlightQueue::new(STREAM_FRAMES),
             results: VecDeque::new(),
             ends: None,
         }
@@ -111,7 +112,7 @@ impl Pump {
             let ends_by = self.ends.as_ref().map(|(_, deadline)| *deadline);
             let ending = ends_by.is_some();
             let writes = !self.results.is_empty();
-            let read_by = self.stream.read_by(writes);
+            let read_by = self.stream.read_deadline(writes);
             let deadline = ends_by.unwrap_or(read_by);
             let waits = !ending && !self.pending.is_empty();
             let run = self.stream.run;
@@ -120,9 +121,9 @@ impl Pump {
             tokio::select! {
                 biased;
                 () = context.stop.cancelled(), if !ending => self.end(stopped(&context)),
-                () = run_over(&mut self.stream.leadership, run), if !ending => self.lose(),
-                failure = self.stream.caller.ended(), if !ending => self.end(failure),
-                (frame, proposed) = self.pending.next() => self.answered(frame, proposed).await,
+                () = run_over(&mut self.stream.leadership, run), if !ending => self.end_after_run(),
+                failure = self.stream.caller.wait_until_access_ends(), if !ending => self.end(failure),
+                (frame, proposed) = self.pending.next() => self.handle_replies(frame, proposed).await,
                 permit = responses.reserve(), if writes => {
                     let Ok(permit) = permit else {
                         tracing::debug!("an ingest client disconnected before it received its results");
@@ -133,7 +134,7 @@ impl Pump {
                     if let Some(failure) = context.gate.restores.superseded() {
                         return permit.send(Err(failure.to_status()));
                     }
-                    self.stream.renew_patience();
+                    self.stream.reset_read_timeout();
                     let results = self.next_results();
                     silent_since = Instant::now();
                     permit.send(Ok(v1::IngestResponse { results }));
@@ -151,15 +152,15 @@ impl Pump {
                         if let Err(failure) = accepted {
                             self.end(failure);
                         }
-                        others_turn().await;
+                        yield_to_other_tasks().await;
                     }
                     None => closed = true,
-                    Some(Err(status)) => return broken(&responses, status).await,
+                    Some(Err(status)) => return end_after_read_error(&responses, status).await,
                 },
                 () = keep_alive(&context, &responses, &mut silent_since), if waits => {}
                 () = tokio::time::sleep_until(deadline), if ending || writes => {
                     if !ending {
-                        self.end(self.stream.unread());
+                        self.end(self.stream.read_timeout_failure());
                     }
                     self.pending.clear();
                     self.results.clear();
@@ -174,7 +175,7 @@ impl Pump {
 
     /// Begins to close the stream because the leader's run has ended. Pending results are still sent, but no further
     /// frame is read.
-    fn lose(&mut self) {
+    fn end_after_run(&mut self) {
         let leads = matches!(
             *self.stream.leadership.borrow(),
             LeadershipStatus::Leading { .. }
@@ -195,16 +196,16 @@ impl Pump {
     }
 
     /// Converts the state machine's replies for the oldest frame to results, and queues them for the producer.
-    async fn answered(&mut self, frame: Frame, proposed: Proposed) {
+    async fn handle_replies(&mut self, frame: PendingIngestFrame, proposed: ProposalResult) {
         let context = &self.stream.context;
         let results = match proposed {
             Ok(replies) => frame.results(context, &self.stream.caller, replies).await,
-            Err(error) => Err(failed(context, error)),
+            Err(error) => Err(proposal_failure(context, error)),
         };
         match results {
             Ok(results) => {
                 if self.results.is_empty() {
-                    self.stream.renew_patience();
+                    self.stream.reset_read_timeout();
                 }
                 self.results.extend(results);
             }
@@ -218,7 +219,7 @@ impl Pump {
 
     /// Removes and returns as many queued results as fit in one response.
     fn next_results(&mut self) -> Vec<v1::IngestResult> {
-        let count = ResponseSize::frame().count(self.results.iter().take(RESULTS));
+        let count = ResponseSize::frame().add_while_fits(self.results.iter().take(RESULTS));
         self.results.drain(..count).collect()
     }
 }

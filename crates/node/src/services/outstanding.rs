@@ -1,6 +1,6 @@
 //! The queue of one stream's frames whose proposals are in flight.
 
-use crate::proposer::{Pending, Proposed};
+use crate::proposer::{PendingProposal, ProposalResult};
 use std::collections::VecDeque;
 
 /// Number of bytes in flight at which a stream stops reading frames. A single frame may exceed this.
@@ -8,7 +8,7 @@ const STREAM_BYTES: usize = 4 * 1024 * 1024;
 
 /// One stream's frames whose proposals are in flight, oldest first. The limits on their number and size apply
 /// backpressure to the client.
-pub(super) struct Outstanding<T> {
+pub(super) struct InFlightQueue<T> {
     frames: VecDeque<InFlightFrame<T>>,
     frames_max: usize,
     bytes: usize,
@@ -17,11 +17,11 @@ pub(super) struct Outstanding<T> {
 struct InFlightFrame<T> {
     frame: T,
     /// The future replies to the frame's commands; `None` if the frame had no commands to propose.
-    proposed: Option<Pending>,
+    proposed: Option<PendingProposal>,
     bytes: usize,
 }
 
-impl<T> Outstanding<T> {
+impl<T> InFlightQueue<T> {
     pub(super) const fn new(frames_max: usize) -> Self {
         Self {
             frames: VecDeque::new(),
@@ -39,7 +39,7 @@ impl<T> Outstanding<T> {
         self.frames.is_empty()
     }
 
-    pub(super) fn push(&mut self, frame: T, proposed: Option<Pending>, bytes: usize) {
+    pub(super) fn push(&mut self, frame: T, proposed: Option<PendingProposal>, bytes: usize) {
         self.bytes += bytes;
         self.frames.push_back(InFlightFrame {
             frame,
@@ -50,7 +50,7 @@ impl<T> Outstanding<T> {
 
     /// Waits for the replies to the oldest frame, and removes that frame from the queue. Never returns if the queue is
     /// empty.
-    pub(super) async fn next(&mut self) -> (T, Proposed) {
+    pub(super) async fn next(&mut self) -> (T, ProposalResult) {
         let proposed = match self.frames.front_mut().map(|oldest| &mut oldest.proposed) {
             Some(Some(pending)) => pending.await,
             Some(None) | None => Ok(Vec::new()),
@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn large_frames_fill_it_by_bytes_and_small_ones_by_number() {
-        let mut outstanding = Outstanding::new(3);
-        let next = |outstanding: &mut Outstanding<char>| {
+        let mut outstanding = InFlightQueue::new(3);
+        let next = |outstanding: &mut InFlightQueue<char>| {
             let next = outstanding.next().now_or_never();
             next.map(|(frame, proposed)| (frame, proposed.map(|replies| replies.len())))
         };

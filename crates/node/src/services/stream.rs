@@ -6,7 +6,7 @@ pub(super) mod session_row;
 
 use super::bounds::{ENDS_WITHIN, EVENTS_AHEAD, FRAMES_WAITING, READ_WITHIN};
 use crate::access::Caller;
-use crate::calls::leadership::{lead, not_leader, stopped};
+use crate::calls::leadership::{not_leader, require_leadership, stopped};
 use crate::context::Context;
 use crate::leader::{Event, SessionId};
 use crate::proposer::{LeadershipStatus, RunId};
@@ -26,7 +26,7 @@ pub(super) type Responses<T> = mpsc::Sender<Result<T, Status>>;
 pub(super) type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 
 /// The state that the ingest, work and delivery streams have in common.
-pub(super) struct Stream {
+pub(super) struct ClientStreamState {
     pub(super) context: Arc<Context>,
     pub(super) caller: Caller,
     /// True if the stream is ending because its caller's access has ended. The messages that the client holds are then
@@ -38,18 +38,18 @@ pub(super) struct Stream {
     /// The first run of the period of leadership in which this stream opened. See [`LeadershipStatus::first_run`].
     first_run: RunId,
     /// The number of events that this stream has sent since last waiting for the machine thread to catch up.
-    ahead: usize,
+    unawaited_events: usize,
     /// How long the client may leave a response unread before the stream ends.
-    pub(super) patience: Duration,
+    pub(super) read_timeout: Duration,
     /// The time since which a response has been waiting for the client to read; `None` after the timeout was reset.
     unread_since: Option<Instant>,
 }
 
-impl Stream {
+impl ClientStreamState {
     /// Opens a stream. Fails unless this node is the leader, after waiting briefly if it was just elected.
     pub(super) async fn open(context: &Arc<Context>, caller: Caller) -> Result<Self, Status> {
         let leadership = context.proposer.leadership();
-        let (run, first_run) = lead(context).await?;
+        let (run, first_run) = require_leadership(context).await?;
         Ok(Self {
             context: Arc::clone(context),
             caller,
@@ -58,8 +58,8 @@ impl Stream {
             leadership,
             run,
             first_run,
-            ahead: 0,
-            patience: READ_WITHIN,
+            unawaited_events: 0,
+            read_timeout: READ_WITHIN,
             unread_since: None,
         })
     }
@@ -67,36 +67,36 @@ impl Stream {
     /// Sends an event to the machine thread. That queue is unbounded, so after every `EVENTS_AHEAD` events this waits
     /// until the machine thread has caught up, which keeps a client from flooding the queue. `size` is the event's
     /// weight, which is 1 except for large events.
-    pub(super) async fn tell(&mut self, event: Event, size: usize) -> Result<(), Failure> {
+    pub(super) async fn send_event(&mut self, event: Event, size: usize) -> Result<(), Failure> {
         self.context.machine.send(event);
-        self.ahead += size;
-        if self.ahead < EVENTS_AHEAD {
+        self.unawaited_events += size;
+        if self.unawaited_events < EVENTS_AHEAD {
             return Ok(());
         }
-        self.ahead = 0;
+        self.unawaited_events = 0;
         let reached = self.context.machine.query(|_| ()).await;
         reached.map_err(|_| stopped(&self.context))
     }
 
     /// Returns the deadline by which the client must read a response. `waits` says whether a response is ready to be
     /// sent; while none is, the deadline keeps moving.
-    pub(super) fn read_by(&mut self, waits: bool) -> Instant {
+    pub(super) fn read_deadline(&mut self, waits: bool) -> Instant {
         if !waits {
             self.unread_since = None;
         }
-        *self.unread_since.get_or_insert_with(Instant::now) + self.patience
+        *self.unread_since.get_or_insert_with(Instant::now) + self.read_timeout
     }
 
     /// Restarts the client's read timeout, because the client has read a response or had none to read until now.
-    pub(super) const fn renew_patience(&mut self) {
+    pub(super) const fn reset_read_timeout(&mut self) {
         self.unread_since = None;
     }
 
     /// Builds the failure that ends the stream of a client that has not read its responses in time.
-    pub(super) fn unread(&self) -> Failure {
+    pub(super) fn read_timeout_failure(&self) -> Failure {
         let text = format!(
             "the client did not read its responses for {} s: reconnect and resend unacknowledged requests",
-            self.patience.as_secs_f64()
+            self.read_timeout.as_secs_f64()
         );
         Failure::new(Reason::Superseded, text)
     }
@@ -104,14 +104,14 @@ impl Stream {
     /// Waits until the stream must end, and returns the reason: the node shuts down, the caller's access ends, or the
     /// period of leadership is over. After a re-election, the leader loops no longer know the stream. Keeps the
     /// caller's grants up to date meanwhile.
-    pub(super) async fn lost(&mut self) -> Failure {
+    pub(super) async fn wait_until_invalid(&mut self) -> Failure {
         let stop = self.context.stop.clone();
         let first = self.first_run;
         tokio::select! {
             biased;
             () = stop.cancelled() => stopped(&self.context),
             _ = self.leadership.wait_for(|leadership| leadership.first_run() != Some(first)) => not_leader(&self.context),
-            failure = self.caller.ended() => {
+            failure = self.caller.wait_until_access_ends() => {
                 self.is_excused = true;
                 failure
             }
@@ -138,7 +138,7 @@ pub(super) async fn while_permitted<T>(
     let mut caller = caller.clone();
     tokio::select! {
         biased;
-        failure = caller.ended() => Err(failure),
+        failure = caller.wait_until_access_ends() => Err(failure),
         done = task => Ok(done),
     }
 }
@@ -155,7 +155,7 @@ where
 
 /// Yields to other tasks. A stream that always has another frame ready would otherwise occupy the runtime's thread
 /// until its buffers are empty.
-pub(super) async fn others_turn() {
+pub(super) async fn yield_to_other_tasks() {
     tokio::task::yield_now().await;
 }
 
@@ -169,7 +169,7 @@ pub(super) async fn end<T>(responses: &Responses<T>, failure: &Failure) {
 
 /// Ends a stream after a read error, and sends the error to the client. The client has either disconnected or sent an
 /// invalid frame.
-pub(super) async fn broken<T>(responses: &Responses<T>, status: Status) {
+pub(super) async fn end_after_read_error<T>(responses: &Responses<T>, status: Status) {
     tracing::debug!(code = ?status.code(), "a client's stream broke");
     let sent = responses.send(Err(status));
     let _ = tokio::time::timeout(ENDS_WITHIN, sent).await;
@@ -177,14 +177,14 @@ pub(super) async fn broken<T>(responses: &Responses<T>, status: Status) {
 
 /// Unwraps the result of reading the client's next frame. Returns `None` at the end of the stream, and after a read
 /// error, which is passed to [`end_after_read_error`].
-pub(super) async fn received<Q, T>(
+pub(super) async fn frame_or_end<Q, T>(
     frame: Result<Option<Q>, Status>,
     responses: &Responses<T>,
 ) -> Option<Q> {
     match frame {
         Ok(frame) => frame,
         Err(status) => {
-            broken(responses, status).await;
+            end_after_read_error(responses, status).await;
             None
         }
     }

@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use tower::service_fn;
 
 /// The future of a unary call, which resolves to the encoded response.
-pub(super) type Started<'a> = BoxFuture<'a, Result<Response<Bytes>, Status>>;
+pub(super) type UnaryCallFuture<'a> = BoxFuture<'a, Result<Response<Bytes>, Status>>;
 
 /// A service that has only unary calls.
 pub(super) trait Methods: Send + Sync {
@@ -19,7 +19,7 @@ pub(super) trait Methods: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// Decodes the request and starts the method at `path`.
-    fn call(&self, path: &str, request: Request<Bytes>) -> Result<Started<'_>, Status>;
+    fn call(&self, path: &str, request: Request<Bytes>) -> Result<UnaryCallFuture<'_>, Status>;
 }
 
 /// Implements [`Methods`] for a type by dispatching each RPC to the type's `async fn` of the same name.
@@ -35,13 +35,13 @@ macro_rules! methods {
                 &self,
                 path: &str,
                 request: tonic::Request<bytes::Bytes>,
-            ) -> Result<$crate::services::unary::Started<'_>, tonic::Status> {
+            ) -> Result<$crate::services::unary::UnaryCallFuture<'_>, tonic::Status> {
                 use $crate::services::unary::{decoded, encoded};
                 use ordo_wire::{unary::Rpc, v1};
                 match path {
                     $(v1::$request::PATH => {
                         let request = decoded::<v1::$request>(request)?;
-                        let reasons = $crate::calls::reasons::Reasons::of(&request);
+                        let reasons = $crate::calls::reasons::ReasonRedactor::of(&request);
                         let encode = move |mut response: tonic::Response<_>| {
                             reasons.hide(response.get_mut());
                             encoded::<v1::$request>(response)
@@ -70,13 +70,13 @@ pub(super) fn encoded<Q: Rpc>(response: Response<Q::Response>) -> Response<Bytes
 /// Maximum sizes of a request and of a response, in bytes. `None` selects tonic's default: 4 MiB for a request, and no
 /// limit for a response.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Limits {
+pub(super) struct UnarySizeLimits {
     pub(super) request: Option<usize>,
     pub(super) response: Option<usize>,
 }
 
 /// Adds `service` to `routes`.
-pub(super) fn add(routes: Routes, service: Arc<dyn Methods>, limits: Limits) -> Routes {
+pub(super) fn add(routes: Routes, service: Arc<dyn Methods>, limits: UnarySizeLimits) -> Routes {
     let paths = format!("/{}/{{*method}}", service.name());
     let server = service_fn(move |request: axum::extract::Request| {
         let service = Arc::clone(&service);

@@ -16,7 +16,7 @@ pub(super) async fn view_named(
         return Ok(Some(view));
     }
     let name = name.to_owned();
-    learn(context, move |state| state.interface_named(&name)).await
+    load_view(context, move |state| state.interface_named(&name)).await
 }
 
 /// Returns admission control's view of the interface with this id; `None` if there is no such interface.
@@ -27,18 +27,18 @@ pub(super) async fn view_of(
     if let Some(view) = context.admission.of(id) {
         return Ok(Some(view));
     }
-    learn(context, move |state| state.interface(id)).await
+    load_view(context, move |state| state.interface(id)).await
 }
 
 /// Handles a cache miss, by looking the interface up on the machine thread and caching its view. A miss does not prove
 /// that the interface is unknown, because all views are dropped when another node becomes the leader.
-async fn learn(
+async fn load_view(
     context: &Context,
     find: impl for<'a> FnOnce(&'a State) -> Option<&'a Interface> + Send + 'static,
 ) -> Result<Option<Arc<InterfaceView>>, Failure> {
     let admission = Arc::clone(&context.admission);
-    let learn = move |view: ordo_storage::View<'_>| {
-        find(view.state).map(|interface| admission.learn(interface))
+    let learn = move |view: ordo_storage::StateView<'_>| {
+        find(view.state).map(|interface| admission.register(interface))
     };
     let view = context.machine.query(learn).await;
     view.map_err(|_| stopped(context))

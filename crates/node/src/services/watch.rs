@@ -2,13 +2,13 @@
 //! every node, so any node can serve a watch, and no node has to track the watchers.
 
 use super::bounds::{FRAME_ITEMS, READ_WITHIN};
-use super::stream::{ResponseStream, Responses, end, others_turn, spawn, while_permitted};
+use super::stream::{ResponseStream, Responses, end, spawn, while_permitted, yield_to_other_tasks};
 use crate::access::Caller;
 use crate::calls::cursors;
 use crate::calls::ids::bytes_of;
 use crate::calls::leadership::{not_leader, stopped};
 use crate::context::Context;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use crate::transport::service::service;
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
@@ -18,7 +18,7 @@ use ordo_core::{
     Incarnation, RestorePoint, State, Status as Outcome, WatchEvent, WatchGroup, WatchKind,
     WatchRow,
 };
-use ordo_storage::{StateStore, StoreError, View};
+use ordo_storage::{StateStore, StateView, StoreError};
 use ordo_wire::convert::skip_reason;
 use ordo_wire::limits::RECEIVE_BYTES_DEFAULT;
 use ordo_wire::request::quoted;
@@ -35,9 +35,9 @@ use tonic::{Request, Response, Status};
 const ROWS: usize = 16;
 /// How long a watch waits for further events before reading them. Without the delay, a busy log would cause one read
 /// per entry.
-const GATHERS: Duration = Duration::from_millis(10);
+const BATCH_DELAY: Duration = Duration::from_millis(10);
 /// Interval at which an idle watch sends an empty response as a keep-alive.
-const SAYS_SO: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a follower waits to apply the log up to a client's cursor before redirecting the client to the leader.
 const APPLIED_WITHIN: Duration = Duration::from_secs(1);
 /// Upper bound for the encoded size of an event: the interface and destination names, plus the id, cursor and numbers.
@@ -49,24 +49,24 @@ const _: () = assert!(
 );
 
 /// Implements [`WatchService`].
-pub(super) struct Watch {
+pub(super) struct WatchHandler {
     context: Arc<Context>,
 }
 
-impl Watch {
+impl WatchHandler {
     pub(super) const fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 }
 
 service! {
-    impl WatchService for Watch {
+    impl WatchService for WatchHandler {
         type WatchStream = ResponseStream<v1::WatchResponse>;
         fn watch(v1::WatchRequest) -> ResponseStream<v1::WatchResponse>;
     }
 }
 
-impl Watch {
+impl WatchHandler {
     async fn watch(
         &self,
         request: Request<v1::WatchRequest>,
@@ -74,10 +74,10 @@ impl Watch {
         let caller = Caller::of(&request);
         let v1::WatchRequest { prefix, cursor } = request.into_inner();
         check_prefix(&caller, &prefix)?;
-        let given = (!cursor.is_empty()).then(|| Cursor::read(&cursor));
+        let given = (!cursor.is_empty()).then(|| WatchStreamCursor::read(&cursor));
         let given = given.transpose()?;
         let context = &self.context;
-        let look = move |view: View<'_>| {
+        let look = move |view: StateView<'_>| {
             let checked = given.map_or(Ok(()), |given| given.check(view.state));
             (checked, view.state.incarnation(), view.applied_index == 0)
         };
@@ -95,17 +95,17 @@ impl Watch {
         if let Some(given) = given {
             given.check_reached(context, incarnation).await?;
         }
-        let behind = Cursor::behind(context, incarnation);
-        let next = given.map_or(behind, |given| Cursor {
+        let behind = WatchStreamCursor::after_applied(context, incarnation);
+        let next = given.map_or(behind, |given| WatchStreamCursor {
             incarnation,
-            index: context.rules.watch_goes_on_from(given.index, behind.index),
+            index: context.rules.watch_resume_index(given.index, behind.index),
             event: given.event,
         });
         let watcher = Watcher {
             context: Arc::clone(&self.context),
             caller,
             prefix,
-            place: Reached::at(next),
+            place: WatchProgress::at(next),
             began_empty,
         };
         Ok(spawn(|responses| watcher.run(responses)))
@@ -134,7 +134,7 @@ fn check_prefix(caller: &Caller, prefix: &str) -> Result<(), Failure> {
 /// A position between two watch events. Its text form is `INDEX.EVENT`, or `INCARNATION:INDEX.EVENT` after the first
 /// restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Cursor {
+struct WatchStreamCursor {
     /// The incarnation in which the cursor was issued. A restored cluster reuses the indexes of lost log entries.
     incarnation: Incarnation,
     /// The index of the log entry that has the next event.
@@ -143,9 +143,9 @@ struct Cursor {
     event: u32,
 }
 
-impl Cursor {
+impl WatchStreamCursor {
     /// Returns the cursor just after the last entry that this node has applied.
-    fn behind(context: &Context, incarnation: Incarnation) -> Self {
+    fn after_applied(context: &Context, incarnation: Incarnation) -> Self {
         Self {
             incarnation,
             index: context.store.applied().index() + 1,
@@ -194,7 +194,7 @@ impl Cursor {
         incarnation: Incarnation,
     ) -> Result<(), Failure> {
         let is_reached = |end: Self| (self.index, self.event) <= (end.index, end.event);
-        let is_applied = || is_reached(Self::behind(context, incarnation));
+        let is_applied = || is_reached(Self::after_applied(context, incarnation));
         let mut data = context.raft.data_metrics();
         if !is_applied() && !context.raft.is_leader() {
             let applied = async { while !is_applied() && data.changed().await.is_ok() {} };
@@ -203,7 +203,7 @@ impl Cursor {
         if is_applied() {
             return Ok(());
         }
-        let reader = Reader {
+        let reader = StateReader {
             context: Arc::clone(context),
         };
         let applied = reader.read(false, |view| view.applied_index).await?;
@@ -219,7 +219,7 @@ impl Cursor {
     }
 }
 
-impl fmt::Display for Cursor {
+impl fmt::Display for WatchStreamCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.incarnation != Incarnation::FIRST {
             write!(f, "{}:", self.incarnation)?;
@@ -234,18 +234,18 @@ struct Watcher {
     caller: Caller,
     /// The name prefix of the interfaces whose events are sent.
     prefix: String,
-    place: Reached,
+    place: WatchProgress,
     /// True if the node had applied no log entry when the stream began.
     began_empty: bool,
 }
 
 /// A watcher's position in the stored events. There are two cursors, because a client's cursor may point into the
 /// middle of a row.
-struct Reached {
+struct WatchProgress {
     /// The next event to be sent.
-    next: Cursor,
+    next: WatchStreamCursor,
     /// The position from which the store is read to find the row that contains the next event.
-    row: Cursor,
+    row: WatchStreamCursor,
 }
 
 impl Watcher {
@@ -269,7 +269,7 @@ impl Watcher {
                 return Err(stopped(&self.context));
             }
             // Polling this also refreshes the grants by which events are filtered.
-            if let Some(failure) = self.caller.ended().now_or_never() {
+            if let Some(failure) = self.caller.wait_until_access_ends().now_or_never() {
                 return Err(failure);
             }
             let before = self.place.next;
@@ -278,7 +278,7 @@ impl Watcher {
             if !events.is_empty() || say_at <= Instant::now() {
                 // A node that is cut off from the cluster would send keep-alives forever but no events, so redirect the
                 // client.
-                if self.context.resources.is_apart(&self.context.raft) {
+                if self.context.resources.is_out_of_touch(&self.context.raft) {
                     return Err(not_leader(&self.context));
                 }
                 if self.context.is_diverged() {
@@ -293,21 +293,21 @@ impl Watcher {
                     () = stop.cancelled() => return Err(stopped(&self.context)),
                 };
                 match sent {
-                    Ok(Ok(())) => say_at = Instant::now() + SAYS_SO,
+                    Ok(Ok(())) => say_at = Instant::now() + KEEP_ALIVE_INTERVAL,
                     // The client has disconnected.
                     Ok(Err(_)) => return Ok(()),
-                    Err(_) => return Err(unread(before)),
+                    Err(_) => return Err(read_timeout_failure(before)),
                 }
             }
             if more {
-                others_turn().await;
+                yield_to_other_tasks().await;
                 continue;
             }
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(stopped(&self.context)),
                 () = responses.closed() => return Ok(()),
-                () = self.applied() => sleep(GATHERS).await,
+                () = self.wait_for_new_entries() => sleep(BATCH_DELAY).await,
                 () = sleep_until(say_at) => {}
             }
         }
@@ -333,7 +333,7 @@ impl Watcher {
     }
 
     /// Waits until this node has applied log entries that the watch has not read yet.
-    async fn applied(&self) {
+    async fn wait_for_new_entries(&self) {
         let mut data = self.context.raft.data_metrics();
         while self.context.store.applied().index() < self.place.next.index {
             if data.changed().await.is_err() {
@@ -347,14 +347,14 @@ impl Watcher {
     /// available immediately.
     async fn read(&mut self) -> Result<(Vec<v1::WatchEvent>, bool), Failure> {
         let context = &self.context;
-        let behind = Cursor::behind(context, self.place.next.incarnation);
+        let behind = WatchStreamCursor::after_applied(context, self.place.next.incarnation);
         let next = self.place.next;
         let row = self.place.row;
         let look = move |store: &StateStore| {
-            let rows = store.watched((row.index, row.event), ROWS)?;
+            let rows = store.watch_rows((row.index, row.event), ROWS)?;
             // Read the start of the retained events after the rows, so that a trim between the two reads cannot go
             // unnoticed.
-            Ok::<_, StoreError>((rows, store.watched_from()?))
+            Ok::<_, StoreError>((rows, store.first_watch_index()?))
         };
         // A watcher near the end of the log reads recent rows, which are in memory. Any other may have to wait for the
         // disk, and so uses a blocking thread.
@@ -368,7 +368,7 @@ impl Watcher {
         let (rows, from) =
             found.map_err(|error| Failure::new(Reason::Unspecified, error.to_string()))?;
         if next.index < from && (next.index, next.event) != (0, 0) {
-            let from = Cursor::at(next.incarnation, (from, 0));
+            let from = WatchStreamCursor::at(next.incarnation, (from, 0));
             let text =
                 format!("events after cursor {next} are no longer kept; those from {from} on are");
             return Err(Failure::new(Reason::Trimmed, text));
@@ -392,9 +392,9 @@ impl Watcher {
     }
 }
 
-impl Reached {
-    fn at(next: Cursor) -> Self {
-        let row = Cursor { event: 0, ..next };
+impl WatchProgress {
+    fn at(next: WatchStreamCursor) -> Self {
+        let row = WatchStreamCursor { event: 0, ..next };
         Self { next, row }
     }
 
@@ -408,7 +408,7 @@ impl Reached {
         wants: impl Fn(&str) -> bool,
     ) -> Vec<v1::WatchEvent> {
         let mut events = Vec::new();
-        let mut at = Cursor::at(self.next.incarnation, (index, first));
+        let mut at = WatchStreamCursor::at(self.next.incarnation, (index, first));
         for group in row.groups {
             let is_wanted = wants(&group.interface);
             for event in &group.events {
@@ -456,7 +456,7 @@ fn event_to_proto(group: &WatchGroup, event: &WatchEvent) -> v1::WatchEvent {
 }
 
 /// Builds the failure that ends the watch of a client that has not read its events in time.
-fn unread(at: Cursor) -> Failure {
+fn read_timeout_failure(at: WatchStreamCursor) -> Failure {
     let text = format!(
         "the client did not read its events for {} s: resume from cursor {at}",
         READ_WITHIN.as_secs()
@@ -472,7 +472,7 @@ mod tests {
     use uuid::Uuid;
 
     /// Rows of one event each, as a store returns them from a place on.
-    fn rows_from(row: Cursor) -> Vec<(u64, u32, WatchRow)> {
+    fn rows_from(row: WatchStreamCursor) -> Vec<(u64, u32, WatchRow)> {
         let event = |n: u32| WatchEvent {
             sequence: Sequence(n.into()),
             origin: Sequence(n.into()),
@@ -497,7 +497,8 @@ mod tests {
     #[test]
     fn an_entry_of_many_rows_is_sent_to_its_end_from_any_event_on() {
         for start in [0, 5, ROWS as u32, 2 * ROWS as u32 + 1] {
-            let mut place = Reached::at(Cursor::at(Incarnation::FIRST, (7, start)));
+            let mut place =
+                WatchProgress::at(WatchStreamCursor::at(Incarnation::FIRST, (7, start)));
             let mut sent = Vec::new();
             loop {
                 let rows = rows_from(place.row);
@@ -516,18 +517,18 @@ mod tests {
     #[test]
     fn a_cursor_reads_back_as_it_was_written() {
         for (incarnation, text) in [(1, "4711.3"), (9, "9:4711.3")] {
-            let cursor = Cursor::at(Incarnation(incarnation), (4711, 3));
+            let cursor = WatchStreamCursor::at(Incarnation(incarnation), (4711, 3));
             assert_eq!(cursor.to_string(), text);
-            assert_eq!(Cursor::read(text).unwrap(), cursor);
+            assert_eq!(WatchStreamCursor::read(text).unwrap(), cursor);
         }
         assert_eq!(
-            Cursor::read("0").unwrap(),
-            Cursor::at(Incarnation::FIRST, (0, 0))
+            WatchStreamCursor::read("0").unwrap(),
+            WatchStreamCursor::at(Incarnation::FIRST, (0, 0))
         );
         for wrong in [
             "x", "1.x", ".", "-1", "1.2.3", ":1.2", "0:1.2", "9:", "9:9:1.2",
         ] {
-            assert!(Cursor::read(wrong).is_err(), "{wrong}");
+            assert!(WatchStreamCursor::read(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -7,33 +7,34 @@ mod report;
 mod turns;
 
 use super::bounds::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS};
-use super::outstanding::Outstanding;
+use super::outstanding::InFlightQueue;
 use super::stream::session_row::SessionRow;
 use super::stream::{
-    ResponseStream, Responses, Stream, end, others_turn, received, spawn, while_permitted,
+    ClientStreamState, ResponseStream, Responses, end, frame_or_end, spawn, while_permitted,
+    yield_to_other_tasks,
 };
 use crate::access::Caller;
-use crate::calls::leadership::{failed, not_leader};
-use crate::calls::response_size::{ResponseSize, Written};
-use crate::calls::store::{body_bytes, read_ahead, with_body};
+use crate::calls::leadership::{not_leader, proposal_failure};
+use crate::calls::response_size::{FrameWriteResult, ResponseSize};
+use crate::calls::store::{body_bytes, prefetch_bodies, with_body};
 use crate::context::Context;
 use crate::leader::{
-    Assignment, Event, Freed, HeldAssignment, MessageRef, RunningStage, WorkPush, WorkerHello,
-    WorkerId,
+    Assignment, Event, FreedAssignment, HeldAssignment, MessageRef, RunningStage, WorkPush,
+    WorkerHello, WorkerId,
 };
-use crate::proposer::Proposed;
+use crate::proposer::ProposalResult;
 use crate::transport::service::service;
-use claims::Sent;
+use claims::SentAssignments;
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
-use ordo_wire::encoded::{self, Encoded};
+use ordo_wire::encoded::{self, EncodedMessage};
 use ordo_wire::incarnation::KeyParts;
 use ordo_wire::request::{name_of, stages_of, uuid_of};
 use ordo_wire::servers::work_service_server::WorkService;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use prost::Message as _;
-use report::Reports;
+use report::PendingReports;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,39 +55,39 @@ const HELD_BACK_EVERY: Duration = Duration::from_secs(1);
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 
 /// Implements [`WorkService`].
-pub(super) struct Work {
+pub(super) struct WorkHandler {
     context: Arc<Context>,
 }
 
-impl Work {
+impl WorkHandler {
     pub(super) const fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 }
 
 service! {
-    impl WorkService for Work {
-        type WorkStream = ResponseStream<Encoded>;
-        fn work(Streaming<v1::WorkRequest>) -> ResponseStream<Encoded>;
+    impl WorkService for WorkHandler {
+        type WorkStream = ResponseStream<EncodedMessage>;
+        fn work(Streaming<v1::WorkRequest>) -> ResponseStream<EncodedMessage>;
     }
 }
 
-impl Work {
+impl WorkHandler {
     async fn work(
         &self,
         request: Request<Streaming<v1::WorkRequest>>,
-    ) -> Result<Response<ResponseStream<Encoded>>, Status> {
-        let stream = Stream::open(&self.context, Caller::of(&request)).await?;
-        let pump = Pump {
+    ) -> Result<Response<ResponseStream<EncodedMessage>>, Status> {
+        let stream = ClientStreamState::open(&self.context, Caller::of(&request)).await?;
+        let pump = WorkStreamTask {
             stream,
             turns: TurnOffset::of(self.context.gate.restores.incarnation()),
             row: SessionRow::default(),
             withheld_credits: 0,
             prefix_bytes: 0,
-            sent: Sent::default(),
+            sent: SentAssignments::default(),
             silent: Arc::default(),
             assignments: VecDeque::new(),
-            pending: Outstanding::new(REPORT_FRAMES),
+            pending: InFlightQueue::new(REPORT_FRAMES),
             next: v1::WorkResponse::default(),
             results_due: None,
         };
@@ -95,8 +96,8 @@ impl Work {
 }
 
 /// The task that serves one worker's stream.
-struct Pump {
-    stream: Stream,
+struct WorkStreamTask {
+    stream: ClientStreamState,
     turns: TurnOffset,
     row: SessionRow,
     /// The worker's credits, which are passed to the dispatcher only once the session's audit row is committed. Until
@@ -104,25 +105,25 @@ struct Pump {
     withheld_credits: u32,
     /// The length of the worker's interface prefix, in bytes.
     prefix_bytes: u8,
-    sent: Sent,
+    sent: SentAssignments,
     /// Set by the dispatcher when one of this worker's leases expires. The worker then gets no assignments until it
     /// sends a frame.
     silent: Arc<AtomicBool>,
     /// Assignments from the dispatcher that have not been written to the stream yet.
     assignments: VecDeque<Assignment>,
     /// Frames of reports whose proposals are in flight, oldest first.
-    pending: Outstanding<Reports>,
+    pending: InFlightQueue<PendingReports>,
     /// The parts of the next response that have accumulated so far, except for assignments.
     next: v1::WorkResponse,
     /// The deadline at which the results in `next` are sent even if there are no assignments to send with them.
     results_due: Option<Instant>,
 }
 
-impl Pump {
+impl WorkStreamTask {
     async fn run(
         mut self,
         mut incoming: Streaming<v1::WorkRequest>,
-        responses: Responses<Encoded>,
+        responses: Responses<EncodedMessage>,
     ) {
         let context = Arc::clone(&self.stream.context);
         let _open = context.metrics.stream("work");
@@ -144,7 +145,7 @@ impl Pump {
     async fn serve(
         &mut self,
         incoming: &mut Streaming<v1::WorkRequest>,
-        responses: &Responses<Encoded>,
+        responses: &Responses<EncodedMessage>,
     ) -> Result<(), Failure> {
         let (push, mut pushes) = mpsc::unbounded_channel();
         self.greet(incoming, push, responses).await?;
@@ -162,17 +163,17 @@ impl Pump {
             });
             let has_any = self.next != v1::WorkResponse::default() || !self.assignments.is_empty();
             let writes = has_any && waits_for.is_none();
-            let read_by = self.stream.read_by(writes);
+            let read_by = self.stream.read_deadline(writes);
             tokio::select! {
                 biased;
-                failure = self.stream.lost() => return Err(failure),
+                failure = self.stream.wait_until_invalid() => return Err(failure),
                 committed = self.row.committed(&context) => {
                     committed?;
                     let session = self.stream.session;
                     let credits = self.withheld_credits;
-                    self.stream.tell(Event::WorkerCredits { session, credits }, 1).await?;
+                    self.stream.send_event(Event::WorkerCredits { session, credits }, 1).await?;
                 }
-                (reports, proposed) = self.pending.next() => self.reported(reports, proposed)?,
+                (reports, proposed) = self.pending.next() => self.handle_replies(reports, proposed)?,
                 push = pushes.recv() => match push {
                     Some(WorkPush::Welcome { mut unknown_stages }) => {
                         unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
@@ -189,23 +190,23 @@ impl Pump {
                 },
                 permit = responses.reserve(), if writes => {
                     let Ok(permit) = permit else { return Ok(()) };
-                    self.stream.renew_patience();
-                    self.read_ahead().await;
-                    let response = self.response()?;
+                    self.stream.reset_read_timeout();
+                    self.prefetch_next_bodies().await;
+                    let response = self.build_response()?;
                     permit.send(Ok(response));
                 }
                 frame = incoming.message(), if reads => {
-                    let Some(mut frame) = received(frame, responses).await else { return Ok(()) };
+                    let Some(mut frame) = frame_or_end(frame, responses).await else { return Ok(()) };
                     self.turns.subtract_from(&mut frame);
-                    self.frame(frame, responses).await?;
-                    others_turn().await;
+                    self.handle_frame(frame, responses).await?;
+                    yield_to_other_tasks().await;
                     attended_at = Instant::now();
                 }
                 () = tokio::time::sleep_until(attended_at + HELD_BACK_EVERY), if is_held_back => {
                     self.keep_waiting(responses).await?;
                     attended_at = Instant::now();
                 }
-                () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
+                () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.read_timeout_failure()),
                 () = tokio::time::sleep_until(waits_for.unwrap_or(now)), if waits_for.is_some() => {}
             }
         }
@@ -214,23 +215,23 @@ impl Pump {
     /// Sends a keep-alive and extends the worker's leases, in place of the heartbeats and extensions that go unread
     /// under backpressure. Otherwise the worker would reconnect and repeat the reports, and the messages would run
     /// again, adding load to the same slow link.
-    async fn keep_waiting(&mut self, responses: &Responses<Encoded>) -> Result<(), Failure> {
+    async fn keep_waiting(&mut self, responses: &Responses<EncodedMessage>) -> Result<(), Failure> {
         if self.stream.context.peers.liveness.replicates() {
             // If the channel is full, the worker already has responses to read and needs no keep-alive.
-            let _ = responses.try_send(Ok(Encoded::default()));
+            let _ = responses.try_send(Ok(EncodedMessage::default()));
         }
         let event = Event::WorkerHeldBack {
             session: self.stream.session,
             lease_ms: 3 * HELD_BACK_EVERY.as_millis() as u64,
         };
-        self.stream.tell(event, 1).await
+        self.stream.send_event(event, 1).await
     }
 
     async fn greet(
         &mut self,
         incoming: &mut Streaming<v1::WorkRequest>,
         push: mpsc::UnboundedSender<WorkPush>,
-        responses: &Responses<Encoded>,
+        responses: &Responses<EncodedMessage>,
     ) -> Result<(), Failure> {
         let first = tokio::time::timeout(HELLO_WITHIN, incoming.message()).await;
         let no_hello = || {
@@ -249,7 +250,7 @@ impl Pump {
         let caller = &self.stream.caller;
         let hello = WorkerHello {
             session: self.stream.session,
-            worker: WorkerId(caller.own_id(uuid_of("hello.worker_id", &hello.worker_id)?)),
+            worker: WorkerId(caller.namespaced_id(uuid_of("hello.worker_id", &hello.worker_id)?)),
             identity: caller.identity().cloned(),
             name: name_of("hello.name", hello.name)?,
             stages: stages_of(hello.stages)?,
@@ -267,7 +268,7 @@ impl Pump {
         };
         self.prefix_bytes = u8::try_from(hello.interface_prefix.len()).unwrap_or(0);
         self.join(hello).await?;
-        self.frame(frame, responses).await
+        self.handle_frame(frame, responses).await
     }
 
     /// Registers the worker with the dispatcher, if the caller's grants permit the requested stages and prefix.
@@ -290,10 +291,10 @@ impl Pump {
     }
 
     /// Handles one request frame from the worker.
-    async fn frame(
+    async fn handle_frame(
         &mut self,
         mut frame: v1::WorkRequest,
-        responses: &Responses<Encoded>,
+        responses: &Responses<EncodedMessage>,
     ) -> Result<(), Failure> {
         let bytes = frame.encoded_len();
         let session = self.stream.session;
@@ -304,7 +305,9 @@ impl Pump {
             ));
         }
         if self.silent.swap(false, Ordering::Relaxed) {
-            self.stream.tell(Event::WorkerSpoke { session }, 1).await?;
+            self.stream
+                .send_event(Event::WorkerSpoke { session }, 1)
+                .await?;
         }
         let is_checked = self.stream.caller.is_audited();
         if frame.credits > 0 && self.row.is_pending() {
@@ -312,7 +315,7 @@ impl Pump {
         } else if frame.credits > 0 {
             let credits = frame.credits;
             let event = Event::WorkerCredits { session, credits };
-            self.stream.tell(event, 1).await?;
+            self.stream.send_event(event, 1).await?;
         }
         if !frame.extends.is_empty() {
             let size = 1 + frame.extends.len() / HOLDS_PER_EVENT;
@@ -321,15 +324,17 @@ impl Pump {
                 .into_iter()
                 .map(hold_of)
                 .collect::<Result<_, _>>()?;
-            let others = is_checked.then(|| self.sent.others_among(&holds));
+            let others = is_checked.then(|| self.sent.unsent_among(&holds));
             let event = Event::WorkerExtends { session, holds };
-            self.stream.tell(event, size).await?;
+            self.stream.send_event(event, size).await?;
             // This check only records denials. The dispatcher extends only this stream's leases anyway, and extensions
             // have no results.
             claims::check(&self.stream, others.unwrap_or_default()).await?;
         }
         if frame.drain {
-            self.stream.tell(Event::WorkerDrains { session }, 1).await?;
+            self.stream
+                .send_event(Event::WorkerDrains { session }, 1)
+                .await?;
         }
         // Respond to a heartbeat only with a quorum, so that workers leave a leader that may have been replaced.
         if frame.heartbeat != 0 && self.stream.context.proposer.has_quorum() {
@@ -341,7 +346,7 @@ impl Pump {
                 .sent
                 .check_reports(&self.stream, &frame.reports)
                 .await?;
-            let (reports, commands) = Reports::check(
+            let (reports, commands) = PendingReports::check(
                 &self.stream,
                 &mut frame.reports,
                 denied,
@@ -361,7 +366,7 @@ impl Pump {
     async fn wait_for_disk(
         &mut self,
         reports: &[v1::WorkReport],
-        responses: &Responses<Encoded>,
+        responses: &Responses<EncodedMessage>,
     ) -> Result<(), Failure> {
         let own = reports.iter().filter_map(|report| match &report.outcome {
             Some(v1::work_report::Outcome::Complete(complete)) => complete.payload.as_ref(),
@@ -379,7 +384,7 @@ impl Pump {
         tokio::select! {
             biased;
             () = context.resources.disk.wait_for_payloads(bytes) => Ok(()),
-            failure = self.stream.lost() => Err(failure),
+            failure = self.stream.wait_until_invalid() => Err(failure),
             // The reports can be dropped, because the worker sends them again after reconnecting.
             () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker disconnected")),
         }
@@ -387,9 +392,13 @@ impl Pump {
 
     /// Converts the state machine's replies for the oldest frame of reports to results, and tells the dispatcher which
     /// assignments have ended.
-    fn reported(&mut self, reports: Reports, proposed: Proposed) -> Result<(), Failure> {
+    fn handle_replies(
+        &mut self,
+        reports: PendingReports,
+        proposed: ProposalResult,
+    ) -> Result<(), Failure> {
         let context = &self.stream.context;
-        let replies = proposed.map_err(|error| failed(context, error))?;
+        let replies = proposed.map_err(|error| proposal_failure(context, error))?;
         let (mut results, freed) = reports.results(context, self.turns, replies);
         if !freed.is_empty() {
             context.machine.send(Event::WorkerFreed {
@@ -404,18 +413,18 @@ impl Pump {
     }
 
     /// Prefetches the message bodies for the next frame into memory.
-    async fn read_ahead(&self) {
+    async fn prefetch_next_bodies(&self) {
         let next = self.assignments.iter().take(FRAME_ITEMS);
         let bodies: Vec<_> = next.map(body_of).collect();
-        read_ahead(&self.stream.context, &bodies).await;
+        prefetch_bodies(&self.stream.context, &bodies).await;
     }
 
     /// Builds the next response frame, up to the frame size limit. Bodies are read here, possibly long after their
     /// assignments were made, so an assignment is dropped if its stage has replaced the payload meanwhile.
-    fn response(&mut self) -> Result<Encoded, Failure> {
+    fn build_response(&mut self) -> Result<EncodedMessage, Failure> {
         let context = Arc::clone(&self.stream.context);
         let items = self.assignments.len().min(FRAME_ITEMS);
-        let mut frame = Encoded(Vec::with_capacity(items * ITEM_BYTES));
+        let mut frame = EncodedMessage(Vec::with_capacity(items * ITEM_BYTES));
         let mut size = ResponseSize::frame();
         let rest = v1::WorkResponse {
             welcome: self
@@ -437,32 +446,35 @@ impl Pump {
             };
             let message = assignment.message;
             let write = |payload: &PayloadRow, headers: Vec<Header>| {
-                if !context.rules.entered(payload.row, assignment.stages_passed) {
-                    return Written::Gone;
+                if !context
+                    .rules
+                    .is_stage_input(payload.row, assignment.stages_passed)
+                {
+                    return FrameWriteResult::Gone;
                 }
                 if !size.admits_body(body_bytes(&payload.payload, &headers)) {
-                    return Written::NextFrame;
+                    return FrameWriteResult::NextFrame;
                 }
                 let origin = assignment.body.origin();
-                let origin = context.rules.known_outside_as(origin, message.sequence);
+                let origin = context.rules.idempotency_sequence(origin, message.sequence);
                 let begin = frame.0.len();
                 let body = (&payload.payload[..], &headers[..]);
                 assign(&mut frame, &assignment, origin, body, turns);
                 size.add_bytes(frame.0.len() - begin);
-                Written::Yes
+                FrameWriteResult::Added
             };
             let written = with_body(&context, message.sequence, body_of(&assignment), write)?;
-            match written.unwrap_or(Written::Gone) {
-                Written::Yes => {
+            match written.unwrap_or(FrameWriteResult::Gone) {
+                FrameWriteResult::Added => {
                     assigned += 1;
                     self.sent.add(assignment, applied_index);
                 }
-                Written::NextFrame => {
+                FrameWriteResult::NextFrame => {
                     self.assignments.push_front(assignment);
                     break;
                 }
                 // Another worker has completed the stage or the message in the meantime.
-                Written::Gone => gone.push(Freed {
+                FrameWriteResult::Gone => gone.push(FreedAssignment {
                     message,
                     turn: assignment.turn,
                 }),
@@ -491,7 +503,7 @@ const fn body_of(assignment: &Assignment) -> BodyLocation {
 
 /// Appends one encoded `WorkAssignment` to the `WorkResponse` in `frame`.
 fn assign(
-    frame: &mut Encoded,
+    frame: &mut EncodedMessage,
     assignment: &Assignment,
     origin: Sequence,
     (payload, headers): (&[u8], &[Header]),
@@ -516,7 +528,7 @@ fn assign(
     });
     let details = assignment.details.as_deref();
     let key = details.and_then(|details| details.key.as_ref());
-    encoded::work::Assignment {
+    encoded::work::BorrowedAssignment {
         interface_id: assignment.message.interface.0,
         interface: &assignment.interface,
         incarnation: assignment.incarnation.0,
@@ -561,16 +573,16 @@ mod tests {
     use super::*;
     use crate::leader::ChainedStage;
     use bytes::Bytes;
-    use ordo_core::{BodyId, Details, Incarnation, MessageId, MessageKey};
+    use ordo_core::{BodyId, Incarnation, MessageDetails, MessageId, MessageKey};
     use uuid::Uuid;
 
     #[test]
     fn an_assignment_is_sent_with_all_of_its_fields() {
-        let details = Details {
+        let details = MessageDetails {
             key: MessageKey::new(b"patient"),
             deferrals: 12,
             defer_state: Box::from(*b"booked"),
-            ..Details::default()
+            ..MessageDetails::default()
         };
         let assignment = Assignment {
             message: MessageRef {
@@ -598,7 +610,7 @@ mod tests {
             name: "source".to_owned(),
             value: "ward".to_owned(),
         };
-        let mut frame = Encoded::default();
+        let mut frame = EncodedMessage::default();
         let body = (&b"payload"[..], &[header][..]);
         let turns = TurnOffset::of(Incarnation::FIRST);
         assign(&mut frame, &assignment, Sequence(8), body, turns);

@@ -22,23 +22,23 @@ const IDENTITY_CHARS_MAX: usize = 255;
 /// The connections on one port that use plaintext or are unauthenticated, grouped by IP address, use of TLS and
 /// identity.
 #[derive(Debug, Default)]
-pub(crate) struct InsecureClients(Mutex<Groups>);
+pub(crate) struct InsecureClients(Mutex<ClientGroups>);
 
 #[derive(Debug, Default)]
-struct Groups {
-    all: BTreeMap<Key, Group>,
+struct ClientGroups {
+    all: BTreeMap<ClientGroupKey, ClientGroup>,
     pruned_at: Option<Instant>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct ClientGroupKey {
     address: Option<IpAddr>,
     plaintext: bool,
     identity: Option<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
-struct Group {
+struct ClientGroup {
     open: u32,
     closed_at: Option<Instant>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct TrackedClient {
     clients: Arc<InsecureClients>,
     address: Option<IpAddr>,
     plaintext: bool,
-    listed_as: Mutex<Option<Key>>,
+    listed_as: Mutex<Option<ClientGroupKey>>,
 }
 
 impl InsecureClients {
@@ -90,21 +90,21 @@ impl InsecureClients {
         (listed.collect(), u32::try_from(omitted).unwrap_or(u32::MAX))
     }
 
-    fn groups(&self) -> MutexGuard<'_, Groups> {
+    fn groups(&self) -> MutexGuard<'_, ClientGroups> {
         self.0.lock()
     }
 }
 
-impl Group {
+impl ClientGroup {
     fn is_listed(&self) -> bool {
         self.open > 0 || self.closed_at.is_some_and(|at| at.elapsed() < LISTED_FOR)
     }
 }
 
-impl Groups {
+impl ClientGroups {
     /// Removes a connection from the group `key`. `closed_at` is when the connection closed, or `None` if only its
     /// identity changed.
-    fn leave(&mut self, key: &Key, closed_at: Option<Instant>) {
+    fn leave(&mut self, key: &ClientGroupKey, closed_at: Option<Instant>) {
         let is_due = self.pruned_at.is_none_or(|at| at.elapsed() >= PRUNE_EVERY);
         if self.all.len() > GROUPS_MAX && is_due {
             self.pruned_at = Some(Instant::now());
@@ -125,7 +125,7 @@ impl Groups {
 impl TrackedClient {
     /// Records a call made with `identity`, and moves the connection to the matching group. Takes the shared lock only
     /// if the group changes.
-    pub(crate) fn saw_call(&self, identity: Option<&Arc<str>>) {
+    pub(crate) fn record_call(&self, identity: Option<&Arc<str>>) {
         let is_insecure = self.plaintext || identity.is_none();
         let mut listed_as = self.listed_as.lock();
         let before = listed_as.as_ref().map(|key| key.identity.as_ref());
@@ -137,7 +137,7 @@ impl TrackedClient {
             groups.leave(&key, None);
         }
         if is_insecure {
-            let key = listed_as.insert(Key {
+            let key = listed_as.insert(ClientGroupKey {
                 address: self.address,
                 plaintext: self.plaintext,
                 identity: identity.cloned(),
@@ -174,10 +174,10 @@ mod tests {
         let lab = Arc::from("token:lab");
         let [tls, plain, other] = [false, true, true].map(|it| clients.track(address, it));
         assert_eq!(listed(&clients), []);
-        tls.saw_call(None);
+        tls.record_call(None);
         assert_eq!(listed(&clients), [(false, String::new(), 1)]);
         for client in [&tls, &plain, &plain, &other] {
-            client.saw_call(Some(&lab));
+            client.record_call(Some(&lab));
         }
         assert_eq!(listed(&clients), [(true, lab.to_string(), 2)]);
         assert_eq!(clients.list().0[0].address, "127.0.0.1");
@@ -192,7 +192,7 @@ mod tests {
         let clients = Arc::new(InsecureClients::default());
         let call_from = |address: u32| {
             let client = clients.track(Some(Ipv4Addr::from(address).into()), true);
-            client.saw_call(None);
+            client.record_call(None);
             client
         };
         (0..25_000).for_each(|address| drop(call_from(address)));

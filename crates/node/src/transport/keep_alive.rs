@@ -31,16 +31,16 @@ pub(crate) const REPORTED_BYTES_MIN: u64 = 1_024;
 
 /// Counts the bytes received on a connection. Clones share the counter.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Arrivals(Arc<AtomicU64>);
+pub(crate) struct ReceivedBytes(Arc<AtomicU64>);
 
-impl Arrivals {
+impl ReceivedBytes {
     fn bytes(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Interleaves progress reports into `responses`. Whenever `REPORT_AFTER` passes without a response although bytes
     /// have arrived, `report` is called with the start of that period, and may return an item to insert.
-    pub(crate) fn reported_in<T>(
+    pub(crate) fn interleave_reports<T>(
         self,
         responses: impl Stream<Item = T>,
         report: impl Fn(Instant) -> Option<T>,
@@ -68,25 +68,25 @@ impl Arrivals {
 }
 
 /// Wraps a connection between nodes, and fails its I/O once no byte has arrived for a few seconds.
-pub(crate) struct KeptAlive {
+pub(crate) struct KeepAliveIo {
     io: Box<dyn Io>,
-    arrivals: Arrivals,
+    arrivals: ReceivedBytes,
     check: Pin<Box<Sleep>>,
     silent_checks: u32,
     /// Bytes that the liveness checks have read, to be returned by the next reads. The checks read directly because
     /// HTTP/2 stops reading while it cannot write a ping response. Grows by at most 1 KiB per second, until
     /// [`PING_TIMEOUT`] closes the connection.
-    read_ahead: Vec<u8>,
+    prefetched: Vec<u8>,
 }
 
-impl KeptAlive {
-    pub(crate) fn new(io: Box<dyn Io>, arrivals: Arrivals) -> Self {
+impl KeepAliveIo {
+    pub(crate) fn new(io: Box<dyn Io>, arrivals: ReceivedBytes) -> Self {
         Self {
             io,
             arrivals,
             check: Box::pin(sleep(CHECK_EVERY)),
             silent_checks: 0,
-            read_ahead: Vec::new(),
+            prefetched: Vec::new(),
         }
     }
 
@@ -103,7 +103,7 @@ impl KeptAlive {
 
     /// Returns `result` if the I/O operation is ready. While the operation is pending, runs the periodic checks, and
     /// returns a timeout error once the connection counts as dead.
-    fn unless_dead<T>(
+    fn fail_if_dead<T>(
         &mut self,
         cx: &mut Context<'_>,
         result: Poll<io::Result<T>>,
@@ -120,7 +120,7 @@ impl KeptAlive {
             let mut bytes = [0; 1_024];
             let mut buffer = ReadBuf::new(&mut bytes);
             if self.read(cx, &mut buffer)?.is_ready() {
-                self.read_ahead.extend_from_slice(buffer.filled());
+                self.prefetched.extend_from_slice(buffer.filled());
                 cx.waker().wake_by_ref();
             }
         }
@@ -132,30 +132,30 @@ impl KeptAlive {
     }
 }
 
-impl AsyncRead for KeptAlive {
+impl AsyncRead for KeepAliveIo {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.read_ahead.is_empty() {
+        if self.prefetched.is_empty() {
             let read = self.read(cx, buffer);
-            return self.unless_dead(cx, read);
+            return self.fail_if_dead(cx, read);
         }
-        let bytes = self.read_ahead.len().min(buffer.remaining());
-        buffer.put_slice(self.read_ahead.drain(..bytes).as_slice());
+        let bytes = self.prefetched.len().min(buffer.remaining());
+        buffer.put_slice(self.prefetched.drain(..bytes).as_slice());
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for KeptAlive {
+impl AsyncWrite for KeepAliveIo {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
         let wrote = Pin::new(&mut self.io).poll_write(cx, data);
-        self.unless_dead(cx, wrote)
+        self.fail_if_dead(cx, wrote)
     }
 
     fn poll_write_vectored(
@@ -164,7 +164,7 @@ impl AsyncWrite for KeptAlive {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let wrote = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
-        self.unless_dead(cx, wrote)
+        self.fail_if_dead(cx, wrote)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -173,12 +173,12 @@ impl AsyncWrite for KeptAlive {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
-        self.unless_dead(cx, flushed)
+        self.fail_if_dead(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let closed = Pin::new(&mut self.io).poll_shutdown(cx);
-        self.unless_dead(cx, closed)
+        self.fail_if_dead(cx, closed)
     }
 }
 
@@ -190,7 +190,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_blocked_write_lasts_as_long_as_bytes_arrive_and_loses_none() {
         let (near, mut far) = duplex(16);
-        let mut near = KeptAlive::new(Box::new(near), Arrivals::default());
+        let mut near = KeepAliveIo::new(Box::new(near), ReceivedBytes::default());
         let began = Instant::now();
         let trickle = async {
             for byte in 0..10 {

@@ -3,13 +3,13 @@
 pub use ordo_tls::Io;
 
 use super::insecure_clients::TrackedClient;
-use super::keep_alive::{Arrivals, KeptAlive};
+use super::keep_alive::{KeepAliveIo, ReceivedBytes};
 use super::security::PortSecurity;
 use crate::log_throttle::LogThrottle;
 use crate::metrics::OpenStream;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
-use ordo_tls::Session;
+use ordo_tls::AcceptedSecurity;
 use ordo_tls::resolver::Resolver;
 use parking_lot::Mutex;
 use std::fmt;
@@ -32,9 +32,9 @@ use tonic::transport::server::Connected;
 /// other timeouts.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 /// Time without a call after which a connection is closed. Clients reconnect when they need to.
-const IDLE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// The idle timeout while the connection limit is reached, so that idle connections cannot keep new clients out.
-const IDLE_WHEN_FULL: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(10);
 /// Time for which a write to a client may stay blocked. After that, the client is presumed dead or not reading, and the
 /// connection is closed.
 const WRITTEN_WITHIN: Duration = Duration::from_secs(30);
@@ -46,10 +46,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const READ_IN_A_ROW_BYTES: usize = 64 * 1024;
 
 /// An accepted connection and its remote address, if known.
-pub type Accepted = (Box<dyn Io>, Option<SocketAddr>);
+pub type AcceptedIo = (Box<dyn Io>, Option<SocketAddr>);
 
 /// Stream of accepted connections.
-pub type Incoming = Pin<Box<dyn Stream<Item = io::Result<Accepted>> + Send>>;
+pub type AcceptStream = Pin<Box<dyn Stream<Item = io::Result<AcceptedIo>> + Send>>;
 
 /// Makes connections to other nodes.
 pub trait Dial: Send + Sync + 'static {
@@ -75,8 +75,11 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
         io::Error::new(io::ErrorKind::InvalidInput, "an address must be HOST:PORT")
     })?;
     let resolved = RESOLVER.resolve(name).await;
-    let mut resolved =
-        resolved.map_err(|error| RESOLVER.trouble(name).map_or(error, io::Error::other))?;
+    let mut resolved = resolved.map_err(|error| {
+        RESOLVER
+            .describe_problem(name)
+            .map_or(error, io::Error::other)
+    })?;
     resolved
         .iter_mut()
         .for_each(|address| address.set_port(port));
@@ -95,14 +98,14 @@ impl Dial for TcpDial {
 }
 
 /// A source of incoming connections, and the address that was bound.
-pub struct Listening {
+pub struct ConnectionSource {
     /// The bound address. If port 0 was configured, this has the port that the operating system chose.
     pub address: SocketAddr,
     /// The stream of accepted connections.
-    pub incoming: Incoming,
+    pub incoming: AcceptStream,
 }
 
-impl fmt::Debug for Listening {
+impl fmt::Debug for ConnectionSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Listening")
             .field("address", &self.address)
@@ -110,20 +113,20 @@ impl fmt::Debug for Listening {
     }
 }
 
-impl Listening {
+impl ConnectionSource {
     /// Listens on `address`.
     ///
     /// # Errors
     /// If the port is in use, or the address does not belong to this machine.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
-        Self::on(TcpListener::bind(address).await?)
+        Self::from_listener(TcpListener::bind(address).await?)
     }
 
     /// Wraps a TCP listener that is already bound.
     ///
     /// # Errors
     /// If the listener's local address cannot be determined.
-    pub fn on(listener: TcpListener) -> io::Result<Self> {
+    pub fn from_listener(listener: TcpListener) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let incoming = futures_util::stream::unfold(listener, |listener| async move {
             let accepted = listener.accept().await.and_then(|(stream, remote)| {
@@ -146,13 +149,13 @@ impl Listening {
     /// written for 30 s.
     ///
     /// With TLS, a connection counts toward the limit during the handshake, and is yielded afterward.
-    pub(crate) fn bounded(
+    pub(crate) fn with_limits(
         self,
         connections: u32,
         hello_bytes: usize,
         security: PortSecurity,
     ) -> (
-        impl Stream<Item = io::Result<Connection>> + Send + Unpin + 'static,
+        impl Stream<Item = io::Result<LimitedConnection>> + Send + Unpin + 'static,
         ConnectionTracker,
     ) {
         let permits = Arc::new(Semaphore::new(connections as usize));
@@ -161,7 +164,7 @@ impl Listening {
         let open = ConnectionTracker {
             permits: Arc::clone(&permits),
             connections,
-            cut: cut.clone(),
+            closing: cut.clone(),
         };
         let acceptor = ConnectionAcceptor {
             address: self.address,
@@ -177,7 +180,7 @@ impl Listening {
         let accepted = match security.tls.clone() {
             Some(tls) => tls.handshakes(accepted).boxed(),
             None => accepted
-                .map(|(io, address, permit)| (io, Session::default(), address, permit))
+                .map(|(io, address, permit)| (io, AcceptedSecurity::default(), address, permit))
                 .boxed(),
         };
         let mut id = 0;
@@ -188,15 +191,15 @@ impl Listening {
             } else {
                 &security.open_plaintext
             };
-            Ok(Connection {
+            Ok(LimitedConnection {
                 io,
-                remote: Remote::new(id, address, session, &security),
-                hello: hello_bytes,
+                remote: RemoteInfo::new(id, address, session, &security),
+                hello_bytes_left: hello_bytes,
                 read_in_a_row: 0,
-                look: Box::pin(sleep(HELLO_WITHIN)),
-                unwritten_since: None,
+                timeout_check: Box::pin(sleep(HELLO_WITHIN)),
+                write_blocked_since: None,
                 full: Arc::clone(&full),
-                cut: Box::pin(cut.clone().cancelled_owned()),
+                closing: Box::pin(cut.clone().cancelled_owned()),
                 _counted: OpenStream::new(counted.clone()),
                 _permit: permit,
             })
@@ -208,7 +211,7 @@ impl Listening {
 /// Accepts connections up to the connection limit.
 struct ConnectionAcceptor {
     address: SocketAddr,
-    incoming: Incoming,
+    incoming: AcceptStream,
     permits: Arc<Semaphore>,
     /// True while the connection limit is reached.
     full: Arc<AtomicBool>,
@@ -253,14 +256,14 @@ impl ConnectionAcceptor {
 pub struct ConnectionTracker {
     permits: Arc<Semaphore>,
     connections: u32,
-    cut: CancellationToken,
+    closing: CancellationToken,
 }
 
 impl ConnectionTracker {
     /// Closes all connections, and waits up to `limit` until their tasks have dropped them. The server must have
     /// stopped accepting connections.
-    pub async fn cut(self, limit: Duration) {
-        self.cut.cancel();
+    pub async fn close_all(self, limit: Duration) {
+        self.closing.cancel();
         if timeout(limit, self.permits.acquire_many(self.connections))
             .await
             .is_err()
@@ -271,25 +274,25 @@ impl ConnectionTracker {
 }
 
 /// An accepted connection, which enforces the timeouts and counts toward the connection limit until dropped.
-pub struct Connection {
+pub struct LimitedConnection {
     io: Box<dyn Io>,
-    remote: Remote,
+    remote: RemoteInfo,
     /// Number of the protocol's initial bytes that the client has yet to send. The connection is closed if they do not
     /// arrive in time.
-    hello: usize,
+    hello_bytes_left: usize,
     /// Bytes read since the last time that a read was pending or the task yielded.
     read_in_a_row: usize,
     /// Timer for the next check of this connection's timeouts.
-    look: Pin<Box<Sleep>>,
+    timeout_check: Pin<Box<Sleep>>,
     /// When the current write became blocked because the client is not reading; `None` if no write is blocked.
-    unwritten_since: Option<Instant>,
+    write_blocked_since: Option<Instant>,
     full: Arc<AtomicBool>,
-    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    closing: Pin<Box<WaitForCancellationFutureOwned>>,
     _counted: OpenStream,
     _permit: OwnedSemaphorePermit,
 }
 
-impl fmt::Debug for Connection {
+impl fmt::Debug for LimitedConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection")
             .field("remote", &self.remote.address)
@@ -299,33 +302,33 @@ impl fmt::Debug for Connection {
 
 /// Information about a connection and its remote end, which is attached to every call on the connection.
 #[derive(Clone, Debug)]
-pub struct Remote {
+pub struct RemoteInfo {
     /// The connection's number, unique on its port while the node runs.
     pub id: u64,
     /// Whether the connection uses TLS, and the remote end's verified certificate.
-    pub session: Session,
+    pub session: AcceptedSecurity,
     /// The remote address, if known.
     pub address: Option<SocketAddr>,
     /// Tracks the calls in progress on the connection, for the idle timeout.
-    pub activity: Arc<Activity>,
+    pub activity: Arc<CallTracker>,
     /// The number of bytes received on the connection. Counted only on the peer port.
-    pub(crate) arrivals: Arrivals,
+    pub(crate) arrivals: ReceivedBytes,
     tracked: Option<Arc<TrackedClient>>,
 }
 
-impl Remote {
+impl RemoteInfo {
     /// Records a call and the caller's identity, for the list of insecure clients in the status. Not used for health
     /// checks.
-    pub fn saw_call(&self, identity: Option<&Arc<str>>) {
+    pub fn record_call(&self, identity: Option<&Arc<str>>) {
         if let Some(tracked) = &self.tracked {
-            tracked.saw_call(identity);
+            tracked.record_call(identity);
         }
     }
 
     pub(crate) fn new(
         id: u64,
         address: Option<SocketAddr>,
-        session: Session,
+        session: AcceptedSecurity,
         port: &PortSecurity,
     ) -> Self {
         let ip = address.map(|address| address.ip());
@@ -335,8 +338,8 @@ impl Remote {
             tracked: clients.map(|clients| Arc::new(clients.track(ip, !session.is_tls))),
             session,
             address,
-            arrivals: Arrivals::default(),
-            activity: Arc::new(Activity(Mutex::new(Calls {
+            arrivals: ReceivedBytes::default(),
+            activity: Arc::new(CallTracker(Mutex::new(CallTrackerState {
                 open: 0,
                 idle_since: Instant::now(),
             }))),
@@ -346,16 +349,16 @@ impl Remote {
 
 /// Tracks the calls in progress on one connection, so that an idle connection can be closed.
 #[derive(Debug)]
-pub struct Activity(Mutex<Calls>);
+pub struct CallTracker(Mutex<CallTrackerState>);
 
 #[derive(Debug)]
-struct Calls {
+struct CallTrackerState {
     open: usize,
     idle_since: Instant,
 }
 
-impl Activity {
-    fn calls(&self) -> parking_lot::MutexGuard<'_, Calls> {
+impl CallTracker {
+    fn calls(&self) -> parking_lot::MutexGuard<'_, CallTrackerState> {
         self.0.lock()
     }
 
@@ -377,48 +380,50 @@ impl Activity {
     }
 }
 
-impl Connected for Connection {
-    type ConnectInfo = Remote;
+impl Connected for LimitedConnection {
+    type ConnectInfo = RemoteInfo;
 
-    fn connect_info(&self) -> Remote {
+    fn connect_info(&self) -> RemoteInfo {
         self.remote.clone()
     }
 }
 
-impl Connection {
+impl LimitedConnection {
     /// Adds dead-connection detection (`keep_alive.rs`). Only for connections from other nodes, whose pings keep a
     /// healthy connection from ever being silent.
-    pub(crate) fn kept_alive(mut self) -> Self {
-        self.io = Box::new(KeptAlive::new(self.io, self.remote.arrivals.clone()));
+    pub(crate) fn with_keep_alive(mut self) -> Self {
+        self.io = Box::new(KeepAliveIo::new(self.io, self.remote.arrivals.clone()));
         self
     }
 
     /// Returns information about the connection's remote end.
     #[must_use]
-    pub const fn remote(&self) -> &Remote {
+    pub const fn remote(&self) -> &RemoteInfo {
         &self.remote
     }
 
     /// Polls the connection's timeouts, and returns an error once one has expired.
-    fn overdue(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
         loop {
-            ready!(self.look.as_mut().poll(cx));
+            ready!(self.timeout_check.as_mut().poll(cx));
             let idle = if self.full.load(Ordering::Relaxed) {
-                IDLE_WHEN_FULL
+                IDLE_TIMEOUT_WHEN_FULL
             } else {
-                IDLE
+                IDLE_TIMEOUT
             };
-            let why = if self.hello > 0 {
+            let why = if self.hello_bytes_left > 0 {
                 "the client connected and sent nothing"
             } else if self.remote.activity.is_idle(idle) {
                 "no call was made on the connection"
             } else if self
-                .unwritten_since
+                .write_blocked_since
                 .is_some_and(|since| since.elapsed() >= WRITTEN_WITHIN)
             {
                 "the client did not read what was sent to it"
             } else {
-                self.look.as_mut().reset(Instant::now() + HELLO_WITHIN);
+                self.timeout_check
+                    .as_mut()
+                    .reset(Instant::now() + HELLO_WITHIN);
                 continue;
             };
             return Poll::Ready(io::Error::new(io::ErrorKind::TimedOut, why));
@@ -427,27 +432,27 @@ impl Connection {
 
     /// Passes on the result of a write, and tracks how long writes have been blocked. A write that stays pending for
     /// too long becomes an error.
-    fn wrote<T>(
+    fn track_write<T>(
         &mut self,
         cx: &mut Context<'_>,
         wrote: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         if wrote.is_pending() {
-            self.unwritten_since.get_or_insert_with(Instant::now);
-            return self.overdue(cx).map(Err);
+            self.write_blocked_since.get_or_insert_with(Instant::now);
+            return self.poll_timeouts(cx).map(Err);
         }
-        self.unwritten_since = None;
+        self.write_blocked_since = None;
         wrote
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for LimitedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.cut.as_mut().poll(cx).is_ready() {
+        if self.closing.as_mut().poll(cx).is_ready() {
             let what = "the node closed the connection";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, what)));
         }
@@ -461,34 +466,34 @@ impl AsyncRead for Connection {
         let read = Pin::new(&mut self.io).poll_read(cx, buffer);
         if read.is_pending() {
             self.read_in_a_row = 0;
-            return self.overdue(cx).map(Err);
+            return self.poll_timeouts(cx).map(Err);
         }
         let bytes = buffer.filled().len() - before;
         self.read_in_a_row += bytes;
-        self.hello = self.hello.saturating_sub(bytes);
+        self.hello_bytes_left = self.hello_bytes_left.saturating_sub(bytes);
         read
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for LimitedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
         let wrote = Pin::new(&mut self.io).poll_write(cx, data);
-        self.wrote(cx, wrote)
+        self.track_write(cx, wrote)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.io).poll_flush(cx);
-        self.wrote(cx, flushed)
+        self.track_write(cx, flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // A shutdown can block like any write, because TLS sends a final record.
         let closed = Pin::new(&mut self.io).poll_shutdown(cx);
-        self.wrote(cx, closed)
+        self.track_write(cx, closed)
     }
 
     fn poll_write_vectored(
@@ -497,7 +502,7 @@ impl AsyncWrite for Connection {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let wrote = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
-        self.wrote(cx, wrote)
+        self.track_write(cx, wrote)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -3,7 +3,7 @@
 use super::net::{Dial, Io};
 use crate::config::TlsConfig;
 use crate::metrics::ConnectionMetrics;
-use ordo_tls::{Cause, Connector, HandshakeError, Mode};
+use ordo_tls::{Connector, HandshakeError, HandshakeFailureCause, Mode};
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub(crate) struct PeerDialer {
     metrics: Option<ConnectionMetrics>,
     /// The last connection failure for each node id. An entry is cleared by a later dial that has no handshake failure,
     /// or after `REPORTED_FOR`.
-    failures: Mutex<BTreeMap<u64, Failure>>,
+    failures: Mutex<BTreeMap<u64, DialFailure>>,
 }
 
 /// Why a new connection to a node could not be made.
@@ -46,10 +46,13 @@ impl DialError {
     /// Returns true if either end rejected the TLS handshake. Other failures, such as timeouts, also occur while a node
     /// is stopping or overloaded.
     pub(crate) fn is_refusal(&self) -> bool {
-        !matches!(self.cause(), None | Some(Cause::Timeout | Cause::Closed))
+        !matches!(
+            self.cause(),
+            None | Some(HandshakeFailureCause::Timeout | HandshakeFailureCause::Closed)
+        )
     }
 
-    const fn cause(&self) -> Option<Cause> {
+    const fn cause(&self) -> Option<HandshakeFailureCause> {
         match self {
             Self::Unreachable(_) => None,
             Self::Handshake(error) => Some(error.cause),
@@ -57,7 +60,7 @@ impl DialError {
     }
 }
 
-struct Failure {
+struct DialFailure {
     address: String,
     error: DialError,
     at: Instant,
@@ -81,7 +84,7 @@ impl PeerDialer {
     }
 
     /// Returns a copy of this dialer that reports no failures, for addresses at which there may be no node.
-    pub(crate) fn quiet(&self) -> Arc<Self> {
+    pub(crate) fn without_reporting(&self) -> Arc<Self> {
         Arc::new(Self {
             plain: Arc::clone(&self.plain),
             tls: self.tls.clone(),
@@ -109,11 +112,11 @@ impl PeerDialer {
                 match handshake(connector, io, &self.tls.name_of(node_id), handshake_within).await {
                     Ok(io) => Ok(io),
                     Err(HandshakeError {
-                        cause: Cause::Plaintext | Cause::Closed,
+                        cause: HandshakeFailureCause::Plaintext | HandshakeFailureCause::Closed,
                         ..
                     }) if may_use_plaintext => self.plain.dial(address).await,
                     Err(error) => {
-                        self.failed(node_id, address, error.clone().into());
+                        self.record_failure(node_id, address, error.clone().into());
                         return Err(error.into());
                     }
                 }
@@ -137,12 +140,12 @@ impl PeerDialer {
         let io = dialed.map_err(|error| DialError::Unreachable(error.kind()))?;
         let tried =
             match handshake(connector, io, &self.tls.name_of(node_id), TRIAL_STEP_WITHIN).await {
-                Ok(io) => accepted(io).await,
+                Ok(io) => confirm_acceptance(io).await,
                 Err(error) => Err(error),
             };
         match tried {
             Err(HandshakeError {
-                cause: Cause::Plaintext | Cause::Closed,
+                cause: HandshakeFailureCause::Plaintext | HandshakeFailureCause::Closed,
                 ..
             }) if self.tls.peer.mode == Mode::Optional => Ok(()),
             tried => Ok(tried?),
@@ -156,7 +159,7 @@ impl PeerDialer {
 
     /// Returns a status problem for each node to which new connections fail.
     pub(crate) fn problems(&self, own_id: u64) -> Vec<ClusterProblem> {
-        let sentence = |(node_id, Failure { address, error, .. }): (&u64, &Failure)| {
+        let sentence = |(node_id, DialFailure { address, error, .. }): (&u64, &DialFailure)| {
             let text =
                 format!("node {own_id} cannot connect to node {node_id} at {address}: {error}");
             ClusterProblem {
@@ -169,7 +172,7 @@ impl PeerDialer {
 
     /// Records a failed connection to `node_id`, and logs the failure if its cause is new. The status shows the failure
     /// until a later dial clears it or `REPORTED_FOR` passes.
-    pub(crate) fn failed(&self, node_id: u64, address: &str, error: DialError) {
+    pub(crate) fn record_failure(&self, node_id: u64, address: &str, error: DialError) {
         let Some(metrics) = &self.metrics else {
             return;
         };
@@ -182,10 +185,10 @@ impl PeerDialer {
             .get(&node_id)
             .is_none_or(|before| before.error.cause() != cause)
         {
-            let cause = cause.map(Cause::label);
+            let cause = cause.map(HandshakeFailureCause::label);
             tracing::warn!(node_id, address, cause, "cannot connect to a node: {error}");
         }
-        let failure = Failure {
+        let failure = DialFailure {
             address: address.to_owned(),
             error,
             at: Instant::now(),
@@ -193,7 +196,7 @@ impl PeerDialer {
         failures.insert(node_id, failure);
     }
 
-    fn failures(&self) -> MutexGuard<'_, BTreeMap<u64, Failure>> {
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<u64, DialFailure>> {
         let mut failures = self.failures.lock();
         failures.retain(|_, failure| failure.at.elapsed() < REPORTED_FOR);
         failures
@@ -208,7 +211,7 @@ async fn handshake(
 ) -> Result<Box<dyn Io>, HandshakeError> {
     let connected = timeout(within, connector.connect(io, name)).await;
     let (io, certificate) = connected.map_err(|_| HandshakeError {
-        cause: Cause::Timeout,
+        cause: HandshakeFailureCause::Timeout,
         text: format!(
             "the other end did not complete it within {} ms",
             within.as_millis()
@@ -218,7 +221,7 @@ async fn handshake(
         Ok(io)
     } else {
         Err(HandshakeError {
-            cause: Cause::WrongName,
+            cause: HandshakeFailureCause::WrongName,
             text: format!(
                 "wrong name: the other end's certificate matches {name:?} only by a wildcard"
             ),
@@ -228,7 +231,7 @@ async fn handshake(
 
 /// Confirms that the peer accepted this node's certificate, by waiting for the peer's first byte, and closes the
 /// connection. In TLS 1.3, a client learns of a rejected certificate only on its first read.
-async fn accepted(mut io: Box<dyn Io>) -> Result<(), HandshakeError> {
+async fn confirm_acceptance(mut io: Box<dyn Io>) -> Result<(), HandshakeError> {
     let first_byte = async {
         io.read_u8().await?;
         // The peer has accepted the certificate, so an error on closing does not matter.
@@ -241,8 +244,15 @@ async fn accepted(mut io: Box<dyn Io>) -> Result<(), HandshakeError> {
     };
     match timeout(TRIAL_STEP_WITHIN, first_byte).await {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(error)) => Err(HandshakeError::within(&error)
-            .unwrap_or_else(|| failed(Cause::Closed, "the other end closed the connection"))),
-        Err(_) => Err(failed(Cause::Timeout, "the other end did not confirm it")),
+        Ok(Err(error)) => Err(HandshakeError::find_in(&error).unwrap_or_else(|| {
+            failed(
+                HandshakeFailureCause::Closed,
+                "the other end closed the connection",
+            )
+        })),
+        Err(_) => Err(failed(
+            HandshakeFailureCause::Timeout,
+            "the other end did not confirm it",
+        )),
     }
 }

@@ -9,15 +9,15 @@ mod decoded_size;
 mod partial;
 
 use crate::limits::{CALL_BYTES_MAX, PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
-use crate::transport::net::{Activity, Remote};
+use crate::transport::net::{CallTracker, RemoteInfo};
 use bytes::{Bytes, BytesMut};
-use decoded_size::Shape;
+use decoded_size::MessageShape;
 use http::{Request, Response};
 use http_body::{Frame, SizeHint};
 use ordo_wire::limits::{ANSWERS_BYTES_MAX, FRAME_BYTES_MAX};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
-use partial::Partial;
+use partial::PartialMessage;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,20 +46,20 @@ struct SharedUsage {
     calls_max: usize,
     bytes: AtomicUsize,
     bytes_max: usize,
-    rule_of: fn(&str) -> Rule,
+    rule_of: fn(&str) -> MethodLimits,
 }
 
 /// Limits on the request messages of one gRPC method.
 #[derive(Clone, Copy)]
-pub(crate) struct Rule {
+pub(crate) struct MethodLimits {
     /// Maximum encoded size of one message, in bytes.
     pub(crate) bytes_max: usize,
     /// Describes the message's repeated fields, from which the decoded size is estimated.
-    pub(crate) shape: &'static Shape,
+    pub(crate) shape: &'static MessageShape,
 }
 
 /// Returns the limits for the public gRPC method at `path`.
-pub(crate) fn public(path: &str) -> Rule {
+pub(crate) fn public_limits(path: &str) -> MethodLimits {
     let (bytes_max, shape) = match path {
         "/ordo.v1.IngestService/Ingest" => (FRAME_BYTES_MAX, &decoded_size::INGEST),
         "/ordo.v1.WorkService/Work" => (FRAME_BYTES_MAX, &decoded_size::WORK),
@@ -77,19 +77,19 @@ pub(crate) fn public(path: &str) -> Rule {
         "/ordo.v1.OrderService/AddItems" => (FRAME_BYTES_MAX, &decoded_size::ADD_ITEMS),
         _ => (CALL_BYTES_MAX, &decoded_size::FLAT),
     };
-    Rule { bytes_max, shape }
+    MethodLimits { bytes_max, shape }
 }
 
 /// Returns the limits for the peer service's method at `path`. Only appends and snapshots may be large, and their
 /// handlers check the caller's cluster and node before reading a message.
-pub(crate) fn peer(path: &str) -> Rule {
+pub(crate) fn peer_limits(path: &str) -> MethodLimits {
     let long = path.ends_with("/Append") || path.ends_with("/InstallSnapshot");
     let bytes_max = if long {
         PEER_MESSAGE_BYTES_MAX
     } else {
         CALL_BYTES_MAX
     };
-    Rule {
+    MethodLimits {
         bytes_max,
         shape: &decoded_size::FLAT,
     }
@@ -98,7 +98,11 @@ pub(crate) fn peer(path: &str) -> Rule {
 impl RequestLimiter {
     /// Creates a limiter that admits at most `calls_max` concurrent calls and streams, and buffers at most `bytes_max`
     /// bytes of incomplete messages. `rule_of` maps a method's path to its limits.
-    pub(crate) fn new(calls_max: usize, bytes_max: usize, rule_of: fn(&str) -> Rule) -> Self {
+    pub(crate) fn new(
+        calls_max: usize,
+        bytes_max: usize,
+        rule_of: fn(&str) -> MethodLimits,
+    ) -> Self {
         Self(Arc::new(SharedUsage {
             calls: AtomicUsize::new(0),
             calls_max,
@@ -108,7 +112,7 @@ impl RequestLimiter {
         }))
     }
 
-    fn begin(&self, remote: Option<&Remote>) -> Option<Call> {
+    fn begin(&self, remote: Option<&RemoteInfo>) -> Option<LimitedCallGuard> {
         let before = self.0.calls.fetch_add(1, Ordering::Relaxed);
         if before >= self.0.calls_max {
             self.0.calls.fetch_sub(1, Ordering::Relaxed);
@@ -118,7 +122,7 @@ impl RequestLimiter {
         if let Some(activity) = &activity {
             activity.begin();
         }
-        Some(Call {
+        Some(LimitedCallGuard {
             limiter: self.clone(),
             activity,
         })
@@ -126,12 +130,12 @@ impl RequestLimiter {
 }
 
 /// Counts one call toward the limit on concurrent calls, until dropped.
-struct Call {
+struct LimitedCallGuard {
     limiter: RequestLimiter,
-    activity: Option<Arc<Activity>>,
+    activity: Option<Arc<CallTracker>>,
 }
 
-impl Drop for Call {
+impl Drop for LimitedCallGuard {
     fn drop(&mut self) {
         self.limiter.0.calls.fetch_sub(1, Ordering::Relaxed);
         if let Some(activity) = &self.activity {
@@ -141,10 +145,10 @@ impl Drop for Call {
 }
 
 impl<S> Layer<S> for RequestLimiter {
-    type Service = Bounded<S>;
+    type Service = LimitedService<S>;
 
-    fn layer(&self, inner: S) -> Bounded<S> {
-        Bounded {
+    fn layer(&self, inner: S) -> LimitedService<S> {
+        LimitedService {
             inner,
             limiter: self.clone(),
         }
@@ -153,12 +157,12 @@ impl<S> Layer<S> for RequestLimiter {
 
 /// A service behind a [`RequestLimiter`].
 #[derive(Clone)]
-pub(crate) struct Bounded<S> {
+pub(crate) struct LimitedService<S> {
     inner: S,
     limiter: RequestLimiter,
 }
 
-impl<S> Service<Request<Body>> for Bounded<S>
+impl<S> Service<Request<Body>> for LimitedService<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
     S::Future: Send + 'static,
@@ -181,22 +185,22 @@ where
         };
         let rule = (self.limiter.0.rule_of)(request.uri().path());
         let limiter = self.limiter.clone();
-        let request = request.map(|body| Body::new(Incoming::new(body, limiter, rule)));
+        let request = request.map(|body| Body::new(LimitedRequestBody::new(body, limiter, rule)));
         let served = self.inner.call(request);
         Box::pin(async move {
             let response = served.await?;
-            Ok(response.map(|body| Body::new(Outgoing { body, _call: call })))
+            Ok(response.map(|body| Body::new(CountedResponseBody { body, _call: call })))
         })
     }
 }
 
 /// A response body that holds the call's guard, so that the call counts toward the limit until the body is dropped.
-struct Outgoing {
+struct CountedResponseBody {
     body: Body,
-    _call: Call,
+    _call: LimitedCallGuard,
 }
 
-impl http_body::Body for Outgoing {
+impl http_body::Body for CountedResponseBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -220,7 +224,7 @@ impl http_body::Body for Outgoing {
 
 /// Rewrites a sequence of complete gRPC messages so that the decoder skips excess headers, which are those beyond the
 /// limit per Ordo message. They are turned into unknown protobuf fields.
-fn without_excess(messages: Bytes) -> Bytes {
+fn void_excess_headers(messages: Bytes) -> Bytes {
     let mut messages = BytesMut::from(messages);
     let mut at = 0;
     while let Some((prefix, rest)) = messages[at..].split_first_chunk_mut::<PREFIX_BYTES>() {
@@ -231,7 +235,7 @@ fn without_excess(messages: Bytes) -> Bytes {
             break;
         };
         if prefix[0] == 0 {
-            decoded_size::void_excess(message);
+            decoded_size::hide_excess_headers(message);
         }
         at += PREFIX_BYTES + length;
     }
@@ -239,34 +243,34 @@ fn without_excess(messages: Bytes) -> Bytes {
 }
 
 /// Wraps a request body, and yields only complete gRPC messages that are within the limits.
-struct Incoming {
+struct LimitedRequestBody {
     body: Body,
     limiter: RequestLimiter,
-    rule: Rule,
+    rule: MethodLimits,
     /// The received part of an incomplete message. These bytes count against the server's buffer budget.
-    partial: Partial,
+    partial: PartialMessage,
     /// While a message is incomplete: the deadline for progress, and the bytes that must still arrive to extend the
     /// deadline.
-    grows: Option<(Pin<Box<Sleep>>, usize)>,
+    progress_deadline: Option<(Pin<Box<Sleep>>, usize)>,
 }
 
-impl Incoming {
-    fn new(body: Body, limiter: RequestLimiter, rule: Rule) -> Self {
+impl LimitedRequestBody {
+    fn new(body: Body, limiter: RequestLimiter, rule: MethodLimits) -> Self {
         Self {
             body,
             limiter,
             rule,
-            partial: Partial::default(),
-            grows: None,
+            partial: PartialMessage::default(),
+            progress_deadline: None,
         }
     }
 
     /// Consumes a chunk of the body, and returns the bytes of all messages that are now complete. Buffers the
     /// remainder.
-    fn take(&mut self, mut data: Bytes) -> Result<Bytes, Failure> {
+    fn consume_chunk(&mut self, mut data: Bytes) -> Result<Bytes, Failure> {
         // Usually nothing is buffered and the chunk has only complete messages, which are passed on without a copy.
         if !self.partial.is_empty() {
-            self.keep(&data)?;
+            self.buffer_partial(&data)?;
             let held = self.partial.len();
             match self.partial.prefix() {
                 Some(prefix) if held >= PREFIX_BYTES + self.length(prefix)? => {}
@@ -274,11 +278,15 @@ impl Incoming {
             }
             data = self.partial.take();
             self.limiter.0.bytes.fetch_sub(held, Ordering::Relaxed);
-            self.grows = None;
+            self.progress_deadline = None;
         }
-        let (whole, excess) = self.whole(&data)?;
-        self.keep(&data.split_off(whole))?;
-        Ok(if excess { without_excess(data) } else { data })
+        let (whole, excess) = self.check_complete_messages(&data)?;
+        self.buffer_partial(&data.split_off(whole))?;
+        Ok(if excess {
+            void_excess_headers(data)
+        } else {
+            data
+        })
     }
 
     /// Returns the message length from a gRPC prefix. Fails if the length exceeds the method's limit.
@@ -294,7 +302,7 @@ impl Incoming {
 
     /// Checks the complete messages at the start of `data`. Returns their total length in bytes, and whether any of
     /// them has more headers than an Ordo message may have.
-    fn whole(&self, data: &[u8]) -> Result<(usize, bool), Failure> {
+    fn check_complete_messages(&self, data: &[u8]) -> Result<(usize, bool), Failure> {
         let mut whole = 0;
         let mut excess = false;
         while let Some((prefix, rest)) = data[whole..].split_first_chunk::<PREFIX_BYTES>() {
@@ -315,7 +323,7 @@ impl Incoming {
 
     /// Buffers the next bytes of an incomplete message. A stream may buffer no more than the budget that is still free,
     /// so near the limit the streams that buffer most are refused first.
-    fn keep(&mut self, data: &[u8]) -> Result<(), Failure> {
+    fn buffer_partial(&mut self, data: &[u8]) -> Result<(), Failure> {
         if data.is_empty() {
             return Ok(());
         }
@@ -329,14 +337,14 @@ impl Incoming {
             return Err(Failure::new(Reason::NodeFull, text).retry_after(RETRY_AFTER));
         }
         self.partial.push(data);
-        self.watch(data.len());
+        self.record_progress(data.len());
         Ok(())
     }
 
     /// Records that the incomplete message grew by `bytes`, and extends the deadline after every `PROGRESS_BYTES`.
-    fn watch(&mut self, bytes: usize) {
+    fn record_progress(&mut self, bytes: usize) {
         let (deadline, missing) = self
-            .grows
+            .progress_deadline
             .get_or_insert_with(|| (Box::pin(sleep(PROGRESS_WITHIN)), PROGRESS_BYTES));
         *missing = missing.saturating_sub(bytes);
         if *missing == 0 {
@@ -346,14 +354,14 @@ impl Incoming {
     }
 }
 
-impl Drop for Incoming {
+impl Drop for LimitedRequestBody {
     fn drop(&mut self) {
         let held = self.partial.len();
         self.limiter.0.bytes.fetch_sub(held, Ordering::Relaxed);
     }
 }
 
-impl http_body::Body for Incoming {
+impl http_body::Body for LimitedRequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -364,7 +372,7 @@ impl http_body::Body for Incoming {
         let this = &mut *self;
         loop {
             let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(cx) else {
-                let Some((deadline, _)) = &mut this.grows else {
+                let Some((deadline, _)) = &mut this.progress_deadline else {
                     return Poll::Pending;
                 };
                 ready!(deadline.as_mut().poll(cx));
@@ -383,7 +391,9 @@ impl http_body::Body for Incoming {
                     return Poll::Ready(Some(Err(malformed(text).to_status())));
                 }
             };
-            let whole = this.take(data).map_err(|failure| failure.to_status())?;
+            let whole = this
+                .consume_chunk(data)
+                .map_err(|failure| failure.to_status())?;
             if !whole.is_empty() {
                 return Poll::Ready(Some(Ok(Frame::data(whole))));
             }

@@ -15,7 +15,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 const EXPIRY_WARNING_MS: u64 = 30 * DAY_MS;
 
 /// The TLS state of all ports of a node, and the list of insecure clients.
-pub(crate) struct Security {
+pub(crate) struct TransportSecurity {
     config: Arc<Config>,
     files: TlsFiles,
     metrics: ConnectionMetrics,
@@ -31,7 +31,7 @@ pub(crate) struct PortSecurity {
     pub(super) clients: Option<Arc<InsecureClients>>,
 }
 
-impl Security {
+impl TransportSecurity {
     pub(crate) fn new(config: Arc<Config>, files: TlsFiles, metrics: ConnectionMetrics) -> Self {
         Self {
             config,

@@ -21,14 +21,14 @@ pub enum CheckState {
 
 /// The result of a monitoring plugin: a state and one line of explanation.
 #[derive(Debug)]
-pub struct Check {
+pub struct MonitoringCheck {
     /// The state, which is also the plugin's exit status.
     pub state: CheckState,
     /// The line to print, with any performance data after a `|`.
     pub line: String,
 }
 
-impl Check {
+impl MonitoringCheck {
     /// Creates a monitoring plugin result without performance data.
     pub fn new(state: CheckState, text: &str) -> Self {
         let word = match state {
@@ -43,7 +43,7 @@ impl Check {
     }
 }
 
-impl From<&Attention> for Check {
+impl From<&Attention> for MonitoringCheck {
     fn from(attention: &Attention) -> Self {
         let state = match attention.severity {
             None | Some(Severity::Notice) => CheckState::Ok,

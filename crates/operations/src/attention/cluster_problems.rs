@@ -5,7 +5,7 @@ use crate::cluster::{Member, Status, Tolerance};
 use crate::{span, word};
 use ordo_client::proto::ClusterProblemKind as Kind;
 use ordo_wire::gateway_report;
-use ordo_wire::tolerance::Cause;
+use ordo_wire::tolerance::FlawCause;
 use ordo_wire::units::counted;
 
 /// Largest tolerated difference between this machine's clock and the leader's, in milliseconds.
@@ -201,7 +201,7 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
             }),
         }
     }
-    name_the_stall(status, &mut problems);
+    promote_stalls(status, &mut problems);
     problems.extend(too_few_voters(status));
     problems.extend(notices(status));
     // Hide all other problems of a superseded cluster, because their remedies, such as starting more nodes, would be
@@ -252,7 +252,7 @@ const fn advice(kind: Kind) -> &'static str {
 /// Moves disk and commit stalls to the front of `problems`, and replaces their generic sentence with the details, which
 /// name the node or link. A monitoring plugin shows only one sentence. A stall becomes critical if no quorum confirms
 /// the status.
-fn name_the_stall(status: &Status, problems: &mut [Problem]) {
+fn promote_stalls(status: &Status, problems: &mut [Problem]) {
     for kind in ["storage_stalled", "commits_stalled"] {
         let Some(place) = problems.iter().position(|problem| problem.kind == kind) else {
             continue;
@@ -300,7 +300,7 @@ fn unreachable_from_here(status: &Status) -> Option<Problem> {
         "Check the node's public address and the network from here. Clients may be affected too."
             .to_owned();
     if status.unreachable_leader_id.is_some() || is_split(status) {
-        problem.commands.extend(transfers(status));
+        problem.commands.extend(leadership_transfers(status));
     }
     Some(problem)
 }
@@ -315,7 +315,7 @@ fn is_split(status: &Status) -> bool {
 
 /// Suggests a leadership transfer to each healthy voter that this machine and all cut-off clients can reach. If the
 /// voters are partitioned, the target must reach both sides, and may then be a node that normally avoids leadership.
-fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
+fn leadership_transfers(status: &Status) -> impl Iterator<Item = Remedy> {
     let is_reached = |node: &&Member| {
         let reported = status.typed_problems.iter();
         let mut cut_off = reported.filter(|problem| problem.kind() == Kind::ClientsCutOff);
@@ -324,7 +324,7 @@ fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
     };
     let healthy = status.nodes.iter().filter(|node| {
         if is_split(status) {
-            node.joins_split_voters && matches!(node.cause, None | Some(Cause::Link))
+            node.joins_split_voters && matches!(node.cause, None | Some(FlawCause::Link))
         } else {
             node.is_voter() && node.cause.is_none() && !node.avoids_leadership
         }
@@ -394,7 +394,7 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     }
     let mut commands = vec![Remedy::new("See all nodes", "ordo cluster status")];
     if kind == Kind::ClientsCutOff || (kind == Kind::PeerConnection && is_split(status)) {
-        commands.extend(transfers(status));
+        commands.extend(leadership_transfers(status));
     }
     for node in &status.nodes {
         let id = node.node_id;
@@ -402,7 +402,7 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
             room.disk_free_bytes
                 .is_some_and(|free| free < room.disk_free_bytes_min)
         });
-        let is_damaged = node.cause == Some(Cause::Fault(Kind::StorageDamaged));
+        let is_damaged = node.cause == Some(FlawCause::Fault(Kind::StorageDamaged));
         let needs_copy = match kind {
             Kind::Diverged => node.diverged_index.is_some(),
             _ => kind == Kind::StorageDamaged && is_damaged,
@@ -483,7 +483,7 @@ fn lagging(status: &Status) -> Option<Problem> {
     let behind = status
         .nodes
         .iter()
-        .filter(|node| node.cause == Some(Cause::Behind));
+        .filter(|node| node.cause == Some(FlawCause::Behind));
     let details: Vec<_> = behind.filter_map(|node| node.unhealthy.clone()).collect();
     (!details.is_empty()).then(|| Problem {
         details,
@@ -500,7 +500,10 @@ fn lagging(status: &Status) -> Option<Problem> {
 /// Returns a notice if the leader's timestamp `leader_ms` lies far outside the local times at which the request was
 /// sent and answered. Unlike the nodes' comparison among themselves, this also detects a wrong clock on a single-node
 /// cluster, or on all nodes at once.
-pub(super) fn own_clock(leader_ms: u64, [asked_ms, answered_ms]: [u64; 2]) -> Option<Problem> {
+pub(super) fn clock_skew_notice(
+    leader_ms: u64,
+    [asked_ms, answered_ms]: [u64; 2],
+) -> Option<Problem> {
     let nearest_ms = leader_ms.clamp(asked_ms.min(answered_ms), asked_ms.max(answered_ms));
     let difference_ms = leader_ms.abs_diff(nearest_ms);
     (leader_ms > 0 && difference_ms > OWN_CLOCK_MS_MAX).then(|| {

@@ -175,14 +175,14 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
 /// Returns the commands to suggest for a problem that was found among the interfaces under `prefix`.
 pub(super) fn of(problem: &proto::Problem, prefix: &str) -> Vec<Remedy> {
     let first = problem.examples.first().cloned().unwrap_or_default();
-    let commands = Commands {
+    let commands = RemedyBuilder {
         problem,
         prefix,
         is_single: problem.interfaces == 1,
         first,
     };
     let mut remedies = commands.of_kind();
-    remedies.extend(commands.restart());
+    remedies.extend(commands.redrive_from_original());
     if !commands.is_single {
         let list = format!("ordo interface list{}", commands.group());
         remedies.push(Remedy::new("List the interfaces", list));
@@ -227,7 +227,7 @@ fn next_release(held: &str) -> (&'static str, &'static str) {
 }
 
 // Builds the suggested commands for one problem.
-struct Commands<'a> {
+struct RemedyBuilder<'a> {
     problem: &'a proto::Problem,
     prefix: &'a str,
     /// True if the problem affects one interface. Commands then select that interface by name, because the problem's id
@@ -236,7 +236,7 @@ struct Commands<'a> {
     first: proto::ProblemExample,
 }
 
-impl Commands<'_> {
+impl RemedyBuilder<'_> {
     fn of_kind(&self) -> Vec<Remedy> {
         let why = || self.for_first("See what it waits for", "why", "");
         let workers = || Remedy::new("List the connected workers", "ordo clients --workers");
@@ -291,7 +291,7 @@ impl Commands<'_> {
             ],
             ProblemKind::OperatorHold => vec![self.end_hold()],
             ProblemKind::OrdersExpired => vec![self.held()],
-            ProblemKind::ReceiverBehind => self.mend_behind(),
+            ProblemKind::ReceiverBehind => self.for_receiver_behind(),
             ProblemKind::ReceiverAhead => {
                 let command = format!("ordo held{}", option("prefix", self.prefix));
                 vec![Remedy::new(
@@ -402,7 +402,7 @@ impl Commands<'_> {
 
     /// Suggests a redrive from the messages' originals, if one is possible. A plain retry gives the stage the same
     /// contents again, which does not help if an earlier stage corrupted them.
-    fn restart(&self) -> Option<Remedy> {
+    fn redrive_from_original(&self) -> Option<Remedy> {
         let group = option("group", &self.problem.restartable_group);
         let purpose = &format!(
             "Only if an earlier stage gave them wrong contents, fix it, then preview how to run their originals again{REPEATING}"
@@ -441,7 +441,7 @@ impl Commands<'_> {
     }
 
     /// Suggests commands for a receiver that has lost acknowledged messages.
-    fn mend_behind(&self) -> Vec<Remedy> {
+    fn for_receiver_behind(&self) -> Vec<Remedy> {
         let destination = &self.problem.destination;
         let [mut resend, resume] = Behind::commands(
             &self.first.interface,

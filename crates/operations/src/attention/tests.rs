@@ -1,7 +1,7 @@
 use ordo_client::proto::{NodeRole, ProblemKind};
 
 use super::*;
-use crate::cluster::Answers;
+use crate::cluster::StatusResponses;
 
 const NOW_MS: u64 = 1_000_000;
 
@@ -30,7 +30,7 @@ fn status(up: u64, change: impl Fn(&mut proto::GetClusterStatusResponse)) -> Sta
             answer.ok_or_else(|| "refused".to_owned()),
         )
     };
-    Status::new(&[], (1..=3).map(answer).collect::<Answers>())
+    Status::new(&[], (1..=3).map(answer).collect::<StatusResponses>())
 }
 
 fn found(kind: ProblemKind, interfaces: u64, reason: &str) -> proto::Problem {
@@ -83,7 +83,7 @@ fn a_healthy_cluster_needs_no_attention() {
             .text()
             .starts_with("Nothing needs attention.\n\n3 of 3 nodes up, leader 1;")
     );
-    let check = Check::from(&attention);
+    let check = MonitoringCheck::from(&attention);
     assert_eq!(check.state, CheckState::Ok);
     assert!(
         check
@@ -123,7 +123,10 @@ fn the_worst_problem_comes_first_with_commands_for_its_group() {
         node.sentence,
         "node 3 is unreachable; one more failure would stop the cluster"
     );
-    assert_eq!(Check::from(&attention).state, CheckState::Critical);
+    assert_eq!(
+        MonitoringCheck::from(&attention).state,
+        CheckState::Critical
+    );
 }
 
 #[test]
@@ -287,14 +290,14 @@ fn a_lagging_node_is_a_warning_and_an_unraised_level_only_a_notice() {
         attention(unstored, Vec::new()).problems[0].details,
         ["node 3 has not caught up: it has stored 320 of 435 log entries"]
     );
-    assert_eq!(Check::from(&lagging).state, CheckState::Warning);
+    assert_eq!(MonitoringCheck::from(&lagging).state, CheckState::Warning);
 
     let upgraded = attention(status(3, |answer| answer.feature_level = 2), Vec::new());
     assert_eq!(
         commands(&upgraded.problems[0]),
         ["ordo cluster level raise"]
     );
-    assert_eq!(Check::from(&upgraded).state, CheckState::Ok);
+    assert_eq!(MonitoringCheck::from(&upgraded).state, CheckState::Ok);
 }
 
 #[test]
@@ -341,7 +344,7 @@ fn a_reason_cannot_add_lines_or_performance_data() {
     let problem = found(ProblemKind::DestinationHeld, 1, &reason);
     let attention = attention(status(3, |_| {}), vec![problem]);
     let text = attention.text();
-    let line = Check::from(&attention).line;
+    let line = MonitoringCheck::from(&attention).line;
     assert!(
         !text.contains("\nCRITICAL") && !text.contains('\x1b'),
         "{text}"
@@ -352,7 +355,7 @@ fn a_reason_cannot_add_lines_or_performance_data() {
 
 #[test]
 fn a_clock_that_is_far_from_the_leaders_is_a_notice_and_a_slow_answer_is_not() {
-    let notice = |leader_ms| cluster_problems::own_clock(leader_ms, [200_000, 900_000]);
+    let notice = |leader_ms| cluster_problems::clock_skew_notice(leader_ms, [200_000, 900_000]);
     assert!(
         [140_000, 500_000, 960_000]
             .into_iter()

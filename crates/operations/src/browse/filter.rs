@@ -20,7 +20,7 @@ pub const OUTCOMES: [(&str, OutcomeFilter); 8] = [
 
 /// The conditions that a message must all meet to be listed. The default filter matches all messages.
 #[derive(Clone, Debug, Default)]
-pub struct Filter {
+pub struct MessageListFilter {
     /// Only interfaces whose names start with this.
     pub prefix: String,
     /// Only the interface with this name. Mutually exclusive with `prefix`.
@@ -46,7 +46,7 @@ pub struct Filter {
     pub payload: Option<PayloadFilter>,
 }
 
-impl Filter {
+impl MessageListFilter {
     /// Returns true if the filter selects by key, header or payload. Such a filter requires the role `reader`, and must
     /// not appear in a URL.
     pub fn has_contents(&self) -> bool {

@@ -134,7 +134,7 @@ impl ListedMessage {
             detail.clone()
         };
         Self {
-            answer: ReceiverAnswer::foremost(&results, destination),
+            answer: ReceiverAnswer::most_significant(&results, destination),
             made_at_ms: made_at_ms(&wire),
             origin: wire.origin,
             is_reprocessed: wire.is_reprocessed,

@@ -2,14 +2,14 @@ use ordo_client::proto::{self, MessageEventKind, MessageStatus, ReplyKind, Searc
 
 use super::*;
 
-fn listing(cursor: &str, limit: u32) -> Listing {
-    let paging = Paging {
+fn listing(cursor: &str, limit: u32) -> PageFetcher {
+    let paging = MessagePaging {
         cursor: cursor.to_owned(),
         limit,
         count: true,
         is_export: false,
     };
-    Listing::new(&Filter::default(), &paging).unwrap()
+    PageFetcher::new(&MessageListFilter::default(), &paging).unwrap()
 }
 
 fn delivered(reply: ReplyKind) -> proto::DeliveryResult {
@@ -98,7 +98,7 @@ fn a_file_has_no_formula_and_says_what_it_leaves_out() {
         listing.add(response);
     }
     let page = listing.into_page();
-    let file = String::from_utf8(page.file(Format::Csv)).unwrap();
+    let file = String::from_utf8(page.file(SpreadsheetFormat::Csv)).unwrap();
     let lines: Vec<_> = file.lines().collect();
     assert!(lines[0].contains(r#""Outcome","Patient","Key""#), "{file}");
     assert!(lines[1].contains(r#""delivered","'=1+1","","accepted""#));

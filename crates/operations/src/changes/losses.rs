@@ -2,12 +2,12 @@
 
 use ordo_client::proto::{Interface, InterfaceConfig};
 
-use super::{Options, messages, undelivered};
+use super::{ChangePlanOptions, messages, undelivered};
 use crate::settings::{hours_text, id_hours, kept_headers};
 
 /// Data or a feature that an interface loses when a setting changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
+pub struct SettingLoss {
     /// The name of the setting's field in the protocol.
     pub(super) field: &'static str,
     /// True if stored data is deleted; false if only a feature is lost.
@@ -18,13 +18,17 @@ pub struct Loss {
 
 /// Returns what the interface would lose with the settings `new`. An interface that has never had a message loses
 /// nothing.
-pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -> Vec<Loss> {
+pub fn losses(
+    interface: &Interface,
+    new: &InterfaceConfig,
+    options: &ChangePlanOptions,
+) -> Vec<SettingLoss> {
     let (Some(old), 1..) = (&interface.config, messages(interface)) else {
         return Vec::new();
     };
     let mut all = Vec::new();
     let mut add = |field, deletes, text| {
-        all.push(Loss {
+        all.push(SettingLoss {
             field,
             deletes,
             text,
@@ -112,7 +116,7 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
 
 /// Returns the backlog and dead letters that would be lost with the destinations that `new` omits, assuming that the
 /// change is allowed to discard them.
-pub(super) fn of_destinations(interface: &Interface, new: &InterfaceConfig) -> Option<Loss> {
+pub(super) fn of_destinations(interface: &Interface, new: &InterfaceConfig) -> Option<SettingLoss> {
     let old = interface.config.as_ref()?.destinations.iter();
     let removed: Vec<&str> = old
         .map(|destination| destination.name.as_str())
@@ -123,7 +127,7 @@ pub(super) fn of_destinations(interface: &Interface, new: &InterfaceConfig) -> O
         })
         .collect();
     let is_lossy = !removed.is_empty() && undelivered(interface) + interface.dead_letters > 0;
-    is_lossy.then(|| Loss {
+    is_lossy.then(|| SettingLoss {
         field: "destinations",
         deletes: true,
         text: format!(

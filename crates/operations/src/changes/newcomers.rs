@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use ordo_client::proto::InterfaceConfig;
 use ordo_client::{Admin, CallError, Reason};
 
-use super::{Action, ChangePlan, Options, Report};
+use super::{Action, ChangePlan, ChangePlanOptions, Report};
 
 impl ChangePlan {
     /// Applies the edit to the interfaces that were created under `options.prefix` since this plan was made, and adds
@@ -16,7 +16,7 @@ impl ChangePlan {
     pub async fn edit_newcomers(
         &self,
         admin: &Admin,
-        options: &Options,
+        options: &ChangePlanOptions,
         edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
         report: &mut Report,
     ) {
@@ -57,14 +57,14 @@ impl ChangePlan {
 /// Returns a separate report with the failures.
 async fn edit_others(
     admin: &Admin,
-    options: &Options,
+    options: &ChangePlanOptions,
     edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
     edited: &mut BTreeSet<String>,
     report: &mut Report,
 ) -> Result<Report, CallError> {
     let mut newcomers = admin.all_interfaces(&options.prefix).await?;
     newcomers.retain(|interface| !edited.contains(&interface.name));
-    let mut plan = ChangePlan::edited(newcomers, options, edit);
+    let mut plan = ChangePlan::from_edit(newcomers, options, edit);
     // Discard planning failures: the edit may be invalid for a copy of the already changed template, which is harmless.
     plan.settled = Report::default();
     let mut rest = plan.run(admin, false, &|_| {}).await?;

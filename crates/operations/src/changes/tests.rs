@@ -29,11 +29,13 @@ fn equal_changes_are_shown_once_and_deletions_first() {
     let file = declarations(
         "name,stages,window\na,\"check,lease_ms=1m\",5\nb,\"check,lease_ms=1m\",5\nc,,\nnew,route,\n",
     );
-    let kept = ChangePlan::declared(file.clone(), current.clone(), &Options::default()).unwrap();
+    let kept =
+        ChangePlan::from_declarations(file.clone(), current.clone(), &ChangePlanOptions::default())
+            .unwrap();
     assert_eq!((kept.changes(), kept.settled.undeclared), (3, 1));
-    let options = Options {
+    let options = ChangePlanOptions {
         prune: true,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
     let expected = [
         "- delete 1 interface: old",
@@ -46,7 +48,7 @@ fn equal_changes_are_shown_once_and_deletions_first() {
         "1 to create, 2 to update, 1 to delete, 1 unchanged; nothing was changed",
     ];
     assert_eq!(
-        text(&ChangePlan::declared(file, current, &options).unwrap()),
+        text(&ChangePlan::from_declarations(file, current, &options).unwrap()),
         expected.join("\n")
     );
 }
@@ -54,12 +56,12 @@ fn equal_changes_are_shown_once_and_deletions_first() {
 #[test]
 fn a_managed_interface_is_not_pruned_and_keeps_its_mark() {
     let current = cluster("name,managed_by\na,\njms-bridge/wards,\nlock,jms-bridge\n");
-    let options = Options {
+    let options = ChangePlanOptions {
         prune: true,
         discard: true,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
-    let plan = |file| ChangePlan::declared(file, current.clone(), &options).unwrap();
+    let plan = |file| ChangePlan::from_declarations(file, current.clone(), &options).unwrap();
     let pruned = plan(declarations("name\na"));
     assert_eq!(pruned.changes(), 0);
     assert_eq!(pruned.ignored[MANAGED], ["jms-bridge/wards", "lock"]);
@@ -81,10 +83,10 @@ fn a_managed_interface_is_not_pruned_and_keeps_its_mark() {
 #[test]
 fn a_pause_ends_only_if_the_file_says_so() {
     let plan = |csv| {
-        ChangePlan::declared(
+        ChangePlan::from_declarations(
             declarations(csv),
             cluster("name,paused\na,true"),
-            &Options::default(),
+            &ChangePlanOptions::default(),
         )
         .unwrap()
     };
@@ -96,7 +98,12 @@ fn a_pause_ends_only_if_the_file_says_so() {
 fn an_omitted_optional_setting_is_switched_off_explicitly() {
     let current =
         cluster("name,expect_every,destination.default.max_losses,keep_headers\na,1h,2,MSH-9");
-    let plan = ChangePlan::declared(declarations("name\na"), current, &Options::default()).unwrap();
+    let plan = ChangePlan::from_declarations(
+        declarations("name\na"),
+        current,
+        &ChangePlanOptions::default(),
+    )
+    .unwrap();
     let Change::Update(update) = &plan.steps[0].change else {
         panic!("not an update")
     };
@@ -115,7 +122,13 @@ fn an_omitted_optional_setting_is_switched_off_explicitly() {
 #[test]
 fn a_stage_is_chained_only_while_the_file_says_so() {
     let chained = "name,stages,stage.b.chained\na,a b,TRUE";
-    let plan = |csv| ChangePlan::declared(declarations(csv), cluster(chained), &Options::default());
+    let plan = |csv| {
+        ChangePlan::from_declarations(
+            declarations(csv),
+            cluster(chained),
+            &ChangePlanOptions::default(),
+        )
+    };
     assert_eq!(plan(chained).unwrap().changes(), 0);
     let plan = plan("name,stages\na,a b").unwrap();
     assert!(text(&plan).contains("stage.b.chained: true → false"));
@@ -131,13 +144,16 @@ fn an_interface_in_use_is_pruned_only_with_discard_and_only_within_the_prefix() 
     let mut current = cluster("name\nlab/a\nlab/used\nrad/other");
     current[1].last_sequence = 3;
     let plan = |discard| {
-        let options = Options {
+        let options = ChangePlanOptions {
             prefix: "lab/".to_owned(),
             prune: true,
             discard,
-            ..Options::default()
+            ..ChangePlanOptions::default()
         };
-        text(&ChangePlan::declared(declarations("name\nlab/a"), current.clone(), &options).unwrap())
+        text(
+            &ChangePlan::from_declarations(declarations("name\nlab/a"), current.clone(), &options)
+                .unwrap(),
+        )
     };
     assert!(plan(false).starts_with("! cannot delete lab/used"));
     assert!(plan(true).starts_with("- delete 1 interface: lab/used\n    discards"));
@@ -149,7 +165,7 @@ fn the_text_of_many_different_changes_and_failures_is_bounded() {
         .map(|number| format!("i{number},{number}"))
         .collect();
     let current = cluster(&format!("name,window\n{}", rows.join("\n")));
-    let plan = ChangePlan::edited(current, &Options::default(), |config| {
+    let plan = ChangePlan::from_edit(current, &ChangePlanOptions::default(), |config| {
         // Half of them exceed the limit.
         config.window *= 100_000;
         Ok(())
@@ -161,24 +177,24 @@ fn the_text_of_many_different_changes_and_failures_is_bounded() {
 }
 
 /// The report of a file for a cluster whose interfaces have each had so many messages.
-fn report(current: &str, messages: u64, file: &str, options: &Options) -> Report {
+fn report(current: &str, messages: u64, file: &str, options: &ChangePlanOptions) -> Report {
     let mut current = cluster(current);
     for interface in &mut current {
         interface.last_sequence = messages;
     }
-    let plan = ChangePlan::declared(declarations(file), current, options).unwrap();
+    let plan = ChangePlan::from_declarations(declarations(file), current, options).unwrap();
     plan.report(true, vec![None; plan.changes()])
 }
 
 #[test]
 fn an_omitted_setting_deletes_data_only_with_its_own_option() {
-    let discard = Options {
+    let discard = ChangePlanOptions {
         discard: true,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
-    let reset = Options {
+    let reset = ChangePlanOptions {
         reset_omitted: true,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
     for (key, value, loss) in [
         (
@@ -229,10 +245,10 @@ fn an_omitted_setting_deletes_data_only_with_its_own_option() {
 fn what_a_change_takes_away_is_a_warning() {
     let current = "name,keep_payload,index_headers\na,7d,\nb,7d,\nc,7d,MSH-10\nd,1d,";
     let file = "name,keep_payload\na,2d\nb,2d\nc,30d";
-    let options = Options {
+    let options = ChangePlanOptions {
         prune: true,
         discard: true,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
     assert_eq!(
         report(current, 5, file, &options).warning_lines(),
@@ -248,9 +264,9 @@ fn what_a_change_takes_away_is_a_warning() {
 fn below_level_3_kept_payloads_go_when_destinations_move() {
     let warnings = |destinations: &str, renumbering_deletes_payloads| {
         let file = |names: &str| format!("name,keep_payload,destinations\na,1d,{names}");
-        let options = Options {
+        let options = ChangePlanOptions {
             renumbering_deletes_payloads,
-            ..Options::default()
+            ..ChangePlanOptions::default()
         };
         report(&file("x y"), 5, &file(destinations), &options)
             .warnings
@@ -266,7 +282,7 @@ fn below_level_3_kept_payloads_go_when_destinations_move() {
 #[test]
 fn records_that_followed_the_payloads_are_shortened_with_them() {
     let file = "name,keep_payload\na,10d";
-    let options = Options::default();
+    let options = ChangePlanOptions::default();
     let followed = report("name,keep_payload\na,30d", 5, file, &options);
     assert_eq!((followed.updated, followed.warnings.len()), (1, 2));
     let own = report(
@@ -283,7 +299,7 @@ fn key_holds_that_leave_out_a_destination_are_a_warning() {
     let file = "name,hold_key,destination.default.on_failure\na,true,\nb,true,hold key\nc,,\nd,true,hold 1s\n";
     for current in ["name\nc\n", file] {
         assert_eq!(
-            report(current, 0, file, &Options::default()).warning_lines(),
+            report(current, 0, file, &ChangePlanOptions::default()).warning_lines(),
             [format!("warning: a, d: {KEYS_HELD_IN_STAGES_ONLY}")]
         );
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::voters::{HEARD_MS_MAX, silent_ms};
-use super::{Answers, Status};
+use super::{Status, StatusResponses};
 
 pub(super) const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Maximum number of nodes to query for their status.
@@ -17,14 +17,14 @@ pub(super) const NODES_MAX: usize = 64;
 /// each node also reports the hash of its state.
 pub async fn status(admin: &Admin, named: &[String], hash: bool) -> Result<Status, CallError> {
     let mut answers = answers(admin, named, hash).await?;
-    await_news_of_absent(admin, &mut answers, hash).await;
+    await_peer_evidence(admin, &mut answers, hash).await;
     Ok(Status::new(named, answers))
 }
 
 /// Polls the responding nodes until it is clear, for each member that did not respond, whether the member is down or
 /// only unreachable from this machine. That is clear once a peer has heard from the member since the polling began, or
 /// no peer has for `HEARD_MS_MAX`.
-pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, hash: bool) {
+pub(super) async fn await_peer_evidence(admin: &Admin, answers: &mut StatusResponses, hash: bool) {
     let began = Instant::now();
     let mut waited_ms = 0;
     while waited_ms <= HEARD_MS_MAX {
@@ -50,7 +50,7 @@ pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, h
 }
 
 /// Queries again every node that responded before, and replaces its entry in `answers`.
-pub(super) async fn refresh(admin: &Admin, answers: &mut Answers) {
+pub(super) async fn refresh(admin: &Admin, answers: &mut StatusResponses) {
     let answering = answers.iter_mut().filter(|(_, answer)| answer.is_ok());
     join_all(answering.map(|(address, answer)| async move {
         let new = admin.cluster_status_of(address).await;
@@ -64,7 +64,7 @@ pub(super) async fn answers(
     admin: &Admin,
     named: &[String],
     hash: bool,
-) -> Result<Answers, CallError> {
+) -> Result<StatusResponses, CallError> {
     let mut answers = ask(admin, named, hash).await;
     if answers.values().all(Result::is_err) {
         // No node responded. Make an ordinary call, to get the client's usual retries, timeout and error.
@@ -74,8 +74,8 @@ pub(super) async fn answers(
     Ok(answers)
 }
 
-async fn ask(admin: &Admin, named: &[String], hash: bool) -> Answers {
-    let mut answers = Answers::new();
+async fn ask(admin: &Admin, named: &[String], hash: bool) -> StatusResponses {
+    let mut answers = StatusResponses::new();
     let mut wanted: Vec<String> = named.to_vec();
     while !wanted.is_empty() && answers.len() < NODES_MAX {
         let calls = wanted.drain(..).map(|address| async move {
@@ -93,7 +93,7 @@ async fn ask(admin: &Admin, named: &[String], hash: bool) -> Answers {
 }
 
 /// Returns the addresses that the responses mention but that have no entry in `answers` yet.
-pub(super) fn unanswered(answers: &Answers) -> Vec<String> {
+pub(super) fn unanswered(answers: &StatusResponses) -> Vec<String> {
     let named = answers.values().flatten().flat_map(|answer| {
         let members = answer.nodes.iter().map(|node| &node.public_address);
         members.chain(&answer.configured_addresses)

@@ -9,11 +9,11 @@ use std::time::Duration;
 use ordo_client::proto::{ClusterProblemKind as Kind, GetClusterStatusResponse, NodeRole};
 use ordo_client::{Admin, CallError};
 use ordo_format::escape::one_line;
-use ordo_wire::tolerance::{Change, Obstacle, Proof, assess, entry};
+use ordo_wire::tolerance::{LivenessProof, Obstacle, PlannedMemberChange, assess, entry};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::{Answers, Status, ask, reported, voters};
+use super::{Status, StatusResponses, ask, reported, voters};
 
 /// Time allowed for the other voters to store and apply the log that the leader had when the check began, and to
 /// respond to each other.
@@ -68,7 +68,7 @@ pub async fn can_stop(admin: &Admin, named: &[String], node_id: u64) -> Result<C
     loop {
         let status = Status::new(named, answers.clone());
         index = index.or(status.confirmed.then_some(status.last_log_index));
-        let proof = Proof {
+        let proof = LivenessProof {
             index: index.unwrap_or(0),
             age_ms: u64::try_from((asked - began).as_millis()).unwrap_or(u64::MAX),
         };
@@ -105,13 +105,18 @@ impl CanStop {
     }
 }
 
-fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanStop {
+fn judge(
+    status: &Status,
+    answers: &StatusResponses,
+    node_id: u64,
+    proof: LivenessProof,
+) -> CanStop {
     let refuse = |verdict, why: &str| CanStop::new(node_id, verdict, why);
     if status.nodes.is_empty() && status.problems.is_empty() {
         return refuse(StopVerdict::NotMember, "the cluster is not initialized");
     }
     let members = || status.nodes.iter();
-    let typed = reported::typed(answers);
+    let typed = reported::with_typed_problems(answers);
     let own = voters::own_answers(&status.nodes, &typed, true);
     let answered = own
         .iter()
@@ -138,7 +143,12 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         let why = "this needs the role viewer on all interfaces";
         return refuse(StopVerdict::Hidden, why);
     }
-    let assessed = assess(leader, &own, Some(Change::Stop(node_id)), Some(proof));
+    let assessed = assess(
+        leader,
+        &own,
+        Some(PlannedMemberChange::Stop(node_id)),
+        Some(proof),
+    );
     let votes = |id| entry(leader, id).is_some_and(|node| node.role() != NodeRole::Learner);
     let voters = assessed.voters;
     let quorum = assessed.quorum();

@@ -10,9 +10,9 @@ use ordo_client::proto::{ClusterProblemKind as Kind, GetClusterStatusResponse};
 use ordo_client::{Admin, CallError};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ask::{ASK_AGAIN, NODES_MAX, await_news_of_absent, unanswered};
+use super::ask::{ASK_AGAIN, NODES_MAX, await_peer_evidence, unanswered};
 use super::voters::HEARD_MS_MAX;
-use super::{Answers, Member, Status};
+use super::{Member, Status, StatusResponses};
 
 /// How long to wait for a node that the leader has not heard from recently.
 const GRACE: Duration = Duration::from_millis(50);
@@ -33,7 +33,7 @@ pub async fn overview(admin: &Admin) -> Result<Status, CallError> {
             has_waited = true;
             continue;
         }
-        await_news_of_absent(admin, &mut answers, false).await;
+        await_peer_evidence(admin, &mut answers, false).await;
         if let Some((address, _)) = leader(&answers) {
             admin.try_first(address);
         }
@@ -58,8 +58,8 @@ async fn ask_one(admin: &Admin, address: String) -> Answer {
 async fn ask<F: Future<Output = Answer>>(
     named: &[String],
     ask_one: impl Fn(String) -> F,
-) -> Answers {
-    let mut answers = Answers::new();
+) -> StatusResponses {
+    let mut answers = StatusResponses::new();
     let mut pending = BTreeSet::new();
     let mut calls = FuturesUnordered::new();
     let mut wanted = named.to_vec();
@@ -88,7 +88,7 @@ async fn ask<F: Future<Output = Answer>>(
     answers
 }
 
-fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
+fn leader(answers: &StatusResponses) -> Option<(&str, &GetClusterStatusResponse)> {
     let answered = (answers.iter())
         .filter_map(|(address, answer)| Some((address.as_str(), answer.as_ref().ok()?)));
     answered
@@ -97,7 +97,7 @@ fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
 }
 
 /// Returns true if there is a confirmed leader and it has not heard recently from any node at these addresses.
-fn are_down(addresses: &BTreeSet<String>, answers: &Answers) -> bool {
+fn are_down(addresses: &BTreeSet<String>, answers: &StatusResponses) -> bool {
     leader(answers).is_some_and(|(_, leader)| {
         let mut reporting = leader.nodes.iter().filter(|node| {
             node.room.is_some() || node.silent_ms.is_some_and(|ms| ms <= HEARD_MS_MAX)
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     /// Asks a leader at `a`, which names a node at `b` that takes a second to answer.
-    async fn answers_with(has_reported: bool) -> (Answers, Duration) {
+    async fn answers_with(has_reported: bool) -> (StatusResponses, Duration) {
         let node = |address: &str, has_reported: bool| Node {
             public_address: address.to_owned(),
             room: has_reported.then(NodeRoom::default),

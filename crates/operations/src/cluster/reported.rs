@@ -1,12 +1,12 @@
 //! Classifies the problems that a node reports. Nodes up to version 0.2 send only text, from which this module infers
 //! the kind.
 
-use super::Answers;
+use super::StatusResponses;
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
 
 /// For each kind of problem, substrings that identify it in the text from nodes up to version 0.2. The first match
 /// wins, so the kinds whose texts quote other errors come first.
-const MARKS: [(Kind, &[&str]); 10] = [
+const KIND_PATTERNS: [(Kind, &[&str]); 10] = [
     (
         Kind::Backup,
         &[
@@ -48,7 +48,7 @@ pub(super) fn problems(answer: &GetClusterStatusResponse) -> Vec<ClusterProblem>
 }
 
 /// Returns a copy of the responses with `typed_problems` filled in for old nodes that send only text.
-pub(super) fn typed(answers: &Answers) -> Answers {
+pub(super) fn with_typed_problems(answers: &StatusResponses) -> StatusResponses {
     let mut answers = answers.clone();
     for answer in answers.values_mut().flatten() {
         answer.typed_problems = problems(answer);
@@ -57,7 +57,8 @@ pub(super) fn typed(answers: &Answers) -> Answers {
 }
 
 fn recognize(text: &str) -> ClusterProblem {
-    let found = (MARKS.iter()).find(|(_, marks)| marks.iter().any(|mark| text.contains(mark)));
+    let found =
+        (KIND_PATTERNS.iter()).find(|(_, marks)| marks.iter().any(|mark| text.contains(mark)));
     let unreachable = text.split_once("cannot connect to node ");
     let unreachable = unreachable.and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
     ClusterProblem {

@@ -2,14 +2,14 @@
 //! separate quorum, which the current members never contact. Only a client that has the addresses of both groups can
 //! detect this.
 
-use super::Answers;
+use super::StatusResponses;
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
 use ordo_wire::tolerance::entry;
 
 /// Returns a problem for each confirmed leader other than `leader`. Two leaders that list each other as members are
 /// ignored, because that happens briefly around an election.
 pub(super) fn problems(
-    answers: &Answers,
+    answers: &StatusResponses,
     leader: &GetClusterStatusResponse,
 ) -> Vec<ClusterProblem> {
     let rivals = answers.iter().filter_map(|(address, answer)| {

@@ -2,12 +2,12 @@
 //! this machine cannot reach.
 
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
-use ordo_wire::tolerance::{self, Cause, assess, entry};
+use ordo_wire::tolerance::{self, FlawCause, assess, entry};
 use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Answers, Member};
+use super::{Member, StatusResponses};
 
 /// A node counts as running if it responded to a peer at most this many milliseconds ago. Peers poll each other once a
 /// second.
@@ -34,7 +34,7 @@ impl Tolerance {
 }
 
 /// Returns the milliseconds since any peer last had a response from node `node_id`, or `None` if no peer reports that.
-pub(super) fn silent_ms(answers: &Answers, node_id: u64) -> Option<u64> {
+pub(super) fn silent_ms(answers: &StatusResponses, node_id: u64) -> Option<u64> {
     let entries = answers
         .values()
         .flatten()
@@ -46,9 +46,9 @@ pub(super) fn silent_ms(answers: &Answers, node_id: u64) -> Option<u64> {
 /// member that is unreachable only from this machine is omitted, so that it does not count as down.
 pub(super) fn own_answers<'a>(
     members: &[Member],
-    answers: &'a Answers,
+    answers: &'a StatusResponses,
     are_needed: bool,
-) -> tolerance::Answers<'a> {
+) -> tolerance::NodeStatusResults<'a> {
     let own = members.iter().filter_map(|member| {
         let answer = answers
             .get(&member.public_address)
@@ -70,7 +70,7 @@ pub(super) fn own_answers<'a>(
 /// `problems` the causes that no node has reported.
 pub(super) fn examine(
     leader: &GetClusterStatusResponse,
-    answers: &Answers,
+    answers: &StatusResponses,
     members: &mut [Member],
     problems: &mut Vec<ClusterProblem>,
 ) -> Tolerance {
@@ -80,11 +80,11 @@ pub(super) fn examine(
     let assessed = assess(leader, &own, None, None);
     for flaw in &assessed.flaws {
         let unreported = match flaw.cause {
-            Cause::Link => Some(Kind::PeerConnection),
-            Cause::Fault(kind) => {
+            FlawCause::Link => Some(Kind::PeerConnection),
+            FlawCause::Fault(kind) => {
                 Some(kind).filter(|kind| problems.iter().all(|problem| problem.kind() != *kind))
             }
-            Cause::Absent | Cause::Behind => None,
+            FlawCause::Absent | FlawCause::Behind => None,
         };
         problems.extend(unreported.map(|kind| kind.problem(&flaw.text)));
         for member in members
@@ -104,7 +104,7 @@ pub(super) fn examine(
 }
 
 /// Returns the id of a leader that other nodes follow and reach, but that this machine cannot reach.
-pub(super) fn unreachable_leader(answers: &Answers, members: &[Member]) -> Option<u64> {
+pub(super) fn unreachable_leader(answers: &StatusResponses, members: &[Member]) -> Option<u64> {
     let leader_id = answers
         .values()
         .flatten()

@@ -14,9 +14,9 @@ const BATCHES_AT_ONCE: usize = 2;
 impl ControlPlan {
     /// Returns true if the plan places or ends holds on several interfaces, and the cluster is known to support
     /// batches.
-    pub(super) async fn goes_in_batches(&self, admin: &Admin) -> bool {
+    pub(super) async fn should_batch(&self, admin: &Admin) -> bool {
         matches!(self.control, Control::Hold { .. } | Control::EndHold { .. })
-            && calls::go_in_batches(admin, self.interfaces.len()).await
+            && calls::should_batch(admin, self.interfaces.len()).await
     }
 
     pub(super) async fn run_batches(

@@ -7,7 +7,7 @@
 use ordo_client::Admin;
 
 use super::{Control, ControlOutcome, ControlPlan, ControlSelection, plan};
-use crate::names::Names;
+use crate::names::InterfaceNameSet;
 use crate::resume::PlanError;
 
 impl ControlPlan {
@@ -20,7 +20,7 @@ impl ControlPlan {
         &self,
         admin: &Admin,
         selection: Option<&ControlSelection>,
-    ) -> Result<(ControlOutcome, Names), PlanError> {
+    ) -> Result<(ControlOutcome, InterfaceNameSet), PlanError> {
         let mut outcome = self.run(admin).await;
         let goes_on = matches!(self.control, Control::Hold { .. } | Control::EndHold { .. })
             && outcome.changed > 0

@@ -10,7 +10,7 @@ use ordo_format::Row;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{InterfaceDeadLetters, Selection, Summary};
+use super::{DeadLetterCriteria, InterfaceDeadLetters, Summary};
 use crate::query::require_interfaces;
 use crate::{instance, stages};
 
@@ -38,7 +38,7 @@ pub struct DeadLetterPlan {
     /// To which dead letters.
     pub summary: Summary,
     #[serde(skip)]
-    selection: Selection,
+    selection: DeadLetterCriteria,
 }
 
 /// What an action did, or would do, to some dead letters and to the order of messages.
@@ -110,14 +110,14 @@ impl DeadLetterPlan {
     pub async fn new(
         admin: &Admin,
         action: Action,
-        selection: Selection,
+        selection: DeadLetterCriteria,
     ) -> Result<Self, CallError> {
         let mut summary = selection.summarize(admin, usize::MAX).await?;
         let targets = summary.interfaces.iter_mut();
         let targets = targets
             .map(|target| (target.interface.as_str(), &mut target.instance))
             .collect();
-        instance::complete(admin, targets).await?;
+        instance::fill_missing(admin, targets).await?;
         if summary.dead_letters == 0 {
             require_interfaces(admin, &selection.prefix).await?;
         }
@@ -133,7 +133,7 @@ impl DeadLetterPlan {
     pub async fn confirmed(
         admin: &Admin,
         action: Action,
-        selection: Selection,
+        selection: DeadLetterCriteria,
         plan_id: Option<&str>,
     ) -> Result<Self, CallError> {
         let mut plan = Self::new(admin, action, selection.until_preview(plan_id)).await?;

@@ -5,9 +5,9 @@
 use csv::{ReaderBuilder, StringRecord};
 use ordo_wire::units::counted;
 
-use super::stray_rows::{Look, Row, Usual, is_sum, may_be_sum};
-use super::{Entry, Lines, Reader, extend};
-use crate::settings::{self, Key, identifier};
+use super::stray_rows::{NameStyle, RowFeatures, UsualNameStyles, is_sum, may_be_sum};
+use super::{DeclarationReader, LineIndex, SettingEntry, extend};
+use crate::settings::{self, SettingKey, identifier};
 
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Number of leading rows that are searched for the header.
@@ -24,9 +24,9 @@ const LINES_SHOWN: usize = 10;
 const DOUBTED: &str = "with a name like a title or a sum; each declares an interface";
 const IF_NOTE: &str = "if the row is a title, a sum or a note, remove it";
 
-enum Column {
+enum CsvColumn {
     Name,
-    Setting(Key),
+    Setting(SettingKey),
     /// A column without a heading, whose cells must be empty.
     Blank,
     /// A comment column, or a column whose invalid heading has already been reported.
@@ -34,24 +34,24 @@ enum Column {
 }
 
 /// A header row, which defines the meaning of the columns in the rows below.
-struct Header {
+struct CsvHeader {
     headings: StringRecord,
-    columns: Vec<Column>,
+    columns: Vec<CsvColumn>,
 }
 
 /// A CSV row that has a valid interface name.
-struct Named {
+struct InterfaceCsvRow {
     name: String,
     line: usize,
     /// True if the name has a leading apostrophe, which confirms that the row is an interface and not a title or total.
     is_marked: bool,
-    row: Row,
+    row: RowFeatures,
 }
 
 /// The layout of the CSV rows read so far, for detecting stray rows and writing notes.
 #[derive(Default)]
-struct Sheet {
-    named: Vec<Named>,
+struct CsvLayout {
+    named: Vec<InterfaceCsvRow>,
     /// The line numbers of additional header rows (`headers`), and of rows with only a comment (`comments`).
     headers: Vec<usize>,
     comments: Vec<usize>,
@@ -59,10 +59,10 @@ struct Sheet {
 
 /// Reads the interfaces of a CSV file into `reader`. Returns notes about rows that were ignored, or that may not have
 /// been meant as interfaces.
-pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
+pub(super) fn read(text: &str, reader: &mut DeclarationReader<'_>) -> Vec<String> {
     // Concatenated files may each begin with a byte order mark.
     let text = &text.replace("\n\u{feff}", "\n");
-    let lines = Lines::of(text);
+    let lines = LineIndex::of(text);
     let (start, named) = match text
         .split_once('\n')
         .map(|(first, _)| (first.len() + 1, separator_in(first)))
@@ -81,8 +81,8 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
     let titles = rows.by_ref().take(above);
     let titles: Vec<_> = titles.map(|(offset, row)| (line_at(offset), row)).collect();
     let (offset, headings) = rows.next().expect("the header was found in these rows");
-    let first = Header::new(headings, line_at(offset), reader);
-    let mut sheet = Sheet::default();
+    let first = CsvHeader::new(headings, line_at(offset), reader);
+    let mut sheet = CsvLayout::default();
     let mut later = None;
     // The line on which the next row starts if no empty row intervenes; `None` directly after a header.
     let mut next_line = None;
@@ -107,13 +107,13 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
                 last.row.is_above_header = true;
             }
             sheet.headers.push(line);
-            (later, next_line, is_apart) = (Some(Header::new(row, line, reader)), None, false);
+            (later, next_line, is_apart) = (Some(CsvHeader::new(row, line, reader)), None, false);
         } else if header.has_only_comments(&row) {
             sheet.comments.push(line);
         } else if let Some(mut named) = header.read_row(&row, line, reader) {
             named.row.is_apart = is_apart;
-            let first_look = sheet.named.first().map(|named| named.row.look);
-            is_apart &= first_look != Some(named.row.look);
+            let first_look = sheet.named.first().map(|named| named.row.style);
+            is_apart &= first_look != Some(named.row.style);
             named.row.may_be_title = follows_gap || !titles.is_empty();
             sheet.named.push(named);
         }
@@ -129,19 +129,19 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> Vec<String> {
     notes.into_iter().flatten().collect()
 }
 
-impl Sheet {
+impl CsvLayout {
     /// Reports errors for titles and notes that would be read as interfaces, and for interfaces above the header that
     /// would be ignored as titles. Returns the line numbers of suspicious rows that are accepted anyway.
     fn check_stray_rows(
         &self,
-        first: &Header,
+        first: &CsvHeader,
         titles: &[(usize, StringRecord)],
-        reader: &mut Reader<'_>,
+        reader: &mut DeclarationReader<'_>,
     ) -> Vec<usize> {
-        let usual = Usual::of(self.named.iter().map(|named| named.row));
+        let usual = UsualNameStyles::of(self.named.iter().map(|named| named.row));
         let is_sorted = self.named.iter().map(|named| &named.name).is_sorted();
         let mut doubted = Vec::new();
-        for Named {
+        for InterfaceCsvRow {
             name,
             line,
             is_marked,
@@ -156,16 +156,16 @@ impl Sheet {
                     "{name:?} looks like a title or a note; remove the row, or write '{name} if it is an interface"
                 );
                 reader.errors.add(*line, "", &text);
-            } else if usual.doubts(*row) || may_be_sum(name) {
+            } else if usual.is_suspicious(*row) || may_be_sum(name) {
                 doubted.push(*line);
             }
         }
         for (line, row) in titles {
             let name = first.name_in(row).trim_start_matches('\'');
-            let is_like_others = match Look::of(name) {
+            let is_like_others = match NameStyle::of(name) {
                 // Rows such as `RIS/PACS` and `Updated,2026-01-05` must count as titles, not as interfaces.
-                Look::Path => first.has_settings(row) || name.starts_with(char::is_lowercase),
-                Look::Capitalized => false,
+                NameStyle::Path => first.has_settings(row) || name.starts_with(char::is_lowercase),
+                NameStyle::Capitalized => false,
                 look => usual.has(look) && first.has_settings(row),
             };
             if is_like_others && ordo_core::validate_interface_name(name).is_ok() {
@@ -273,7 +273,7 @@ fn find_header(text: &str, separators: &[u8]) -> Option<(u8, usize)> {
             continue;
         };
         // Skip a title such as `Name,Anna` if a more plausible header follows.
-        let is_valid = |row: &StringRecord| row.iter().all(|cell| Column::of(cell).is_ok());
+        let is_valid = |row: &StringRecord| row.iter().all(|cell| CsvColumn::of(cell).is_ok());
         let first = candidates
             .iter()
             .find(|(_, row)| settings_in(row) > 0 || is_valid(row));
@@ -294,10 +294,12 @@ fn has_name(row: &StringRecord) -> bool {
 
 /// Counts the cells of a row that are valid names of settings.
 fn settings_in(row: &StringRecord) -> usize {
-    row.iter().filter(|cell| Key::parse(cell).is_ok()).count()
+    row.iter()
+        .filter(|cell| SettingKey::parse(cell).is_ok())
+        .count()
 }
 
-impl Column {
+impl CsvColumn {
     fn of(heading: &str) -> Result<Self, String> {
         let is_comment = |word: &str| COMMENTS.contains(&word.strip_suffix('s').unwrap_or(word));
         match identifier(heading).as_str() {
@@ -309,7 +311,7 @@ impl Column {
             text if !text.contains('.') && text.split(|c: char| !c.is_alphabetic()).any(is_comment) => {
                 Ok(Self::Ignored)
             }
-            _ => Key::parse(heading).map(Self::Setting).map_err(|text| {
+            _ => SettingKey::parse(heading).map(Self::Setting).map_err(|text| {
                 format!("{text}; to have a column ignored, call it `comment` or begin its heading with #")
             }),
         }
@@ -328,11 +330,11 @@ impl Column {
     }
 }
 
-impl Header {
-    fn new(headings: StringRecord, line: usize, reader: &mut Reader<'_>) -> Self {
+impl CsvHeader {
+    fn new(headings: StringRecord, line: usize, reader: &mut DeclarationReader<'_>) -> Self {
         let mut columns = Vec::new();
         for heading in &headings {
-            let column = Column::of(heading).and_then(|column| {
+            let column = CsvColumn::of(heading).and_then(|column| {
                 if columns.iter().any(|earlier| column.repeats(earlier)) {
                     Err("an earlier column has the same meaning".to_owned())
                 } else {
@@ -343,7 +345,7 @@ impl Header {
                 reader
                     .errors
                     .add(line, &place(&headings, columns.len()), &text);
-                Column::Ignored
+                CsvColumn::Ignored
             }));
         }
         Self { headings, columns }
@@ -353,13 +355,13 @@ impl Header {
     fn cells<'a>(
         &'a self,
         row: &'a StringRecord,
-    ) -> impl Iterator<Item = (usize, &'a Column, &'a str)> {
+    ) -> impl Iterator<Item = (usize, &'a CsvColumn, &'a str)> {
         let cells = row.iter().map(str::trim).enumerate();
         let cells = cells.filter(|(_, cell)| !cell.is_empty());
         cells.map(|(number, cell)| {
             (
                 number,
-                self.columns.get(number).unwrap_or(&Column::Blank),
+                self.columns.get(number).unwrap_or(&CsvColumn::Blank),
                 cell,
             )
         })
@@ -368,18 +370,18 @@ impl Header {
     fn name_in<'a>(&'a self, row: &'a StringRecord) -> &'a str {
         let found = self
             .cells(row)
-            .find(|(_, column, _)| matches!(column, Column::Name));
+            .find(|(_, column, _)| matches!(column, CsvColumn::Name));
         found.map_or("", |(.., cell)| cell)
     }
 
     fn has_settings(&self, row: &StringRecord) -> bool {
         self.cells(row)
-            .any(|(_, column, _)| matches!(column, Column::Setting(_)))
+            .any(|(_, column, _)| matches!(column, CsvColumn::Setting(_)))
     }
 
     fn has_only_comments(&self, row: &StringRecord) -> bool {
         self.cells(row)
-            .all(|(_, column, _)| matches!(column, Column::Ignored))
+            .all(|(_, column, _)| matches!(column, CsvColumn::Ignored))
     }
 
     fn is_repeated_by(&self, row: &StringRecord) -> bool {
@@ -390,7 +392,12 @@ impl Header {
 
     /// Declares the interface that a row describes. If the row is malformed or lacks a valid name, records an error and
     /// returns `None`.
-    fn read_row(&self, row: &StringRecord, line: usize, reader: &mut Reader<'_>) -> Option<Named> {
+    fn read_row(
+        &self,
+        row: &StringRecord,
+        line: usize,
+        reader: &mut DeclarationReader<'_>,
+    ) -> Option<InterfaceCsvRow> {
         if let Err((place, text)) = self.check_row(row) {
             reader.errors.add(line, &place, &text);
             return None;
@@ -401,14 +408,14 @@ impl Header {
             let text = cell.strip_prefix('\'').unwrap_or(cell);
             match column {
                 _ if text.is_empty() => {}
-                Column::Name => name = text,
-                Column::Setting(key) => own.push(Entry {
+                CsvColumn::Name => name = text,
+                CsvColumn::Setting(key) => own.push(SettingEntry {
                     key: key.clone(),
                     text: text.to_owned(),
                     line,
                     place: place(&self.headings, number),
                 }),
-                Column::Blank => {
+                CsvColumn::Blank => {
                     let text = format!(
                         "{text:?} is in a column without a heading; quote values that contain the separator"
                     );
@@ -416,7 +423,7 @@ impl Header {
                         .errors
                         .add(line, &place(&self.headings, number), &text);
                 }
-                Column::Ignored => {}
+                CsvColumn::Ignored => {}
             }
         }
         let invalid = match name {
@@ -429,14 +436,14 @@ impl Header {
             reader.errors.add(line, "", &format!("{text}; {IF_NOTE}"));
             return None;
         }
-        let named = Named {
+        let named = InterfaceCsvRow {
             name: name.to_owned(),
             line,
             is_marked: self.name_in(row).starts_with('\''),
-            row: Row {
-                look: Look::of(name),
+            row: RowFeatures {
+                style: NameStyle::of(name),
                 has_settings: !own.is_empty(),
-                ..Row::default()
+                ..RowFeatures::default()
             },
         };
         match_case(&mut own, reader);
@@ -452,7 +459,7 @@ impl Header {
         let needed = self
             .columns
             .iter()
-            .rposition(Column::is_read)
+            .rposition(CsvColumn::is_read)
             .map_or(0, |last| last + 1);
         if row.len() < needed {
             let text = format!(
@@ -465,8 +472,9 @@ impl Header {
             .cells(row)
             .filter(|(_, column, cell)| column.is_read() && !cell.starts_with('\''))
         {
-            let lists_headers = matches!(column, Column::Setting(key) if key.lists_headers());
-            let what = if is_placeholder(cell) || matches!(column, Column::Name) && is_sum(cell) {
+            let lists_headers = matches!(column, CsvColumn::Setting(key) if key.lists_headers());
+            let what = if is_placeholder(cell) || matches!(column, CsvColumn::Name) && is_sum(cell)
+            {
                 "a placeholder or a row of sums"
             } else if cell.eq_ignore_ascii_case("name") && !lists_headers
                 || identifier(cell) == identifier(&self.headings[number])
@@ -485,7 +493,7 @@ impl Header {
 
 /// Matches stage and destination names in headings case-insensitively, so that `STAGE.CHECK.LEASE_MS` refers to the
 /// row's stage `check`.
-fn match_case(own: &mut [Entry], reader: &mut Reader<'_>) {
+fn match_case(own: &mut [SettingEntry], reader: &mut DeclarationReader<'_>) {
     if own.iter().all(|entry| entry.key.field().is_some()) {
         return;
     }

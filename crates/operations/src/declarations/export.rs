@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordo_client::proto::{Interface, InterfaceConfig};
 
 use super::csv_file::needs_apostrophe;
-use super::stray_rows::{Look, Row, Usual};
-use super::{Format, Start};
-use crate::settings::{self, Part, literal, literals};
+use super::stray_rows::{NameStyle, RowFeatures, UsualNameStyles};
+use super::{CreationSettings, Format};
+use crate::settings::{self, InterfacePartConfig, literal, literals};
 
 /// Formats the interfaces as a declaration file, with only the settings that differ from their defaults. In TOML,
 /// interfaces with identical settings share a template.
@@ -17,7 +17,7 @@ pub fn export(interfaces: &[Interface], format: Format) -> String {
         (
             interface.name.as_str(),
             interface.config.as_ref().unwrap_or(&default),
-            Start::of(interface),
+            CreationSettings::of(interface),
         )
     });
     let configs: Vec<_> = configs.collect();
@@ -27,7 +27,7 @@ pub fn export(interfaces: &[Interface], format: Format) -> String {
     }
 }
 
-fn to_csv(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
+fn to_csv(interfaces: &[(&str, &InterfaceConfig, CreationSettings)]) -> String {
     let rows: Vec<_> = interfaces
         .iter()
         .map(|(_, config, start)| [settings::non_defaults(config), start.non_defaults()].concat())
@@ -54,14 +54,17 @@ fn to_csv(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
             .map(|key| (*key).to_owned())
             .collect(),
     );
-    let looks = interfaces.iter().zip(&rows).map(|((name, ..), row)| Row {
-        look: Look::of(name),
-        has_settings: !row.is_empty(),
-        ..Row::default()
-    });
-    let usual = Usual::of(looks.clone());
+    let looks = interfaces
+        .iter()
+        .zip(&rows)
+        .map(|((name, ..), row)| RowFeatures {
+            style: NameStyle::of(name),
+            has_settings: !row.is_empty(),
+            ..RowFeatures::default()
+        });
+    let usual = UsualNameStyles::of(looks.clone());
     for (((name, ..), row), look) in interfaces.iter().zip(&rows).zip(looks) {
-        let mut cells = vec![if usual.doubts(look) {
+        let mut cells = vec![if usual.is_suspicious(look) {
             format!("'{name}")
         } else {
             cell("name", name)
@@ -76,7 +79,7 @@ fn to_csv(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
     String::from_utf8(bytes).expect("all cells are text")
 }
 
-fn to_toml(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
+fn to_toml(interfaces: &[(&str, &InterfaceConfig, CreationSettings)]) -> String {
     let bodies: Vec<String> = interfaces
         .iter()
         .map(|(_, config, _)| body(config))
@@ -146,7 +149,10 @@ fn body(config: &InterfaceConfig) -> String {
     lines
 }
 
-fn parts<T: Part>(parts: &[T], settings: fn(&T) -> Vec<(&'static str, String)>) -> String {
+fn parts<T: InterfacePartConfig>(
+    parts: &[T],
+    settings: fn(&T) -> Vec<(&'static str, String)>,
+) -> String {
     let items = parts.iter().map(|part| {
         let name = literal(part.name());
         let settings = settings(part);

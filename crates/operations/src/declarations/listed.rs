@@ -3,7 +3,7 @@
 use csv::StringRecord;
 
 use super::csv_file::{SEPARATORS, rows, separator_in};
-use super::{FileErrors, Format, INTERFACES_MAX, Lines, decode, sql_output};
+use super::{FileErrors, Format, INTERFACES_MAX, LineIndex, decode, sql_output};
 use crate::settings::identifier;
 
 /// Headings that identify the column of interface names, with spaces and underscores removed.
@@ -17,7 +17,7 @@ const NAME_HEADINGS: [&str; 6] = [
 ];
 
 /// A parsed list of interfaces: the headings and the nonblank rows.
-pub(crate) struct Listed {
+pub(crate) struct InterfaceListFile {
     /// The headings, normalized to identifiers; empty if the file has no header.
     pub(crate) headings: Vec<String>,
     /// The index of the column with the interface names: the column with a matching heading, or else the only plausible
@@ -74,7 +74,7 @@ fn column_of_names(headings: &[String]) -> Option<usize> {
 }
 
 /// Parses a list of interfaces. Rows without a valid name are dropped and reported to `errors`.
-pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
+pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> InterfaceListFile {
     let text = decode(bytes, Format::Csv).unwrap_or_else(|text| {
         errors.add(0, "", &text);
         String::new()
@@ -89,7 +89,7 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
         .bytes()
         .find(|byte| !table.has_header && SEPARATORS.contains(byte));
     let named = separator_in(first);
-    let lines = Lines::of(&text);
+    let lines = LineIndex::of(&text);
     let all = rows(&text, named.or(found).unwrap_or(b','));
     let all = all.skip(usize::from(named.is_some()));
     let all = all.map(|(offset, cells)| ListedRow {
@@ -160,7 +160,7 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
         };
         valid.inspect_err(report).is_ok()
     });
-    Listed {
+    InterfaceListFile {
         headings,
         names,
         rows,

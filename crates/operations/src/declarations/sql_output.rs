@@ -8,7 +8,7 @@ use super::FileErrors;
 use super::csv_file::SEPARATORS;
 
 /// Prefixes of the status lines that SQL clients print around a result. No interface name can begin with one of them.
-const CHATTER: [&str; 6] = [
+const STATUS_LINE_PREFIXES: [&str; 6] = [
     "SQL>",
     "Changed database context to ",
     "Elapsed: ",
@@ -20,7 +20,7 @@ const CHATTER: [&str; 6] = [
 const TAB_WIDTH: usize = 8;
 
 /// The output of an SQL client as CSV, without the client's decorations and status lines.
-pub(super) struct Table {
+pub(super) struct SqlTable {
     pub(super) csv: String,
     /// True if a line of dashes marked the first row as the header.
     pub(super) has_header: bool,
@@ -29,7 +29,7 @@ pub(super) struct Table {
 }
 
 /// Converts an SQL client's output to CSV. Text that is already CSV passes through unchanged.
-pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
+pub(super) fn read(text: &str, errors: &mut FileErrors) -> SqlTable {
     let text = text
         .replace('─', "-")
         .replace('│', "|")
@@ -48,7 +48,12 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
             margin.starts_with(' ') && margin.ends_with(' ') && margin.trim().parse::<u8>().is_ok()
         });
         is_statement = line.starts_with("SQL>") || is_statement && is_numbered;
-        if rows.is_some() || is_statement || CHATTER.iter().any(|prefix| line.starts_with(prefix)) {
+        if rows.is_some()
+            || is_statement
+            || STATUS_LINE_PREFIXES
+                .iter()
+                .any(|prefix| line.starts_with(prefix))
+        {
             *line = "";
         }
     }
@@ -64,7 +69,7 @@ pub(super) fn read(text: &str, errors: &mut FileErrors) -> Table {
         Some(at) => under_header(&lines, at, errors),
         None => without_header(&lines),
     };
-    Table {
+    SqlTable {
         csv: rows.join("\n"),
         has_header: header.is_some(),
         count,

@@ -10,7 +10,7 @@ const PENDING: &str = "pending";
 
 /// The initial state of a newly created interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Start {
+pub struct CreationSettings {
     /// True if every destination starts with an operator hold.
     pub held: bool,
     /// The sequence of the interface's first message; 0 if the file does not set it.
@@ -19,7 +19,7 @@ pub struct Start {
     pub is_pending: bool,
 }
 
-impl Start {
+impl CreationSettings {
     /// Returns the creation settings that reproduce an existing interface's holds and first sequence.
     pub(super) fn of(interface: &Interface) -> Self {
         let all = &interface.destinations;

@@ -25,8 +25,8 @@ const AGGREGATES: [&str; 7] = ["count", "average", "avg", "mean", "median", "min
 
 /// The features of a CSV row that indicate whether it is an interface or a title.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Row {
-    pub(super) look: Look,
+pub(super) struct RowFeatures {
+    pub(super) style: NameStyle,
     pub(super) has_settings: bool,
     /// True if an empty row precedes this row, with no name in between that has the style of the file's first name.
     pub(super) is_apart: bool,
@@ -38,7 +38,7 @@ pub(super) struct Row {
 
 /// The spelling style of a name, which helps to distinguish interface names from titles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum NameStyle {
     /// Contains a slash, like `lab/north`, and is therefore taken for an interface name.
     Path,
     /// One capitalized word, like `Radiology`.
@@ -54,7 +54,7 @@ pub(super) enum Look {
     Mixed,
 }
 
-impl Look {
+impl NameStyle {
     pub(super) fn of(name: &str) -> Self {
         let is_lower = |bytes: &[u8]| bytes.iter().all(u8::is_ascii_lowercase);
         match name.trim_end_matches('.').as_bytes() {
@@ -69,43 +69,43 @@ impl Look {
 }
 
 /// The name styles of those rows in a file that are certainly interfaces.
-pub(super) struct Usual(Vec<Look>);
+pub(super) struct UsualNameStyles(Vec<NameStyle>);
 
-impl Usual {
-    pub(super) fn of(rows: impl Iterator<Item = Row> + Clone) -> Self {
+impl UsualNameStyles {
+    pub(super) fn of(rows: impl Iterator<Item = RowFeatures> + Clone) -> Self {
         let mut looks = Vec::new();
         for row in rows.clone() {
-            let is_certain = row.look == Look::Path || row.has_settings && !row.is_apart;
-            if is_certain && !looks.contains(&row.look) {
-                looks.push(row.look);
+            let is_certain = row.style == NameStyle::Path || row.has_settings && !row.is_apart;
+            if is_certain && !looks.contains(&row.style) {
+                looks.push(row.style);
             }
         }
         if looks.is_empty() {
-            looks.extend(rows.take(1).map(|row| row.look));
+            looks.extend(rows.take(1).map(|row| row.style));
         }
         Self(looks)
     }
 
-    pub(super) fn has(&self, look: Look) -> bool {
+    pub(super) fn has(&self, look: NameStyle) -> bool {
         self.0.contains(&look)
     }
 
     /// Returns true if the row is more likely a title or a note than an interface.
-    pub(super) fn doubts(&self, row: Row) -> bool {
+    pub(super) fn is_suspicious(&self, row: RowFeatures) -> bool {
         let is_bare = !row.has_settings;
-        match row.look {
-            Look::Path => false,
+        match row.style {
+            NameStyle::Path => false,
             look if self.has(look) => is_bare && row.is_above_header && row.may_be_title,
-            Look::Capitalized | Look::NoLetters => is_bare || row.is_apart,
+            NameStyle::Capitalized | NameStyle::NoLetters => is_bare || row.is_apart,
             _ => is_bare && (row.is_apart || row.is_above_header),
         }
     }
 
     /// Returns true if the row is so unlikely to be an interface that it is an error. `is_sorted` says that the file's
     /// names are sorted. An exported file is sorted and has no empty rows, so it is not refused.
-    pub(super) fn refuses(&self, row: Row, is_sorted: bool) -> bool {
-        let is_among_paths = self.0 == [Look::Path] && !is_sorted;
-        self.doubts(row)
+    pub(super) fn refuses(&self, row: RowFeatures, is_sorted: bool) -> bool {
+        let is_among_paths = self.0 == [NameStyle::Path] && !is_sorted;
+        self.is_suspicious(row)
             && !row.has_settings
             && (row.is_apart || row.is_above_header || is_among_paths)
     }

@@ -177,7 +177,11 @@ fn an_interface_overrides_its_template() {
     );
     assert_eq!((a.destinations[0].max_in_flight, b.stages.len()), (1, 0));
     assert_eq!(
-        (all[0].line, all[0].names("paused"), all[1].names("paused")),
+        (
+            all[0].line,
+            all[0].sets_field("paused"),
+            all[1].sets_field("paused")
+        ),
         (11, true, false)
     );
     let outside = read(text.as_bytes(), Format::Toml, "lab/a").unwrap_err();

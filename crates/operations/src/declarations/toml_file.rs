@@ -8,9 +8,9 @@ use std::rc::Rc;
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use toml::Spanned;
 
-use super::toml_parts::{Document, Parts};
-use super::{Entry, FileErrors, Lines, Reader, extend, too_many_interfaces};
-use crate::settings::{Key, literals};
+use super::toml_parts::{TomlPartDocument, TomlParts};
+use super::{DeclarationReader, FileErrors, LineIndex, SettingEntry, extend, too_many_interfaces};
+use crate::settings::{SettingKey, literals};
 
 /// Maximum number of settings in a template or interface, including inherited ones. This is several times the number of
 /// settings that exist.
@@ -21,30 +21,30 @@ const ENTRIES_MAX: usize = 2_000;
 const INTERFACE_ITEMS_MAX: usize = 10_000;
 const OTHER_ITEMS_MAX: usize = 1_000_000;
 
-type Table = Vec<(Spanned<String>, Node)>;
+type Table = Vec<(Spanned<String>, TomlValue)>;
 
 /// A TOML value whose keys carry their source positions. Walking this tree by hand reports all errors, whereas a serde
 /// derive would stop at the first.
-enum Node {
+enum TomlValue {
     /// A string, integer or boolean, converted to text.
     Text(String),
     Float,
-    Array(Vec<Node>),
+    Array(Vec<TomlValue>),
     Table(Table),
 }
 
 /// Reads the templates and interfaces in one part of a TOML file.
-struct File<'a, 'b> {
-    lines: &'a Lines<'a>,
-    document: &'a Document,
-    templates: &'a mut BTreeMap<String, Vec<Rc<Entry>>>,
-    reader: &'a mut Reader<'b>,
+struct TomlPartReader<'a, 'b> {
+    lines: &'a LineIndex<'a>,
+    document: &'a TomlPartDocument,
+    templates: &'a mut BTreeMap<String, Vec<Rc<SettingEntry>>>,
+    reader: &'a mut DeclarationReader<'b>,
 }
 
 /// Reads the interfaces of a TOML file into `reader`.
-pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
-    let lines = Lines::of(text);
-    let parts = Parts::of(text);
+pub(super) fn read(text: &str, reader: &mut DeclarationReader<'_>) {
+    let lines = LineIndex::of(text);
+    let parts = TomlParts::of(text);
     if let Err((line, error)) = check_sizes(&parts, &lines) {
         return reader.errors.add(line, "", &error);
     }
@@ -53,14 +53,14 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
         if reader.is_finished() {
             return;
         }
-        let mut file = File {
+        let mut file = TomlPartReader {
             lines: &lines,
             document: &part.document(text),
             templates: &mut templates,
             reader,
         };
         match toml::from_str(&file.document.text) {
-            Ok(Node::Table(root)) => file.root(root),
+            Ok(TomlValue::Table(root)) => file.root(root),
             Ok(_) => unreachable!("a TOML document is a table"),
             Err(error) => return file.syntax_error(text, &error),
         }
@@ -68,7 +68,7 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) {
 }
 
 /// Rejects a file that is too large to parse. The error is `(line, message)`.
-fn check_sizes(parts: &Parts, lines: &Lines<'_>) -> Result<(), (usize, String)> {
+fn check_sizes(parts: &TomlParts, lines: &LineIndex<'_>) -> Result<(), (usize, String)> {
     if parts.has_too_many_interfaces() {
         return Err((0, too_many_interfaces()));
     }
@@ -92,18 +92,18 @@ fn check_sizes(parts: &Parts, lines: &Lines<'_>) -> Result<(), (usize, String)> 
     Err((lines.at(large.start()), text))
 }
 
-impl File<'_, '_> {
+impl TomlPartReader<'_, '_> {
     fn root(&mut self, mut root: Table) {
         root.sort_by_key(|(key, _)| key.get_ref() != "template");
         for (key, node) in &root {
             let line = self.line(key);
             match (key.get_ref().as_str(), node) {
-                ("template", Node::Table(templates)) => {
+                ("template", TomlValue::Table(templates)) => {
                     for (name, node) in templates {
                         self.template(name, node);
                     }
                 }
-                ("interface", Node::Array(interfaces)) => {
+                ("interface", TomlValue::Array(interfaces)) => {
                     for node in interfaces {
                         self.interface(line, node);
                     }
@@ -144,9 +144,9 @@ impl File<'_, '_> {
         self.reader.errors.add(line, &format!("key {key}"), text);
     }
 
-    fn template(&mut self, name: &Spanned<String>, node: &Node) {
+    fn template(&mut self, name: &Spanned<String>, node: &TomlValue) {
         let line = self.line(name);
-        let Node::Table(table) = node else {
+        let TomlValue::Table(table) = node else {
             return self.error(line, name.get_ref(), "expected a table: [template.NAME]");
         };
         let entries = self.entries(table.iter());
@@ -154,12 +154,12 @@ impl File<'_, '_> {
         self.templates.insert(name.get_ref().clone(), entries);
     }
 
-    fn interface(&mut self, line_of_array: usize, node: &Node) {
-        let Node::Table(table) = node else {
+    fn interface(&mut self, line_of_array: usize, node: &TomlValue) {
+        let TomlValue::Table(table) = node else {
             return self.error(line_of_array, "interface", "expected tables: [[interface]]");
         };
         let (name, line) = match (find(table, "name"), table.first()) {
-            (Some((key, Node::Text(name))), _) => (name.as_str(), self.line(key)),
+            (Some((key, TomlValue::Text(name))), _) => (name.as_str(), self.line(key)),
             (_, Some((key, _))) => ("", self.line(key)),
             (_, None) => {
                 return self
@@ -175,15 +175,15 @@ impl File<'_, '_> {
     /// Returns the settings of a table, preceded by the settings that it inherits from its template.
     fn entries<'t>(
         &mut self,
-        table: impl Iterator<Item = &'t (Spanned<String>, Node)>,
-    ) -> Vec<Rc<Entry>> {
+        table: impl Iterator<Item = &'t (Spanned<String>, TomlValue)>,
+    ) -> Vec<Rc<SettingEntry>> {
         let mut entries = Vec::new();
         let mut own = Vec::new();
         let mut line = 0;
         for (key, node) in table {
             line = self.line(key);
             match (key.get_ref().as_str(), node) {
-                ("template", Node::Text(name)) => match self.templates.get(name) {
+                ("template", TomlValue::Text(name)) => match self.templates.get(name) {
                     Some(inherited) => entries.clone_from(inherited),
                     None => {
                         let text = format!(
@@ -207,8 +207,8 @@ impl File<'_, '_> {
         entries
     }
 
-    fn setting(&mut self, path: &str, line: usize, node: &Node, own: &mut Vec<Entry>) {
-        if let Node::Table(table) = node
+    fn setting(&mut self, path: &str, line: usize, node: &TomlValue, own: &mut Vec<SettingEntry>) {
+        if let TomlValue::Table(table) = node
             && !table.is_empty()
         {
             for (key, node) in table {
@@ -221,15 +221,15 @@ impl File<'_, '_> {
             }
             return;
         }
-        let entry = Key::parse(path).and_then(|key| {
+        let entry = SettingKey::parse(path).and_then(|key| {
             let text = match (node, key.field()) {
-                (Node::Text(text), _) => text.trim().to_owned(),
-                (Node::Array(items), Some("stages")) => self.parts("stage", items, own)?,
-                (Node::Array(items), Some("destinations")) => {
+                (TomlValue::Text(text), _) => text.trim().to_owned(),
+                (TomlValue::Array(items), Some("stages")) => self.parts("stage", items, own)?,
+                (TomlValue::Array(items), Some("destinations")) => {
                     self.parts("destination", items, own)?
                 }
-                (Node::Array(items), _) if key.lists_headers() => literals(&strings(items)?),
-                (Node::Float, _) => {
+                (TomlValue::Array(items), _) if key.lists_headers() => literals(&strings(items)?),
+                (TomlValue::Float, _) => {
                     return Err(
                         "expected a whole number, without a point or an exponent".to_owned()
                     );
@@ -243,7 +243,7 @@ impl File<'_, '_> {
             {
                 return Err("an earlier key has the same meaning".to_owned());
             }
-            Ok(Entry {
+            Ok(SettingEntry {
                 key,
                 text,
                 line,
@@ -261,21 +261,21 @@ impl File<'_, '_> {
     fn parts(
         &mut self,
         kind: &str,
-        items: &[Node],
-        own: &mut Vec<Entry>,
+        items: &[TomlValue],
+        own: &mut Vec<SettingEntry>,
     ) -> Result<String, String> {
         let expected = || format!("each {kind} must be a string, or a table with a `name`");
         let mut texts = Vec::new();
         for item in items {
             let table = match item {
-                Node::Text(text) if !text.trim().is_empty() => {
+                TomlValue::Text(text) if !text.trim().is_empty() => {
                     texts.push(text.as_str());
                     continue;
                 }
-                Node::Table(table) => table,
+                TomlValue::Table(table) => table,
                 _ => return Err(expected()),
             };
-            let Some((_, Node::Text(name))) = find(table, "name") else {
+            let Some((_, TomlValue::Text(name))) = find(table, "name") else {
                 return Err(expected());
             };
             let valid = ordo_core::validate_name("name", name, ordo_core::limits::NAME_BYTES_MAX);
@@ -294,19 +294,19 @@ impl File<'_, '_> {
     }
 }
 
-fn find<'a>(table: &'a Table, wanted: &str) -> Option<&'a (Spanned<String>, Node)> {
+fn find<'a>(table: &'a Table, wanted: &str) -> Option<&'a (Spanned<String>, TomlValue)> {
     table.iter().find(|(key, _)| key.get_ref() == wanted)
 }
 
-fn strings(items: &[Node]) -> Result<Vec<String>, String> {
-    let text = |item: &Node| match item {
-        Node::Text(text) => Ok(text.clone()),
+fn strings(items: &[TomlValue]) -> Result<Vec<String>, String> {
+    let text = |item: &TomlValue| match item {
+        TomlValue::Text(text) => Ok(text.clone()),
         _ => Err("expected a list of strings".to_owned()),
     };
     items.iter().map(text).collect()
 }
 
-impl<'de> Deserialize<'de> for Node {
+impl<'de> Deserialize<'de> for TomlValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(NodeVisitor)
     }
@@ -315,34 +315,34 @@ impl<'de> Deserialize<'de> for Node {
 struct NodeVisitor;
 
 impl<'de> Visitor<'de> for NodeVisitor {
-    type Value = Node;
+    type Value = TomlValue;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a TOML value")
     }
 
-    fn visit_bool<E>(self, value: bool) -> Result<Node, E> {
-        Ok(Node::Text(value.to_string()))
+    fn visit_bool<E>(self, value: bool) -> Result<TomlValue, E> {
+        Ok(TomlValue::Text(value.to_string()))
     }
 
-    fn visit_i64<E>(self, value: i64) -> Result<Node, E> {
-        Ok(Node::Text(value.to_string()))
+    fn visit_i64<E>(self, value: i64) -> Result<TomlValue, E> {
+        Ok(TomlValue::Text(value.to_string()))
     }
 
-    fn visit_f64<E>(self, _: f64) -> Result<Node, E> {
-        Ok(Node::Float)
+    fn visit_f64<E>(self, _: f64) -> Result<TomlValue, E> {
+        Ok(TomlValue::Float)
     }
 
-    fn visit_str<E>(self, value: &str) -> Result<Node, E> {
-        Ok(Node::Text(value.to_owned()))
+    fn visit_str<E>(self, value: &str) -> Result<TomlValue, E> {
+        Ok(TomlValue::Text(value.to_owned()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
-        let items = std::iter::from_fn(|| access.next_element::<Node>().transpose());
-        items.collect::<Result<_, _>>().map(Node::Array)
+    fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<TomlValue, A::Error> {
+        let items = std::iter::from_fn(|| access.next_element::<TomlValue>().transpose());
+        items.collect::<Result<_, _>>().map(TomlValue::Array)
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Node, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<TomlValue, A::Error> {
         let mut table = Table::new();
         // The parser represents a date as a table whose key has no position, so reading that key fails.
         let is_date = |_: A::Error| {
@@ -353,7 +353,7 @@ impl<'de> Visitor<'de> for NodeVisitor {
         while let Some(key) = access.next_key().map_err(is_date)? {
             table.push((key, access.next_value()?));
         }
-        Ok(Node::Table(table))
+        Ok(TomlValue::Table(table))
     }
 }
 

@@ -19,16 +19,16 @@ const HEADER: &str = "[[interface]]";
 
 /// A TOML file, split into parts that can be parsed separately.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct TomlParts {
     /// Everything outside the interfaces, such as templates.
-    pub(super) rest: Part,
+    pub(super) rest: TomlPart,
     /// One part per interface, in file order. Splitting stops once the limit on interfaces is exceeded.
-    pub(super) interfaces: Vec<Part>,
+    pub(super) interfaces: Vec<TomlPart>,
 }
 
 /// Byte ranges of a file that together form one TOML document.
 #[derive(Default)]
-pub(super) struct Part {
+pub(super) struct TomlPart {
     /// The byte ranges, in ascending order. An interface has several if a template lies between its tables.
     ranges: Vec<Range<usize>>,
     /// The number of tables, keys and array items, estimated from the punctuation.
@@ -38,7 +38,7 @@ pub(super) struct Part {
 }
 
 /// The text of one part as a standalone TOML document, with a mapping back to offsets in the file.
-pub(super) struct Document {
+pub(super) struct TomlPartDocument {
     pub(super) text: String,
     /// For each range of the part: `(start in text, start in the file)`.
     starts: Vec<(usize, usize)>,
@@ -46,7 +46,7 @@ pub(super) struct Document {
 
 /// The section of the TOML file that the lexer is currently in.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum TomlSection {
     /// The top-level keys before the first table header.
     Root,
     /// The value of `interface = [...]`.
@@ -57,8 +57,8 @@ enum Place {
 }
 
 struct Splitter {
-    parts: Parts,
-    place: Place,
+    parts: TomlParts,
+    place: TomlSection,
     /// True if the key `interface` is defined other than by `[[interface]]`. Later `[[interface]]` headers then stay in
     /// `parts.rest`, where the parser reports the conflict.
     is_key_taken: bool,
@@ -68,11 +68,11 @@ struct Splitter {
     items: usize,
 }
 
-impl Parts {
+impl TomlParts {
     pub(super) fn of(text: &str) -> Self {
         let mut splitter = Splitter {
             parts: Self::default(),
-            place: Place::Root,
+            place: TomlSection::Root,
             is_key_taken: false,
             start: 0,
             items: 0,
@@ -86,7 +86,9 @@ impl Parts {
             // cannot swallow the following interfaces.
             if is_line_start && (depth == 0 || line.starts_with(HEADER)) {
                 depth = 0;
-                if token.kind() == TokenKind::LeftSquareBracket || splitter.place == Place::Root {
+                if token.kind() == TokenKind::LeftSquareBracket
+                    || splitter.place == TomlSection::Root
+                {
                     splitter.begin_line(line, span.start());
                 }
             }
@@ -102,14 +104,14 @@ impl Parts {
                 TokenKind::Equals | TokenKind::Comma | TokenKind::Dot => splitter.items += 1,
                 _ => continue,
             }
-            if splitter.place == Place::InlineArray {
+            if splitter.place == TomlSection::InlineArray {
                 splitter.split_array(token, depth);
             }
             if splitter.parts.has_too_many_interfaces() {
                 break;
             }
         }
-        splitter.assign(text.len(), splitter.place == Place::Interface);
+        splitter.assign(text.len(), splitter.place == TomlSection::Interface);
         splitter.parts
     }
 
@@ -126,25 +128,25 @@ impl Splitter {
     fn begin_line(&mut self, line: &str, start: usize) {
         let words = first_words(line);
         if words[0] == "[" {
-            self.assign(start, self.place == Place::Interface);
-            self.place = Place::OtherTable;
+            self.assign(start, self.place == TomlSection::Interface);
+            self.place = TomlSection::OtherTable;
         }
         match words {
             ["[", "[", "interface", "]"] if !self.is_key_taken => {
-                self.parts.interfaces.push(Part::default());
-                self.place = Place::Interface;
+                self.parts.interfaces.push(TomlPart::default());
+                self.place = TomlSection::Interface;
             }
             ["[", "interface", ..] | ["[", "[", "interface", _] => {
                 if self.is_key_taken || self.parts.interfaces.is_empty() {
                     self.is_key_taken = true;
                 } else {
-                    self.place = Place::Interface;
+                    self.place = TomlSection::Interface;
                 }
             }
             ["interface", after @ ..] => {
                 self.is_key_taken = true;
                 if after.starts_with(&["=", "["]) {
-                    self.place = Place::InlineArray;
+                    self.place = TomlSection::InlineArray;
                 }
             }
             _ => {}
@@ -158,14 +160,14 @@ impl Splitter {
             (TokenKind::LeftSquareBracket, 1) => return self.assign(token.span().end(), false),
             (TokenKind::Comma, 1) => token.span().end(),
             (TokenKind::RightSquareBracket | TokenKind::RightCurlyBracket, 0) => {
-                self.place = Place::Root;
+                self.place = TomlSection::Root;
                 token.span().start()
             }
             _ => return,
         };
-        self.parts.interfaces.push(Part {
+        self.parts.interfaces.push(TomlPart {
             is_inline: true,
-            ..Part::default()
+            ..TomlPart::default()
         });
         self.assign(end, true);
     }
@@ -186,13 +188,13 @@ impl Splitter {
     }
 }
 
-impl Part {
+impl TomlPart {
     /// Returns the offset in the file at which the part begins.
     pub(super) fn start(&self) -> usize {
         self.ranges.first().map_or(0, |range| range.start)
     }
 
-    pub(super) fn document(&self, file: &str) -> Document {
+    pub(super) fn document(&self, file: &str) -> TomlPartDocument {
         let (opening, closing) = if self.is_inline {
             ("interface = [", "]")
         } else {
@@ -205,11 +207,11 @@ impl Part {
             text.push_str(&file[range.clone()]);
         }
         text.push_str(closing);
-        Document { text, starts }
+        TomlPartDocument { text, starts }
     }
 }
 
-impl Document {
+impl TomlPartDocument {
     /// Converts an offset in the document to an offset in the file.
     pub(super) fn offset_in_file(&self, offset: usize) -> usize {
         let begun = self.starts.partition_point(|(start, _)| *start <= offset);
@@ -246,7 +248,7 @@ mod tests {
     use super::*;
 
     fn texts(file: &str) -> Vec<String> {
-        let parts = Parts::of(file);
+        let parts = TomlParts::of(file);
         let all = [&parts.rest].into_iter().chain(&parts.interfaces);
         all.map(|part| part.document(file).text).collect()
     }
@@ -259,7 +261,7 @@ mod tests {
             (r#"a = ["""",'"""", ''',''', {b = 1}]"#, 6),
             ("a = 'open, ", 1),
         ] {
-            assert_eq!(Parts::of(text).rest.items, items, "{text}");
+            assert_eq!(TomlParts::of(text).rest.items, items, "{text}");
         }
     }
 

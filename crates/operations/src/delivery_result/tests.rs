@@ -20,7 +20,7 @@ fn result(
 
 fn said(results: &[proto::DeliveryResult], only: &str) -> String {
     let results: Vec<_> = results.iter().map(DeliveryResult::from).collect();
-    let answer = ReceiverAnswer::foremost(&results, only);
+    let answer = ReceiverAnswer::most_significant(&results, only);
     answer.map_or_else(String::new, |it| format!("{}: {}", it.kind, it.text))
 }
 

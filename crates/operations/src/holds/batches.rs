@@ -12,8 +12,8 @@ use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
 use super::plan::{CALLS_MAX, decide};
-use super::{HoldAction, HoldPlan, Holds, PlannedHold, is_outage};
-use crate::resend::{Repair, RepairPlan, Selected, reason_text};
+use super::{HoldAction, HoldPlan, PlannedHold, SelectedHolds, is_outage};
+use crate::resend::{RepairOptions, RepairPlan, SelectedSequences, reason_text};
 use crate::{calls, instance, refused};
 
 /// Maximum number of sequences in one call that dismisses rejections.
@@ -21,13 +21,13 @@ const DISMISSED_AT_ONCE: usize = 10_000;
 
 /// The result of a repair for each interface, by name: the sequences that were left out, each with the reason, or the
 /// error that kept the repair from finishing.
-type Repaired = BTreeMap<String, Result<BTreeMap<u64, &'static str>, CallError>>;
+type RepairResultsByInterface = BTreeMap<String, Result<BTreeMap<u64, &'static str>, CallError>>;
 
 /// The results of a hold plan's batch steps: repairs and dismissals.
 #[derive(Default)]
-pub(super) struct Batches {
+pub(super) struct HoldBatchResults {
     /// One result per repair, in the order of `HoldPlan::repairs`.
-    repaired: Vec<Repaired>,
+    repaired: Vec<RepairResultsByInterface>,
     /// The error that stopped the dismissal of rejections for the remaining interfaces, if any.
     dismissal_error: Option<CallError>,
     /// The result for each interface whose dismissal was attempted, by interface name.
@@ -39,7 +39,7 @@ impl HoldPlan {
     /// [`HoldSelection::decidable`](super::HoldSelection::decidable) returned. Changes nothing.
     pub async fn prepare(
         admin: &Admin,
-        holds: Holds,
+        holds: SelectedHolds,
         decision: HoldAction,
     ) -> Result<Self, CallError> {
         let last_ms = holds.held.iter().map(|held| held.since_ms).max();
@@ -53,7 +53,7 @@ impl HoldPlan {
 
     async fn add_repairs(&mut self, admin: &Admin) -> Result<(), CallError> {
         for ((kind, destination), selected) in self.assign_repairs() {
-            let repair = Repair {
+            let repair = RepairOptions {
                 repeat_later: true,
                 destinations: destination.into_iter().collect(),
                 ..kind.into()
@@ -73,8 +73,8 @@ impl HoldPlan {
 
     /// Assigns holds to repairs where that is needed to preserve order, and returns the scope and sequences of each
     /// repair.
-    fn assign_repairs(&mut self) -> Vec<(RepairScope, Vec<Selected>)> {
-        let mut repairs: Vec<(RepairScope, Vec<Selected>)> = Vec::new();
+    fn assign_repairs(&mut self) -> Vec<(RepairScope, Vec<SelectedSequences>)> {
+        let mut repairs: Vec<(RepairScope, Vec<SelectedSequences>)> = Vec::new();
         // Once an interface needs a repair, the repair must cover all of the interface's failures. If dead letter 5 and
         // held message 8 have the same key, retrying 8 in place would overtake 5.
         let by_interface = self.holds.chunk_by_mut(|a, b| a.interface == b.interface);
@@ -93,7 +93,7 @@ impl HoldPlan {
                 // A message that blocks a destination is not a dead letter yet, so a redrive cannot include it.
                 hold.redriven |= !is_redrive || hold.destination.is_empty() || hold.generation > 0;
                 if hold.redriven {
-                    let mut selected = Selected::dead_letter(
+                    let mut selected = SelectedSequences::dead_letter(
                         &hold.interface,
                         &hold.instance,
                         hold.sequence,
@@ -123,8 +123,8 @@ impl HoldPlan {
         risks.filter(|risk| is_about_rejections(risk)).collect()
     }
 
-    pub(super) async fn run_batches(&mut self, admin: &Admin) -> Batches {
-        let mut batches = Batches::default();
+    pub(super) async fn run_batches(&mut self, admin: &Admin) -> HoldBatchResults {
+        let mut batches = HoldBatchResults::default();
         for repair in &mut self.repairs {
             batches.repaired.push(run_repair(admin, repair).await);
         }
@@ -180,7 +180,7 @@ fn kind_of_repair(holds: &[PlannedHold]) -> RepairKind {
     }
 }
 
-async fn run_repair(admin: &Admin, repair: &mut RepairPlan) -> Repaired {
+async fn run_repair(admin: &Admin, repair: &mut RepairPlan) -> RepairResultsByInterface {
     let executed = repair.execute(admin, false, || true).await;
     let results = repair.parts.iter().map(|part| {
         let left_out = part.response.left_out.iter().flat_map(|finding| {
@@ -222,7 +222,7 @@ async fn dismiss(admin: &Admin, holds: &[PlannedHold]) -> Result<(), CallError> 
     Ok(())
 }
 
-impl Batches {
+impl HoldBatchResults {
     /// Returns the result for a hold that a batch has covered, and otherwise resolves the hold with an individual call.
     pub(super) async fn decide(
         &self,

@@ -7,8 +7,10 @@ use ordo_wire::units::counted;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage, reason_id};
-use crate::resend::{RepairPlan, Selected};
+use super::{
+    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage, reason_id,
+};
+use crate::resend::{RepairPlan, SelectedSequences};
 use crate::resume::PlanError;
 use crate::{calls, instance, unless_zero};
 
@@ -152,7 +154,11 @@ impl HoldAction {
 impl HoldSelection {
     /// Reads the selected holds to which `action` applies, without their keys. Fails if there are none. Changes
     /// nothing.
-    pub async fn decidable(&self, admin: &Admin, action: HoldAction) -> Result<Holds, PlanError> {
+    pub async fn decidable(
+        &self,
+        admin: &Admin,
+        action: HoldAction,
+    ) -> Result<SelectedHolds, PlanError> {
         let id = &self.problem_id;
         let admin = admin.clone().without_contents();
         let mut holds = self
@@ -173,7 +179,7 @@ impl HoldSelection {
             let all = all
                 .map(|held| (held.interface.as_str(), &mut held.instance))
                 .collect();
-            instance::complete(&admin, all).await?;
+            instance::fill_missing(&admin, all).await?;
             return Ok(holds);
         }
         Err(PlanError::NotFound(match self.reason_id.as_str() {
@@ -195,7 +201,7 @@ impl HoldSelection {
     }
 }
 
-impl Holds {
+impl SelectedHolds {
     /// Removes the holds that began after the dry run that produced `plan_id`.
     #[must_use]
     pub fn until_preview(mut self, plan_id: Option<&str>) -> Self {
@@ -241,7 +247,7 @@ impl HoldPlan {
             .iter()
             .filter(|hold| hold.generation > 0 && hold.sequence > 0 && !hold.redriven)
         {
-            Selected::dead_letter(
+            SelectedSequences::dead_letter(
                 &hold.interface,
                 &hold.instance,
                 hold.sequence,
@@ -262,7 +268,7 @@ impl HoldPlan {
 
     /// Builds a plan without repairs, which is enough if the holds include no plain dead letters. See [`Self::prepare`]
     /// for the general case.
-    pub fn new(holds: Holds, decision: HoldAction) -> Self {
+    pub fn new(holds: SelectedHolds, decision: HoldAction) -> Self {
         let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
         let interfaces = by_interface.count() as u64;
         let reasons = holds.reasons();

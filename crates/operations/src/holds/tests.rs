@@ -26,7 +26,7 @@ fn key(interface: &str, generation: u64, reason: &str) -> Held {
 }
 
 fn plan_of(held: Vec<Held>, omitted: u64, action: HoldAction) -> HoldPlan {
-    let holds = Holds {
+    let holds = SelectedHolds {
         problem: problem(ProblemKind::KeysHeld, ""),
         held,
         omitted,
@@ -45,7 +45,7 @@ fn refusal(reason: Reason) -> Box<Refusal> {
 
 #[test]
 fn a_problem_selects_its_kind_at_its_place_and_only_the_turn_that_was_surveyed() {
-    let heads = Heads::from([("a".to_owned(), (7, 2))]);
+    let heads = BlockedHeads::from([("a".to_owned(), (7, 2))]);
     let hold = |interface: &str, destination: &str, turn, generation| Held {
         sequence: 7,
         destination: destination.to_owned(),
@@ -98,7 +98,7 @@ fn keys_are_grouped_and_selected_by_their_reason_without_its_numbers() {
         reason_id: plan.reasons[0].id.clone(),
         ..HoldSelection::default()
     };
-    let heads = Heads::from(["a", "b"].map(|name| (name.to_owned(), (0, 0))));
+    let heads = BlockedHeads::from(["a", "b"].map(|name| (name.to_owned(), (0, 0))));
     let problem = problem(ProblemKind::KeysHeld, "");
     let selected = held
         .iter()

@@ -4,7 +4,7 @@ use ordo_client::proto::{RepairMessagesRequest, RepairMessagesResponse};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
-use super::{INTERFACES_AT_ONCE, Part, RepairPlan, before_level_6};
+use super::{INTERFACES_AT_ONCE, RepairPlan, RepairPlanPart, before_level_6};
 use crate::calls::{self, is_futile};
 use crate::refused;
 
@@ -74,7 +74,7 @@ impl RepairPlan {
 
 /// Stores a repair on all of its interfaces. The first interface is marked as partly stored until all others are done,
 /// so that an interrupted store is not mistaken for a complete repair.
-async fn store(admin: &Admin, parts: &[&mut Part]) -> Result<(), CallError> {
+async fn store(admin: &Admin, parts: &[&mut RepairPlanPart]) -> Result<(), CallError> {
     let Some(first) = parts.first() else {
         return Ok(());
     };
@@ -84,7 +84,7 @@ async fn store(admin: &Admin, parts: &[&mut Part]) -> Result<(), CallError> {
     first.store(admin, false).await
 }
 
-impl Part {
+impl RepairPlanPart {
     fn pinned(&self, admin: &Admin) -> Admin {
         admin
             .clone()

@@ -7,8 +7,8 @@ use ordo_client::Admin;
 use ordo_client::proto::{RepairKind, RepairReason};
 use ordo_wire::units::counted;
 
-use super::sentences::named;
-use super::{Repair, RepairPlan, Selected};
+use super::sentences::example_messages;
+use super::{RepairOptions, RepairPlan, SelectedSequences};
 
 /// A preview of a plain resend, from which warnings are derived.
 #[derive(Debug)]
@@ -30,12 +30,12 @@ impl PlainResend {
     ) -> Self {
         let mut rejected = BTreeSet::new();
         loop {
-            let selected = Selected {
+            let selected = SelectedSequences {
                 interface: interface.to_owned(),
                 sequences: sequences.clone(),
-                ..Selected::default()
+                ..SelectedSequences::default()
             };
-            let repair = Repair {
+            let repair = RepairOptions {
                 destinations: vec![destination.to_owned()],
                 ..RepairKind::Resend.into()
             };
@@ -50,7 +50,7 @@ impl PlainResend {
                         "Left out, because they were finally rejected: {}{}. To send them, use `ordo resend` with \
                          --repeat-later, and with --reprocess if a stage has rejected them.",
                         counted(count, "message"),
-                        named(rejected.iter().map(|sequence| (interface, *sequence)), count)
+                        example_messages(rejected.iter().map(|sequence| (interface, *sequence)), count)
                     )
                 });
                 return Self { plan, left_out };

@@ -9,7 +9,7 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Part, RepairPlan};
+use super::{RepairPlan, RepairPlanPart};
 use crate::word;
 
 /// A repair's plan, and what has come of it.
@@ -184,7 +184,7 @@ impl RepairPlan {
                 .map(|part| part.request.sequences.len() as u64)
                 .sum(),
             sent_before: self.appended_before(),
-            steps: self.parts.iter().flat_map(Part::steps).collect(),
+            steps: self.parts.iter().flat_map(RepairPlanPart::steps).collect(),
             left_out,
             findings,
             notes: self.notes.clone(),
@@ -203,7 +203,7 @@ impl RepairPlan {
     }
 }
 
-impl Part {
+impl RepairPlanPart {
     fn steps(&self) -> Vec<Step> {
         let response = &self.response;
         let mut destinations: Vec<_> = response

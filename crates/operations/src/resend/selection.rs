@@ -6,9 +6,9 @@ use ordo_client::proto::{OutcomeFilter, RepairKind};
 use ordo_client::{Admin, CallError};
 use ordo_wire::status::Failure;
 
-use super::sentences::{NAMED_MAX, named};
-use super::{MESSAGES_MAX, Selected};
-use crate::browse::{Filter, Listing, Paging};
+use super::sentences::{NAMED_MAX, example_messages};
+use super::{MESSAGES_MAX, SelectedSequences};
+use crate::browse::{MessageListFilter, MessagePaging, PageFetcher};
 use crate::{dead_letters, instance, refused};
 
 /// Page size for listing dead letters.
@@ -18,24 +18,24 @@ const MISSED_CALLS_MAX: usize = 10;
 
 /// The messages that a filter matched, grouped by interface, with their time range and the search's notes.
 #[derive(Default)]
-pub(super) struct Matches {
-    pub(super) by_interface: BTreeMap<String, Selected>,
+pub(super) struct FilterMatches {
+    pub(super) by_interface: BTreeMap<String, SelectedSequences>,
     pub(super) time_range: Option<(u64, u64)>,
     pub(super) notes: Vec<String>,
 }
 
-impl Matches {
+impl FilterMatches {
     pub(super) async fn find(
         admin: &Admin,
-        filter: &Filter,
+        filter: &MessageListFilter,
         calls_max: usize,
     ) -> Result<Self, CallError> {
         let reader = reader_for(admin, filter);
-        let mut listing = Listing::new(
+        let mut listing = PageFetcher::new(
             filter,
-            &Paging {
+            &MessagePaging {
                 limit: u32::MAX,
-                ..Paging::default()
+                ..MessagePaging::default()
             },
         )?;
         let mut found = Self::default();
@@ -47,10 +47,10 @@ impl Matches {
                 found.time_range = Some(found.time_range.map_or((at, at + 1), |(from, before)| {
                     (from.min(at), before.max(at + 1))
                 }));
-                let new = Selected {
+                let new = SelectedSequences {
                     interface: row.interface.clone(),
                     instance: row.instance,
-                    ..Selected::default()
+                    ..SelectedSequences::default()
                 };
                 found
                     .by_interface
@@ -84,7 +84,7 @@ impl Matches {
 
 pub(super) async fn interfaces_of(
     admin: &Admin,
-    filter: &Filter,
+    filter: &MessageListFilter,
 ) -> Result<Vec<ordo_client::proto::Interface>, CallError> {
     match filter.interface.as_str() {
         "" => admin.all_interfaces(&filter.prefix).await,
@@ -95,18 +95,18 @@ pub(super) async fn interfaces_of(
 /// Returns an empty selection for each interface that `filter` covers and `is_wanted` accepts.
 pub(super) async fn in_scope(
     admin: &Admin,
-    filter: &Filter,
+    filter: &MessageListFilter,
     is_wanted: impl Fn(&ordo_client::proto::Interface) -> bool,
-) -> Result<Vec<Selected>, CallError> {
+) -> Result<Vec<SelectedSequences>, CallError> {
     Ok(interfaces_of(admin, filter)
         .await?
         .into_iter()
         .filter(is_wanted)
-        .map(|interface| Selected::of(&interface, Vec::new()))
+        .map(|interface| SelectedSequences::of(&interface, Vec::new()))
         .collect())
 }
 
-impl Selected {
+impl SelectedSequences {
     /// Selects `sequences` on the current instance of `interface`.
     pub fn of(interface: &ordo_client::proto::Interface, sequences: Vec<u64>) -> Self {
         Self {
@@ -143,7 +143,7 @@ impl Selected {
     /// than [`MESSAGES_MAX`].
     pub async fn dead_letters(
         admin: &Admin,
-        selection: &dead_letters::Selection,
+        selection: &dead_letters::DeadLetterCriteria,
     ) -> Result<Vec<Self>, CallError> {
         Ok(dead_letters(admin, selection).await?.0)
     }
@@ -152,8 +152,8 @@ impl Selected {
 /// Like [`Selected::dead_letters`], but also returns the time of the latest failure.
 pub(super) async fn dead_letters(
     admin: &Admin,
-    selection: &dead_letters::Selection,
-) -> Result<(Vec<Selected>, Option<u64>), CallError> {
+    selection: &dead_letters::DeadLetterCriteria,
+) -> Result<(Vec<SelectedSequences>, Option<u64>), CallError> {
     let reader = if selection.filter.key.is_empty() {
         admin.clone().without_contents()
     } else {
@@ -170,7 +170,7 @@ pub(super) async fn dead_letters(
             .iter()
             .filter(|row| row.redriven_as == 0 && !row.parked)
         {
-            Selected::dead_letter(
+            SelectedSequences::dead_letter(
                 &row.interface,
                 &row.instance,
                 row.sequence,
@@ -196,16 +196,16 @@ pub(super) async fn dead_letters(
 
 /// Returns a warning if the filter's range of acceptance times misses messages that were accepted earlier but processed
 /// or delivered after the range began.
-pub(super) async fn missed(
+pub(super) async fn missed_messages_warning(
     admin: &Admin,
-    filter: &Filter,
+    filter: &MessageListFilter,
     kind: RepairKind,
 ) -> Result<Option<String>, CallError> {
     let from_ms = filter.accepted_from_ms;
     if from_ms == 0 || !super::has_processing_time_filters(admin).await? {
         return Ok(None);
     }
-    let mut earlier = Filter {
+    let mut earlier = MessageListFilter {
         accepted_from_ms: 0,
         accepted_before_ms: from_ms,
         ..filter.clone()
@@ -219,11 +219,11 @@ pub(super) async fn missed(
         ("delivered", &mut earlier.delivered_from_ms)
     };
     *bound = from_ms.max(*bound);
-    let paging = Paging {
+    let paging = MessagePaging {
         limit: NAMED_MAX as u32 + 1,
-        ..Paging::default()
+        ..MessagePaging::default()
     };
-    let mut listing = Listing::new(&earlier, &paging)?;
+    let mut listing = PageFetcher::new(&earlier, &paging)?;
     let reader = reader_for(admin, filter);
     for _ in 0..MISSED_CALLS_MAX {
         if !listing.advance(&reader).await? {
@@ -240,14 +240,14 @@ pub(super) async fn missed(
         format!(
             "The time range selects by acceptance, and so misses earlier messages that were {verb} since it began{}. \
              To include them, begin it with --{verb}-from.",
-            named(found, count)
+            example_messages(found, count)
         )
     }))
 }
 
 /// Returns a client that does not request message contents unless the filter needs them, because each response with
 /// keys writes an audit row.
-fn reader_for(admin: &Admin, filter: &Filter) -> Admin {
+fn reader_for(admin: &Admin, filter: &MessageListFilter) -> Admin {
     if filter.has_contents() {
         admin.clone()
     } else {

@@ -14,7 +14,10 @@ use crate::ORDER_UNKNOWN;
 pub(super) const NAMED_MAX: usize = 5;
 
 /// Formats the first few of `count` messages as ` (LAB #2, LAB #5 and others)`; empty if `messages` is empty.
-pub(super) fn named<'a>(messages: impl Iterator<Item = (&'a str, u64)>, count: u64) -> String {
+pub(super) fn example_messages<'a>(
+    messages: impl Iterator<Item = (&'a str, u64)>,
+    count: u64,
+) -> String {
     let first = messages
         .take(NAMED_MAX)
         .map(|(interface, sequence)| format!("{interface} #{sequence}"));
@@ -27,10 +30,11 @@ pub(super) fn named<'a>(messages: impl Iterator<Item = (&'a str, u64)>, count: u
 }
 
 /// Extracts one category of later messages from a destination's plan, as `(count, first sequences)`.
-type Later = fn(&DestinationRepair) -> (u64, &[u64]);
+type LaterMessagesAccessor = fn(&DestinationRepair) -> (u64, &[u64]);
 
-const OUT_OF_ORDER: Later = |counts| (counts.out_of_order, &counts.out_of_order_sequences);
-const MOVED: Later = |counts| (counts.moved, &counts.moved_sequences);
+const OUT_OF_ORDER: LaterMessagesAccessor =
+    |counts| (counts.out_of_order, &counts.out_of_order_sequences);
+const MOVED: LaterMessagesAccessor = |counts| (counts.moved, &counts.moved_sequences);
 
 impl RepairPlan {
     /// Returns sentences about the messages that are left out or outdated, and about those that the search could not
@@ -83,7 +87,7 @@ impl RepairPlan {
         by_reason
             .into_iter()
             .map(|(reason, (count, first))| {
-                let which = named(first.into_iter(), count);
+                let which = example_messages(first.into_iter(), count);
                 let cause = if reason == RepairReason::Replaced && self.repair.contents().is_some()
                 {
                     "The edit overwrites a newer version than the one that was named".to_owned()
@@ -122,7 +126,11 @@ impl RepairPlan {
 
     /// Formats one warning about message order per destination. `sentence` receives the destination's name, the number
     /// of later messages that `later` selects, and a list of the first few.
-    fn about_later(&self, later: Later, sentence: fn(&str, u64, &str) -> String) -> Vec<String> {
+    fn about_later(
+        &self,
+        later: LaterMessagesAccessor,
+        sentence: fn(&str, u64, &str) -> String,
+    ) -> Vec<String> {
         self.by_destination(
             |counts| later(counts).0,
             |name, count| {
@@ -135,7 +143,7 @@ impl RepairPlan {
                         .iter()
                         .map(move |sequence| (interface, *sequence))
                 });
-                sentence(name, count, &named(messages, count))
+                sentence(name, count, &example_messages(messages, count))
             },
         )
     }
@@ -270,7 +278,8 @@ impl RepairPlan {
         let mut sentences = self.about_later(OUT_OF_ORDER, |name, count, which| {
             format!("Out of order: {name} has {} of the same keys that it does not get again{which}. A canceled order can come back that way.", counted(count, "later message"))
         });
-        let discarded: Later = |counts| (counts.later_discarded, &counts.later_discarded_sequences);
+        let discarded: LaterMessagesAccessor =
+            |counts| (counts.later_discarded, &counts.later_discarded_sequences);
         sentences.extend(self.about_later(discarded, |name, count, which| {
             format!("{name} does not get {} of the same keys that a stage or the receiver has finally rejected, or an operator has discarded{which}. A canceled order can come back that way. If a message was finally rejected only for lack of an earlier one, send it again too.", counted(count, "later message"))
         }));

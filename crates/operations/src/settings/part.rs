@@ -11,7 +11,7 @@ use super::value::boolean;
 const DEFAULT: &str = "default";
 
 /// The configuration of a stage or a destination, with its settings accessible as text.
-pub trait Part: Clone + Default {
+pub trait InterfacePartConfig: Clone + Default {
     /// The word for this kind of part in keys and error messages: `stage` or `destination`.
     const KIND: &'static str;
     /// Creates a stage or destination with this name and default settings.
@@ -27,7 +27,7 @@ pub trait Part: Clone + Default {
     fn set(&mut self, key: &str, value: &str) -> Result<(), String>;
 }
 
-impl Part for StageConfig {
+impl InterfacePartConfig for StageConfig {
     const KIND: &'static str = "stage";
 
     fn named(name: String) -> Self {
@@ -84,7 +84,7 @@ impl Part for StageConfig {
     }
 }
 
-impl Part for DestinationConfig {
+impl InterfacePartConfig for DestinationConfig {
     const KIND: &'static str = "destination";
 
     fn named(name: String) -> Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ordo_format::escape::is_special;
 use ordo_wire::units;
 
-use super::{HOUR_MS, Part, identifier, literals};
+use super::{HOUR_MS, InterfacePartConfig, identifier, literals};
 
 /// Numbers in exponent notation must be below this value, because spreadsheets round larger ones.
 const EXACT_EXPONENT_MAX: f64 = 1e11;
@@ -103,7 +103,7 @@ pub(super) fn names_text(names: &[String]) -> String {
 }
 
 /// Parses a list of stages or destinations, each a name followed by its settings, as in `check,max_attempts=5; route`.
-pub(super) fn parts<T: Part>(text: &str) -> Result<Vec<T>, String> {
+pub(super) fn parts<T: InterfacePartConfig>(text: &str) -> Result<Vec<T>, String> {
     let mut parts: Vec<T> = Vec::new();
     for group in text.split([';', '\n']) {
         let mut keys = Vec::new();
@@ -147,7 +147,7 @@ pub(super) fn parts<T: Part>(text: &str) -> Result<Vec<T>, String> {
 }
 
 /// Formats stages or destinations in a form that [`parts`] can parse.
-pub(super) fn parts_text<T: Part>(
+pub(super) fn parts_text<T: InterfacePartConfig>(
     parts: &[T],
     settings: fn(&T) -> Vec<(&'static str, String)>,
 ) -> String {
@@ -161,7 +161,11 @@ pub(super) fn parts_text<T: Part>(
 }
 
 /// Changes one setting of a stage or a destination.
-pub(super) fn set<T: Part>(part: &mut T, key: &str, text: &str) -> Result<(), String> {
+pub(super) fn set<T: InterfacePartConfig>(
+    part: &mut T,
+    key: &str,
+    text: &str,
+) -> Result<(), String> {
     part.set(key, &lowercase_words(&digits(text)?))
 }
 

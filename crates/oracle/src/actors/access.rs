@@ -25,8 +25,8 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::raw::{Raw, request_with};
-use super::{about, between};
-use crate::access::{AccessHistory, Answer, Change, ChangeKind, Probe};
+use super::{random_duration_around, random_duration_between};
+use crate::access::{AccessHistory, Change, ChangeKind, Probe, ProbeAnswer};
 
 /// The interfaces that the probes use: the tokens have the producer role on the first, and no role on the second. Both
 /// must exist. Their messages are not recorded in any history.
@@ -39,13 +39,13 @@ const TOKENS: usize = 3;
 const LONG_VALIDITY: Duration = Duration::from_secs(86_400);
 /// How long a token is still probed after its revocation or expiry. Long enough to catch a node that exceeds the grace
 /// period.
-const TRIED_FOR: Duration = Duration::from_secs(10);
+const PROBE_AFTER_REVOCATION: Duration = Duration::from_secs(10);
 /// Timeout for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(4);
 /// Mean pause between two probes of one kind on one node.
 const PACE: Duration = Duration::from_millis(700);
 /// Pause before a failed request is retried.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Changes tokens and roles, probes the nodes with those tokens, and records both in an `AccessHistory`.
 pub struct AccessActor {
@@ -78,7 +78,7 @@ impl AccessActor {
                 for number in 0_u64.. {
                     self.use_token(&format!("{name}-{place}-{number}"), &mut random)
                         .await;
-                    sleep(AGAIN).await;
+                    sleep(RETRY_PAUSE).await;
                 }
             }
         });
@@ -89,7 +89,7 @@ impl AccessActor {
         let identity = &format!("token:{name}");
         let expires_soon = random.random_ratio(1, 3);
         let valid_for = if expires_soon {
-            between(random, Duration::from_secs(2), Duration::from_secs(6))
+            random_duration_between(random, Duration::from_secs(2), Duration::from_secs(6))
         } else {
             LONG_VALIDITY
         };
@@ -107,19 +107,28 @@ impl AccessActor {
         });
         let probing = join_all(probers);
         let changing = async {
-            self.insist(name, identity, ChangeKind::Grant).await;
-            sleep(between(random, PACE, 5 * PACE)).await;
+            self.change_until_acknowledged(name, identity, ChangeKind::Grant)
+                .await;
+            sleep(random_duration_between(random, PACE, 5 * PACE)).await;
             if expires_soon {
-                return sleep(valid_for + TRIED_FOR).await;
+                return sleep(valid_for + PROBE_AFTER_REVOCATION).await;
             }
             if random.random() {
-                self.insist(name, identity, ChangeKind::RevokeRole).await;
-                sleep(between(random, AGAIN, TRIED_FOR)).await;
-                self.insist(name, identity, ChangeKind::Grant).await;
-                sleep(between(random, PACE, 5 * PACE)).await;
+                self.change_until_acknowledged(name, identity, ChangeKind::RevokeRole)
+                    .await;
+                sleep(random_duration_between(
+                    random,
+                    RETRY_PAUSE,
+                    PROBE_AFTER_REVOCATION,
+                ))
+                .await;
+                self.change_until_acknowledged(name, identity, ChangeKind::Grant)
+                    .await;
+                sleep(random_duration_between(random, PACE, 5 * PACE)).await;
             }
-            self.insist(name, identity, ChangeKind::RevokeToken).await;
-            sleep(TRIED_FOR).await;
+            self.change_until_acknowledged(name, identity, ChangeKind::RevokeToken)
+                .await;
+            sleep(PROBE_AFTER_REVOCATION).await;
         };
         tokio::select! {
             biased;
@@ -148,7 +157,7 @@ impl AccessActor {
     }
 
     /// Retries a change until it is acknowledged, or until the response shows that an earlier attempt made it.
-    async fn insist(&self, name: &str, identity: &str, kind: ChangeKind) {
+    async fn change_until_acknowledged(&self, name: &str, identity: &str, kind: ChangeKind) {
         loop {
             let grant = Some(proto::RoleGrant {
                 identity: identity.to_owned(),
@@ -183,7 +192,7 @@ impl AccessActor {
             match changed {
                 Ok(changed) => return self.acknowledge(identity, changed),
                 Err(Reason::UnknownIdentity) if kind == ChangeKind::RevokeRole => return,
-                Err(_) => sleep(AGAIN).await,
+                Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
     }
@@ -200,7 +209,7 @@ impl AccessActor {
                     return client;
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -248,7 +257,7 @@ impl Prober<'_> {
                         1 => this.watch().await,
                         _ => this.ingest(&mut random).await,
                     };
-                    sleep(about(&mut random, PACE)).await;
+                    sleep(random_duration_around(&mut random, PACE)).await;
                 }
             }
         });
@@ -266,7 +275,7 @@ impl Prober<'_> {
         let listed = answered(client.list_interfaces(self.request(request))).await;
         let interfaces = self.admitted("list", began, listed)?.interfaces;
         let in_scope = interfaces.iter().all(|interface| interface.name == SCOPE);
-        self.record("list", in_scope, began, Answer::Served);
+        self.record("list", in_scope, began, ProbeAnswer::Served);
         Some(())
     }
 
@@ -280,7 +289,7 @@ impl Prober<'_> {
             let frame = timeout(ANSWER_MAX, stream.message()).await.ok()?.ok()??;
             let in_scope = frame.events.iter().all(|event| event.interface == SCOPE);
             let sent = self.now().saturating_sub(self.actor.delay_max).max(opened);
-            self.record("watch frame", in_scope, sent, Answer::Served);
+            self.record("watch frame", in_scope, sent, ProbeAnswer::Served);
         }
     }
 
@@ -311,11 +320,11 @@ impl Prober<'_> {
                 .ok()?;
             let mut frame = timeout(ANSWER_MAX, stream.message()).await.ok()?.ok()??;
             let answer = match frame.results.pop()?.result? {
-                ingest_result::Result::Accepted(_) => Answer::Served,
+                ingest_result::Result::Accepted(_) => ProbeAnswer::Served,
                 ingest_result::Result::Refused(refused) => denial(refused.reason())?,
             };
             self.record("ingest frame", interface == SCOPE, began, answer);
-            sleep(about(random, PACE)).await;
+            sleep(random_duration_around(random, PACE)).await;
         }
     }
 
@@ -333,7 +342,7 @@ impl Prober<'_> {
         result.ok()
     }
 
-    fn record(&self, what: &'static str, in_scope: bool, began: Duration, answer: Answer) {
+    fn record(&self, what: &'static str, in_scope: bool, began: Duration, answer: ProbeAnswer) {
         let probe = Probe {
             node: self.node.to_owned(),
             what,
@@ -371,12 +380,12 @@ async fn answered<T>(call: impl Future<Output = Result<Response<T>, Status>>) ->
 }
 
 /// Maps a refusal to the access decision that it expresses; `None` if the refusal is unrelated to access control.
-fn denial(reason: Reason) -> Option<Answer> {
+fn denial(reason: Reason) -> Option<ProbeAnswer> {
     match reason {
         Reason::Unauthenticated | Reason::CredentialsRevoked | Reason::PermissionDenied => {
-            Some(Answer::Denied)
+            Some(ProbeAnswer::Denied)
         }
-        Reason::CredentialsExpired => Some(Answer::Expired),
+        Reason::CredentialsExpired => Some(ProbeAnswer::Expired),
         _ => None,
     }
 }

@@ -16,14 +16,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::runs;
-use super::script::Script;
-use super::{Lives, about, paused, sub_seed};
+use super::script::MessageScript;
+use super::{RestartSchedule, random_duration_around, sleep_unless_stopped, sub_seed};
 use crate::history::{AnswerKind, Content, EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
 /// How long the consumer waits for another delivery before acknowledging a partial batch.
-const GATHER: Duration = Duration::from_millis(100);
+const ACK_LINGER: Duration = Duration::from_millis(100);
 /// With `leaves_when_idle_until`, the consumer disconnects after this long without a delivery.
 const IDLE: Duration = Duration::from_millis(3);
 /// Maximum delay that the consumer requests in a `retry` or `unavailable` answer.
@@ -33,7 +33,7 @@ const AFTER_MAX: Duration = Duration::from_millis(300);
 /// a rejected sequence.
 pub(super) const REJECTED_LATE_EVERY: u64 = 23;
 /// Delay from handling a delivery to reporting its late rejection.
-const LATE: Duration = Duration::from_millis(500);
+const LATE_REJECTION_DELAY: Duration = Duration::from_millis(500);
 
 /// Parameters of a consumer actor.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub struct ConsumerPlan {
     /// Duration of each stall.
     pub stall: Duration,
     /// When the consumer disconnects and reconnects; `None` to stay connected.
-    pub lives: Option<Lives>,
+    pub restarts: Option<RestartSchedule>,
     /// Until this token is cancelled, the consumer disconnects whenever it is idle, and then reconnects. The behavior
     /// has to end at some point, because with `max_in_flight` = 1 each connection takes only one message, which would
     /// not drain a backlog.
@@ -82,7 +82,9 @@ impl ConsumerPlan {
             unavailable: random.random_range(0..10),
             stalls: random.random_range(0..5),
             stall: Duration::from_millis(random.random_range(500..15_000)),
-            lives: random.random_bool(0.5).then(|| Lives::draw(random)),
+            restarts: random
+                .random_bool(0.5)
+                .then(|| RestartSchedule::draw(random)),
             leaves_when_idle_until: None,
             rejects_late_until: None,
             keeps_position: random.random_bool(0.3),
@@ -121,7 +123,7 @@ pub async fn consume(
         let consumer = cluster.consumer().name(&**event_log.actor()).start()?;
         let leave = stop.child_token();
         let mut serving = JoinSet::new();
-        let servers = Servers {
+        let servers = SubscriptionHandlerFactory {
             admin: cluster.admin(),
             plan: plan.clone(),
             event_log: event_log.clone(),
@@ -138,7 +140,7 @@ pub async fn consume(
                 }
                 serving.spawn(
                     servers
-                        .server(key)
+                        .new_handler(key)
                         .run(consumer.subscribe(to), leave.clone()),
                 );
             }
@@ -154,7 +156,7 @@ pub async fn consume(
                 leave.clone(),
             ));
         }
-        let life = Lives::length(plan.lives.as_ref(), &mut random);
+        let life = RestartSchedule::length(plan.restarts.as_ref(), &mut random);
         let idle = async {
             while serving.join_next().await.is_some() {}
             if !plan.leaves_when_idle() {
@@ -163,11 +165,11 @@ pub async fn consume(
         };
         let stopped = tokio::select! {
             biased;
-            stays = paused(life, &stop) => !stays,
+            stays = sleep_unless_stopped(life, &stop) => !stays,
             () = idle => false,
         };
         let abrupt = plan
-            .lives
+            .restarts
             .is_some_and(|lives| lives.ends_abruptly(&mut random));
         if stopped || !abrupt {
             leave.cancel();
@@ -175,8 +177,8 @@ pub async fn consume(
             consumer.close().await;
         }
         drop((serving, consumer));
-        let pause = plan.lives.map_or(Duration::ZERO, |lives| lives.pause);
-        paused(pause, &stop).await;
+        let pause = plan.restarts.map_or(Duration::ZERO, |lives| lives.pause);
+        sleep_unless_stopped(pause, &stop).await;
     }
     Ok(())
 }
@@ -188,7 +190,7 @@ fn lock(positions: &Positions) -> parking_lot::MutexGuard<'_, BTreeMap<(Name, Na
 
 /// Creates the subscription handlers for one connection of a consumer, and holds the state that they share.
 #[derive(Clone)]
-struct Servers {
+struct SubscriptionHandlerFactory {
     admin: Admin,
     plan: ConsumerPlan,
     event_log: EventLog,
@@ -196,10 +198,10 @@ struct Servers {
     life_number: u64,
 }
 
-impl Servers {
-    fn server(&self, (interface, destination): &(Name, Name)) -> Server {
+impl SubscriptionHandlerFactory {
+    fn new_handler(&self, (interface, destination): &(Name, Name)) -> SubscriptionHandler {
         let part = format!("{interface} {destination} {}", self.life_number);
-        Server {
+        SubscriptionHandler {
             admin: self.admin.clone(),
             plan: self.plan.clone(),
             event_log: self.event_log.clone(),
@@ -232,7 +234,10 @@ impl Servers {
             match self.plan.subscriptions.iter().find(is_offered) {
                 Some(key) => {
                     let position = lock(&self.positions).get(key).copied();
-                    serving.spawn(self.server(key).run(offer.accept(position), leave.clone()));
+                    serving.spawn(
+                        self.new_handler(key)
+                            .run(offer.accept(position), leave.clone()),
+                    );
                 }
                 None => offer.decline(),
             }
@@ -242,7 +247,7 @@ impl Servers {
 }
 
 /// Handles and answers the deliveries of one subscription.
-struct Server {
+struct SubscriptionHandler {
     admin: Admin,
     plan: ConsumerPlan,
     event_log: EventLog,
@@ -257,13 +262,13 @@ struct Server {
     positions: Positions,
 }
 
-impl Server {
+impl SubscriptionHandler {
     async fn run(mut self, mut subscription: Subscription, leave: CancellationToken) {
         loop {
             let gather = if self.plan.leaves_when_idle() && self.epoch > 0 {
                 IDLE
             } else {
-                GATHER
+                ACK_LINGER
             };
             let next = tokio::select! {
                 biased;
@@ -288,15 +293,15 @@ impl Server {
         delivery: Delivery,
         leave: &CancellationToken,
     ) {
-        self.note(subscription, &delivery);
+        self.record_delivery(subscription, &delivery);
         let stalls = self.random.random_range(0..1000) < self.plan.stalls;
         let time = if stalls {
             self.plan.stall
         } else {
-            about(&mut self.random, self.plan.pace)
+            random_duration_around(&mut self.random, self.plan.pace)
         };
         if !time.is_zero() {
-            paused(time, leave).await;
+            sleep_unless_stopped(time, leave).await;
         }
         match self.refusal(&delivery) {
             None => {
@@ -320,7 +325,7 @@ impl Server {
 
     /// Records a delivery in the history. If the delivery starts a new epoch whose grant is still current, records that
     /// grant first.
-    fn note(&mut self, subscription: &Subscription, delivery: &Delivery) {
+    fn record_delivery(&mut self, subscription: &Subscription, delivery: &Delivery) {
         let interface = self.interface.clone();
         let destination = self.destination.clone();
         let epoch = delivery.epoch();
@@ -365,7 +370,8 @@ impl Server {
             let sequence = delivery.sequence();
             let origin = message.origin;
             let traits = Traits::of(sequence, origin, message.resend_of, &message.key);
-            self.event_log.tell(&self.interface, sequence, traits);
+            self.event_log
+                .record_traits(&self.interface, sequence, traits);
             let headers = delivery.headers().iter();
             let marks = runs::marks(sequence, headers.map(|it| (&*it.name, &*it.value)));
             if !runs::are_of_one_run(&marks) {
@@ -381,9 +387,11 @@ impl Server {
     /// Returns a negative answer if the message's script or the plan's odds call for one, or `None` to acknowledge.
     fn refusal(&mut self, delivery: &Delivery) -> Option<(AnswerKind, Answer)> {
         let payload = delivery.message().map(|message| &message.payload)?;
-        let at = Script::of(payload).destinations.remove(&self.destination);
+        let at = MessageScript::of(payload)
+            .destinations
+            .remove(&self.destination);
         let at = at.unwrap_or_default();
-        let after = about(&mut self.random, AFTER_MAX / 2);
+        let after = random_duration_around(&mut self.random, AFTER_MAX / 2);
         let reason = "as the script says";
         if self.random.random_range(0..1000) < self.plan.unavailable {
             return Some((AnswerKind::Unavailable, Answer::unavailable(after, reason)));
@@ -424,7 +432,7 @@ impl Server {
         let admin = self.admin.clone();
         let event_log = self.event_log.clone();
         tokio::spawn(until.run_until_cancelled_owned(async move {
-            tokio::time::sleep(LATE).await;
+            tokio::time::sleep(LATE_REJECTION_DELAY).await;
             event_log.record(begun);
             if admin.note_delivery(note).await.is_ok() {
                 event_log.record(recorded);

@@ -11,30 +11,30 @@ use ordo_client::{Admin, CallError, Cluster};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{certain_refusal, paused};
+use super::{certain_refusal, sleep_unless_stopped};
 use crate::history::{Decision, EventBody, OperateResult, OperatorAction, RedrivenDeadLetter};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
 /// Interval at which `settle` polls for holds and paused interfaces.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Makes an operator's administrative calls, and records them in the history.
-pub(super) struct Operator<'a> {
+pub(super) struct RecordingAdmin<'a> {
     pub(super) admin: Admin,
     pub(super) event_log: &'a EventLog,
 }
 
 /// An operator's decision about a failed message, including the new payload of an edit.
 #[derive(Clone, Debug)]
-pub(super) enum Wish {
+pub(super) enum PlannedDecision {
     Retry,
     Skip,
     /// Retry the message with this payload.
     Edit(Bytes),
 }
 
-impl Wish {
+impl PlannedDecision {
     fn decision(&self) -> Decision {
         match self {
             Self::Retry => Decision::Retry,
@@ -63,7 +63,7 @@ impl Wish {
     }
 }
 
-impl Operator<'_> {
+impl RecordingAdmin<'_> {
     /// Records an operator's request about a message, awaits `call`, and records and returns the result.
     pub(super) async fn call(
         &self,
@@ -98,7 +98,7 @@ impl Operator<'_> {
 
     /// Resolves a held message or a held key. The request names the turn or generation that `held` lists, so it is
     /// refused if the hold has changed since.
-    pub(super) async fn decide(&self, held: &Held, wish: &Wish) -> OperateResult {
+    pub(super) async fn decide(&self, held: &Held, wish: &PlannedDecision) -> OperateResult {
         let interface = Name::from(held.interface.as_str());
         let (decision, edit) = wish.to_wire();
         let about = (held.sequence, Uuid::nil(), held.destination.as_str());
@@ -288,12 +288,12 @@ pub async fn settle(
     interfaces: Vec<Name>,
     stop: CancellationToken,
 ) {
-    let operator = Operator {
+    let operator = RecordingAdmin {
         admin: cluster.admin(),
         event_log: &event_log,
     };
     let is_ours = |name: &str| interfaces.iter().any(|interface| **interface == *name);
-    while paused(LOOK, &stop).await {
+    while sleep_unless_stopped(POLL_INTERVAL, &stop).await {
         if let Ok(there) = operator.admin.all_interfaces("").await {
             for interface in there.iter().filter(|there| is_ours(&there.name)) {
                 let config = interface.config.as_ref();
@@ -305,7 +305,7 @@ pub async fn settle(
         if let Ok(list) = operator.admin.list_held(ListHeldRequest::default()).await {
             let held = list.held.iter().filter(|held| held.expired_orders == 0);
             for held in held.filter(|held| is_ours(&held.interface)) {
-                operator.decide(held, &Wish::Skip).await;
+                operator.decide(held, &PlannedDecision::Skip).await;
             }
         }
     }

@@ -14,9 +14,9 @@ use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
 /// Maximum number of interfaces that are read concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENT_READS_MAX: usize = 64;
 /// Interval between polls while waiting for an interface to drain.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why a run's final state could not be read, or was not reached.
 #[derive(Debug, thiserror::Error)]
@@ -81,9 +81,9 @@ pub async fn finish(
     let deadline = Instant::now() + patience;
     let statuses = interfaces
         .iter()
-        .map(|interface| drained(cluster, interface, deadline));
+        .map(|interface| wait_until_drained(cluster, interface, deadline));
     let statuses: Vec<InterfaceStatus> = stream::iter(statuses)
-        .buffered(AT_ONCE)
+        .buffered(CONCURRENT_READS_MAX)
         .try_collect()
         .await?;
     let undone = interfaces
@@ -92,9 +92,9 @@ pub async fn finish(
         .find(|(_, status)| !is_done(status));
     let takings = interfaces
         .iter()
-        .map(|interface| take_down(cluster, event_log, interface));
+        .map(|interface| record_final_state(cluster, event_log, interface));
     let outcomes: Vec<u64> = stream::iter(takings)
-        .buffered(AT_ONCE)
+        .buffered(CONCURRENT_READS_MAX)
         .try_collect()
         .await?;
     if let Some((interface, status)) = undone {
@@ -127,7 +127,7 @@ async fn has_finished(cluster: &Cluster, interface: &Name, status: &InterfaceSta
     message.is_ok_and(|message| !matches!(message.status(), Ready | Failed | Filtered))
 }
 
-async fn drained(
+async fn wait_until_drained(
     cluster: &Cluster,
     interface: &Name,
     deadline: Instant,
@@ -141,14 +141,14 @@ async fn drained(
                 return Ok(status);
             }
             Err(_) if late => return status.map(|interface| InterfaceStatus::of(&interface)),
-            _ => sleep(LOOK).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     }
 }
 
 /// Records the final state of an interface, its account, its messages and its dead letters. Returns the number of
 /// deliveries and skips, summed over the destinations.
-async fn take_down(
+async fn record_final_state(
     cluster: &Cluster,
     event_log: &EventLog,
     interface: &Name,
@@ -192,7 +192,7 @@ async fn read_messages(
         let origin = message.origin;
         let resend_of = message.resend_of;
         let traits = Traits::of(sequence, origin, resend_of, &message.key);
-        event_log.tell(interface, sequence, traits);
+        event_log.record_traits(interface, sequence, traits);
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use super::{about, paused};
+use super::{random_duration_around, sleep_unless_stopped};
 use crate::history::EventBody;
 use crate::name::Name;
 use crate::recorder::EventLog;
@@ -32,9 +32,16 @@ pub async fn hold_deliveries(
     let admin = cluster.admin().timeout(TIMEOUT);
     for interface in interfaces.iter().cycle() {
         if !stop.is_cancelled() {
-            let pause = about(&mut random, PACE);
+            let pause = random_duration_around(&mut random, PACE);
             let only_one = random.random_bool(0.5);
-            if let Some(text) = hold(&admin, interface, only_one, paused(pause, &stop)).await {
+            if let Some(text) = hold(
+                &admin,
+                interface,
+                only_one,
+                sleep_unless_stopped(pause, &stop),
+            )
+            .await
+            {
                 event_log.record(EventBody::Unlawful {
                     interface: interface.clone(),
                     guarantee: 1,
@@ -49,7 +56,7 @@ pub async fn hold_deliveries(
                 let _ = admin.end_delivery_hold(interface, &there.name, turn).await;
             }
         }
-        tokio::time::sleep(about(&mut random, PACE)).await;
+        tokio::time::sleep(random_duration_around(&mut random, PACE)).await;
     }
 }
 

@@ -52,14 +52,16 @@ pub use reader::{ReaderPlan, read};
 pub use rogue_consumer::{RogueConsumerPlan, rogue_consume};
 pub use rogue_producer::{RogueProducerPlan, rogue_produce};
 pub use rogue_worker::{RogueWorkerPlan, rogue_work};
-pub use script::{AtDestination, AtStage, End, Script, ScriptOdds, Work};
+pub use script::{
+    DestinationScript, MessageScript, ScriptOdds, ScriptedStageEnd, StageScript, WorkOutcome,
+};
 pub use stalled_worker::{StalledWorkerPlan, stall};
 pub use watcher::{Bookmark, WatcherPlan, watch};
 pub use worker::{Outages, WorkerPlan, work};
 
 /// Makes an actor disconnect and reconnect periodically. A *life* is the time from connecting to disconnecting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lives {
+pub struct RestartSchedule {
     /// Minimum time for which the actor stays connected.
     pub min: Duration,
     /// Maximum time for which the actor stays connected.
@@ -70,7 +72,7 @@ pub struct Lives {
     pub abrupt_percent: u8,
 }
 
-impl Lives {
+impl RestartSchedule {
     /// Generates a random schedule: connected for 1 to 10 s, then disconnected for up to 2 s, sometimes abruptly.
     pub fn draw(random: &mut StdRng) -> Self {
         let min = Duration::from_millis(random.random_range(1_000..4_000));
@@ -97,7 +99,7 @@ impl Lives {
     /// Returns a random time for which the actor stays connected. Without a schedule, that is longer than any run.
     fn length(lives: Option<&Self>, random: &mut StdRng) -> Duration {
         match lives {
-            Some(lives) => between(random, lives.min, lives.max),
+            Some(lives) => random_duration_between(random, lives.min, lives.max),
             // A century stands for "never disconnect".
             None => Duration::from_secs(100 * 365 * 24 * 60 * 60),
         }
@@ -115,7 +117,7 @@ pub fn sub_seed(seed: u64, part: &str) -> u64 {
 }
 
 /// Sleeps for `pause`. Returns false if `stop` was cancelled first.
-pub(crate) async fn paused(pause: Duration, stop: &CancellationToken) -> bool {
+pub(crate) async fn sleep_unless_stopped(pause: Duration, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
@@ -123,15 +125,15 @@ pub(crate) async fn paused(pause: Duration, stop: &CancellationToken) -> bool {
     }
 }
 
-fn between(random: &mut StdRng, min: Duration, max: Duration) -> Duration {
+fn random_duration_between(random: &mut StdRng, min: Duration, max: Duration) -> Duration {
     let min = min.as_micros() as u64;
     let max = max.as_micros() as u64;
     Duration::from_micros(random.random_range(min..=max.max(min)))
 }
 
 /// Returns a random duration, uniformly distributed between zero and twice `mean`.
-pub(crate) fn about(random: &mut StdRng, mean: Duration) -> Duration {
-    between(random, Duration::ZERO, mean * 2)
+pub(crate) fn random_duration_around(random: &mut StdRng, mean: Duration) -> Duration {
+    random_duration_between(random, Duration::ZERO, mean * 2)
 }
 
 fn reason_name(reason: Reason) -> String {

@@ -14,10 +14,10 @@ use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use super::consumer::REJECTED_LATE_EVERY;
-use super::decisions::{Operator, Wish};
+use super::decisions::{PlannedDecision, RecordingAdmin};
 use super::finish::uuid_of;
-use super::script::Script;
-use super::{about, paused};
+use super::script::MessageScript;
+use super::{random_duration_around, sleep_unless_stopped};
 use crate::history::{EventBody, OperateResult, OperatorAction};
 use crate::name::Name;
 use crate::recorder::EventLog;
@@ -32,7 +32,7 @@ const REVISE_PERCENT: u8 = 10;
 const REPAIR_PERCENT: u32 = 15;
 
 /// Mean time for which the operator pauses an interface.
-const PAUSED: Duration = Duration::from_millis(700);
+const PAUSE_DURATION: Duration = Duration::from_millis(700);
 
 /// Parameters of an operator actor. The actor works in rounds, each of which picks one interface and one kind of action
 /// at random.
@@ -87,15 +87,15 @@ pub async fn operate(
     stop: CancellationToken,
 ) {
     let mut random = StdRng::seed_from_u64(plan.seed);
-    let operator = Operator {
+    let operator = RecordingAdmin {
         admin: cluster.admin().timeout(plan.timeout),
         event_log: &event_log,
     };
     let mut actions = 0;
     let mut decided = None;
     while actions < plan.actions && !plan.interfaces.is_empty() {
-        let pause = about(&mut random, plan.pace);
-        if !paused(pause, &stop).await {
+        let pause = random_duration_around(&mut random, plan.pace);
+        if !sleep_unless_stopped(pause, &stop).await {
             return;
         }
         let interface = &plan.interfaces[random.random_range(0..plan.interfaces.len())];
@@ -135,7 +135,7 @@ pub async fn operate(
 /// Redrives or discards a random dead letter, and possibly a second one with the same key. Returns false if no dead
 /// letter was found.
 async fn resolve_one(
-    operator: &Operator<'_>,
+    operator: &RecordingAdmin<'_>,
     plan: &OperatorPlan,
     interface: &Name,
     random: &mut StdRng,
@@ -162,7 +162,7 @@ async fn resolve_one(
 
 /// Redrives or discards a dead letter.
 async fn resolve(
-    operator: &Operator<'_>,
+    operator: &RecordingAdmin<'_>,
     plan: &OperatorPlan,
     interface: &Name,
     dead_letter: &DeadLetter,
@@ -226,7 +226,7 @@ async fn resolve(
 /// Skips a failed message that is not yet released, redrives or discards an earlier dead letter with the same key if
 /// there is one, and then retries the skipped message. Returns false if no such message was found.
 async fn revise_one(
-    operator: &Operator<'_>,
+    operator: &RecordingAdmin<'_>,
     plan: &OperatorPlan,
     interface: &Name,
     random: &mut StdRng,
@@ -257,19 +257,19 @@ async fn revise_one(
             operator.decide(&held, &wish).await;
         }
     };
-    decide(Wish::Skip).await;
+    decide(PlannedDecision::Skip).await;
     let mut oldest = oldest.dead_letters.iter();
     if let Some(earlier) = oldest.find(|it| it.key == failed.key && it.origin < failed.origin) {
         resolve(operator, plan, interface, earlier, random).await;
     }
-    decide(Wish::Retry).await;
+    decide(PlannedDecision::Retry).await;
     true
 }
 
 /// Resolves a random held message or key, and returns false if nothing is held. To test compare-and-set, it sometimes
 /// decides twice, or first decides with the stale generation of the previous hold, kept in `decided`.
 async fn decide_one(
-    operator: &Operator<'_>,
+    operator: &RecordingAdmin<'_>,
     interface: &Name,
     decided: &mut Option<Held>,
     random: &mut StdRng,
@@ -288,10 +288,10 @@ async fn decide_one(
     }
     let held = held.swap_remove(random.random_range(0..held.len()));
     let wish = |random: &mut StdRng| match random.random_range(0..3) {
-        0 => Wish::Retry,
-        1 => Wish::Skip,
+        0 => PlannedDecision::Retry,
+        1 => PlannedDecision::Skip,
         // The new payload has an empty script, so the edited message succeeds.
-        _ => Wish::Edit(Script::default().payload(0, random)),
+        _ => PlannedDecision::Edit(MessageScript::default().payload(0, random)),
     };
     let before = decided.take().filter(|before| {
         (&before.interface, &before.key) == (&held.interface, &held.key) && !held.key.is_empty()
@@ -309,7 +309,7 @@ async fn decide_one(
 
 /// Cancels a random unreleased message for all destinations, or a released but unacknowledged message for the first
 /// destination. Returns false if there is no candidate.
-async fn cancel_one(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) -> bool {
+async fn cancel_one(operator: &RecordingAdmin<'_>, interface: &Name, random: &mut StdRng) -> bool {
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return false;
     };
@@ -338,7 +338,7 @@ async fn cancel_one(operator: &Operator<'_>, interface: &Name, random: &mut StdR
 
 /// Makes a bulk redrive, resends a range of messages, or briefly pauses or drains the interface. Returns false if it
 /// did nothing.
-async fn change_many(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) -> bool {
+async fn change_many(operator: &RecordingAdmin<'_>, interface: &Name, random: &mut StdRng) -> bool {
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return false;
     };
@@ -360,7 +360,7 @@ async fn change_many(operator: &Operator<'_>, interface: &Name, random: &mut Std
         _ => {
             let drain = random.random_bool(0.5);
             operator.set_pause(&there, !drain, drain).await;
-            tokio::time::sleep(about(random, PAUSED)).await;
+            tokio::time::sleep(random_duration_around(random, PAUSE_DURATION)).await;
             if let Ok(there) = operator.admin.get_interface(interface).await {
                 operator.set_pause(&there, false, false).await;
             }
@@ -371,7 +371,7 @@ async fn change_many(operator: &Operator<'_>, interface: &Name, random: &mut Std
 
 /// Dismisses late rejections of a random destination, or reprocesses a range of messages up to that destination's
 /// checkpoint.
-async fn repair(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) {
+async fn repair(operator: &RecordingAdmin<'_>, interface: &Name, random: &mut StdRng) {
     let Ok(there) = operator.admin.get_interface(interface).await else {
         return;
     };

@@ -15,13 +15,13 @@ use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{about, paused, sub_seed};
+use super::{random_duration_around, sleep_unless_stopped, sub_seed};
 use crate::history::{EventBody, SendResult};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
 /// Pause before a failed call is retried.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Parameters of a producer actor that builds multipart orders.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ impl OrderPlan {
 /// Time to live of the orders that are meant to risk expiring before they are finished.
 const SHORT_TTL_MS: u64 = 2_000;
 
-struct Run<'a> {
+struct MultipartProducer<'a> {
     orders: Orders,
     event_log: &'a EventLog,
     plan: &'a OrderPlan,
@@ -86,7 +86,7 @@ pub async fn build_orders(
     life: u64,
     stop: CancellationToken,
 ) {
-    let mut run = Run {
+    let mut run = MultipartProducer {
         orders: cluster.orders(),
         event_log: &event_log,
         plan: &plan,
@@ -98,13 +98,13 @@ pub async fn build_orders(
             () = stop.cancelled() => return,
             built = run.build(number) => built,
         };
-        if built.is_none() && !paused(AGAIN, &stop).await {
+        if built.is_none() && !sleep_unless_stopped(RETRY_PAUSE, &stop).await {
             return;
         }
     }
 }
 
-impl Run<'_> {
+impl MultipartProducer<'_> {
     /// Builds one order, resuming from the items that were added before a crash. Returns `None` if the order was
     /// abandoned, because it expired or the cluster no longer knows it.
     async fn build(&mut self, number: u64) -> Option<()> {
@@ -175,7 +175,7 @@ impl Run<'_> {
             for _ in 0..times {
                 self.call(|orders| orders.add(add.clone())).await?;
             }
-            let pause = about(&mut self.random, self.plan.pace);
+            let pause = random_duration_around(&mut self.random, self.plan.pace);
             tokio::time::sleep(pause).await;
         }
         if number == 7 && there.sequence == 0 {
@@ -215,7 +215,7 @@ impl Run<'_> {
             match call(&self.orders).await {
                 Ok(response) => return Some(response),
                 Err(CallError::Refused(refusal)) if is_final(refusal.reason) => return None,
-                Err(_) => tokio::time::sleep(AGAIN).await,
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
     }

@@ -11,8 +11,8 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::script::{Script, ScriptOdds, key};
-use super::{about, paused, reason_name};
+use super::script::{MessageScript, ScriptOdds, key};
+use super::{random_duration_around, reason_name, sleep_unless_stopped};
 use crate::history::{EventBody, InterfaceShape, Numbered, SendResult};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
@@ -86,18 +86,18 @@ impl ProducerPlan {
 struct InterfaceProgress {
     shape: InterfaceShape,
     sent: u64,
-    recent: VecDeque<Known>,
+    recent: VecDeque<RecentMessage>,
 }
 
 #[derive(Clone)]
-struct Known {
+struct RecentMessage {
     message_id: Uuid,
     payload: Bytes,
     key: Bytes,
     number: Option<u64>,
 }
 
-struct Run<'a> {
+struct ProducerActor<'a> {
     plan: &'a ProducerPlan,
     event_log: &'a EventLog,
     producer: Producer,
@@ -128,7 +128,7 @@ pub async fn produce(
         sent: 0,
         recent: VecDeque::new(),
     });
-    let mut run = Run {
+    let mut run = ProducerActor {
         plan: &plan,
         event_log: &event_log,
         producer: builder.start()?,
@@ -141,10 +141,10 @@ pub async fn produce(
             break;
         }
         let index = (number % plan.interfaces.len() as u64) as usize;
-        run.message(index).await;
-        let pause = about(&mut run.random, plan.pace);
+        run.send_new_message(index).await;
+        let pause = random_duration_around(&mut run.random, plan.pace);
         if !pause.is_zero() {
-            paused(pause, &stop).await;
+            sleep_unless_stopped(pause, &stop).await;
         }
     }
     while run.answers.join_next().await.is_some() {}
@@ -152,11 +152,12 @@ pub async fn produce(
     Ok(())
 }
 
-impl Run<'_> {
+impl ProducerActor<'_> {
     /// Sends one new message to interface `index`, possibly followed by a duplicate and a conflicting message.
-    async fn message(&mut self, index: usize) {
+    async fn send_new_message(&mut self, index: usize) {
         let plan = self.plan;
-        let script = Script::draw(&mut self.random, &self.interfaces[index].shape, &plan.odds);
+        let script =
+            MessageScript::draw(&mut self.random, &self.interfaces[index].shape, &plan.odds);
         let bytes = self.random.random_range(0..=plan.payload_bytes_max);
         let payload = script.payload(bytes, &mut self.random);
         let message_id = self.uuid();
@@ -167,7 +168,7 @@ impl Run<'_> {
         let sent = &mut self.interfaces[index];
         sent.sent += 1;
         let order = sent.sent;
-        let known = Known {
+        let known = RecentMessage {
             message_id,
             payload,
             key,
@@ -179,11 +180,11 @@ impl Run<'_> {
         }
         self.send(index, &known, Some(order)).await;
         if self.chance(plan.repeats) {
-            let again = self.any_known(index);
+            let again = self.pick_recent_message(index);
             self.send(index, &again, None).await;
         }
         if self.chance(plan.conflicts) {
-            let mut other = self.any_known(index);
+            let mut other = self.pick_recent_message(index);
             if plan.numbered {
                 other.message_id = self.uuid();
             } else {
@@ -195,7 +196,7 @@ impl Run<'_> {
 
     /// Picks a recently sent message. With producer sequences it must be the latest message, because the cluster
     /// remembers the message id only for a producer's last number.
-    fn any_known(&mut self, index: usize) -> Known {
+    fn pick_recent_message(&mut self, index: usize) -> RecentMessage {
         let recent = &self.interfaces[index].recent;
         let index = if self.plan.numbered {
             recent.len() - 1
@@ -205,7 +206,7 @@ impl Run<'_> {
         recent[index].clone()
     }
 
-    async fn send(&mut self, index: usize, known: &Known, order: Option<u64>) {
+    async fn send(&mut self, index: usize, known: &RecentMessage, order: Option<u64>) {
         while self.answers.len() >= self.plan.unanswered_max.max(1) {
             self.answers.join_next().await;
         }

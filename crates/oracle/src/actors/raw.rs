@@ -23,11 +23,11 @@ const FRAMES_MAX: usize = 16;
 /// A minimal gRPC client for a cluster: the nodes' addresses, a connector, and the last known leader.
 #[derive(Clone)]
 pub struct Raw {
-    shared: Arc<Shared>,
+    shared: Arc<RawClientShared>,
     token: Option<Secret>,
 }
 
-struct Shared {
+struct RawClientShared {
     connector: Box<dyn Connect>,
     addresses: Vec<String>,
     leader: Mutex<Option<String>>,
@@ -35,7 +35,7 @@ struct Shared {
 }
 
 /// Both halves of a bidirectional gRPC stream, with requests of type `Q` and responses of type `R`.
-pub(super) struct Frames<Q, R> {
+pub(super) struct RawStream<Q, R> {
     pub(super) requests: mpsc::Sender<Q>,
     pub(super) responses: Streaming<R>,
 }
@@ -53,7 +53,7 @@ impl Raw {
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
         assert!(!addresses.is_empty(), "a rogue needs a node to talk to");
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(RawClientShared {
                 connector: Box::new(connector),
                 addresses,
                 leader: Mutex::default(),
@@ -90,7 +90,7 @@ impl Raw {
         &self,
         first: Option<Q>,
         call: impl Fn(Channel, Request<ReceiverStream<Q>>) -> F,
-    ) -> Frames<Q, R>
+    ) -> RawStream<Q, R>
     where
         Q: Clone,
         F: Future<Output = Result<Response<Streaming<R>>, Status>>,
@@ -111,7 +111,7 @@ impl Raw {
                 Ok(Ok(response)) => {
                     *self.leader() = Some(address);
                     let responses = response.into_inner();
-                    return Frames {
+                    return RawStream {
                         requests,
                         responses,
                     };

@@ -7,8 +7,8 @@ use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::finish::uuid_of;
-use super::raw::{Frames, Raw};
-use super::script::Work;
+use super::raw::{Raw, RawStream};
+use super::script::WorkOutcome;
 use crate::history::{EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
@@ -39,7 +39,7 @@ pub(super) fn hello(
 }
 
 /// Opens a work stream to the leader, with `hello` as the first frame.
-pub(super) async fn open(raw: &Raw, hello: WorkRequest) -> Frames<WorkRequest, WorkResponse> {
+pub(super) async fn open(raw: &Raw, hello: WorkRequest) -> RawStream<WorkRequest, WorkResponse> {
     let opened = raw.open(Some(hello), |channel, frames| async move {
         WorkServiceClient::new(channel).work(frames).await
     });
@@ -47,7 +47,7 @@ pub(super) async fn open(raw: &Raw, hello: WorkRequest) -> Frames<WorkRequest, W
 }
 
 /// Records an assignment in the history, together with the message's origin, key and defer state.
-pub(super) fn note(event_log: &EventLog, assignment: &WorkAssignment) {
+pub(super) fn record_assignment(event_log: &EventLog, assignment: &WorkAssignment) {
     event_log.record(EventBody::Assigned {
         interface: Name::from(assignment.interface.as_str()),
         sequence: assignment.sequence,
@@ -61,10 +61,10 @@ pub(super) fn note(event_log: &EventLog, assignment: &WorkAssignment) {
     let sequence = assignment.sequence;
     let origin = assignment.origin;
     let traits = Traits::of(sequence, origin, 0, &assignment.key);
-    event_log.tell(&interface, sequence, traits);
+    event_log.record_traits(&interface, sequence, traits);
     let deferrals = assignment.deferrals;
     let state = &assignment.defer_state;
-    resume(
+    record_defer_state(
         event_log,
         &interface,
         sequence,
@@ -75,8 +75,13 @@ pub(super) fn note(event_log: &EventLog, assignment: &WorkAssignment) {
 }
 
 /// Records that the worker is about to change the message's key, if `work` is a completion that sets a key.
-pub(super) fn give_key(event_log: &EventLog, interface: &Name, sequence: u64, work: &Work) {
-    if let Work::Complete { key, .. } = work
+pub(super) fn record_key_change(
+    event_log: &EventLog,
+    interface: &Name,
+    sequence: u64,
+    work: &WorkOutcome,
+) {
+    if let WorkOutcome::Complete { key, .. } = work
         && !key.is_empty()
     {
         event_log.record(EventBody::Keyed {
@@ -88,7 +93,7 @@ pub(super) fn give_key(event_log: &EventLog, interface: &Name, sequence: u64, wo
 }
 
 /// Records the defer state that an assignment carried. Does nothing if the message was never deferred.
-pub(super) fn resume(
+pub(super) fn record_defer_state(
     event_log: &EventLog,
     interface: &Name,
     sequence: u64,

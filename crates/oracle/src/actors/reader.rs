@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
-use super::{about, paused};
+use super::{random_duration_around, sleep_unless_stopped};
 use crate::history::{EventBody, InterfaceStatus};
 use crate::name::Name;
 use crate::recorder::EventLog;
@@ -47,8 +47,8 @@ pub async fn read(
     let admin = cluster.admin().timeout(plan.timeout);
     let mut random = StdRng::seed_from_u64(plan.seed);
     loop {
-        let pause = about(&mut random, plan.pace);
-        if plan.interfaces.is_empty() || !paused(pause, &stop).await {
+        let pause = random_duration_around(&mut random, plan.pace);
+        if plan.interfaces.is_empty() || !sleep_unless_stopped(pause, &stop).await {
             return;
         }
         let interface = &plan.interfaces[random.random_range(0..plan.interfaces.len())];

@@ -16,17 +16,17 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::finish::uuid_of;
-use super::raw::{Frames, Raw};
-use super::{Lives, about, paused, verdict};
+use super::raw::{Raw, RawStream};
+use super::{RestartSchedule, random_duration_around, sleep_unless_stopped, verdict};
 use crate::history::{AnswerKind, Content, EventBody, Traits, Verdict};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
 
 /// An offset that puts a sequence or an epoch far beyond any that exists.
-const FAR: u64 = 1_000_000;
+const FAR_OFFSET: u64 = 1_000_000;
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The subscription number. The stream carries only this one subscription.
-const NUMBER: u32 = 1;
+const SUBSCRIPTION: u32 = 1;
 
 /// Parameters of a rogue consumer, which sends invalid answers on purpose.
 #[derive(Clone, Debug)]
@@ -49,13 +49,13 @@ pub struct RogueConsumerPlan {
     pub silence: Duration,
     /// When the consumer disconnects and reconnects. It should be disconnected most of the time, so that other
     /// consumers get the grant.
-    pub lives: Lives,
+    pub restarts: RestartSchedule,
 }
 
 impl RogueConsumerPlan {
     /// Generates a random plan for this destination.
     pub fn draw(random: &mut StdRng, interface: Name, destination: Name) -> Self {
-        let mut lives = Lives::draw(random);
+        let mut lives = RestartSchedule::draw(random);
         lives.pause += Duration::from_secs(2);
         Self {
             seed: random.random(),
@@ -66,13 +66,13 @@ impl RogueConsumerPlan {
             wrong_percent: random.random_range(10..=100),
             silent: random.random_range(0..20),
             silence: Duration::from_secs(random.random_range(11..15)),
-            lives,
+            restarts: lives,
         }
     }
 }
 
 /// An answer that was sent, and whose result has not arrived yet.
-enum Pending {
+enum AnswerInFlight {
     /// A valid acknowledgment, with its call number in the history.
     Ack(u64),
     /// An invalid answer that the cluster must refuse, with the number of the guarantee at stake and the text of the
@@ -80,14 +80,14 @@ enum Pending {
     Wrong(u8, String),
 }
 
-struct Life<'a> {
+struct RogueConsumerConnection<'a> {
     plan: &'a RogueConsumerPlan,
     event_log: &'a EventLog,
     random: &'a mut StdRng,
     epoch: u64,
     /// The last sequence received in the current epoch, or the grant's checkpoint before the first delivery.
     last: u64,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<AnswerInFlight>,
 }
 
 /// Runs a rogue consumer until `stop` is cancelled.
@@ -105,7 +105,7 @@ pub async fn rogue_consume(
             consumer_id = random.random();
         }
         let subscribe = Subscribe {
-            subscription: NUMBER,
+            subscription: SUBSCRIPTION,
             interface: plan.interface.to_string(),
             destination: plan.destination.to_string(),
             consumer_id: Bytes::copy_from_slice(&consumer_id),
@@ -125,8 +125,8 @@ pub async fn rogue_consume(
             heartbeat: 1,
             ..DeliverRequest::default()
         };
-        let length = Lives::length(Some(&plan.lives), &mut random);
-        let mut life = Life {
+        let length = RestartSchedule::length(Some(&plan.restarts), &mut random);
+        let mut life = RogueConsumerConnection {
             plan: &plan,
             event_log: &event_log,
             random: &mut random,
@@ -138,20 +138,20 @@ pub async fn rogue_consume(
             let open = raw.open(Some(first), |channel, frames| async move {
                 DeliveryServiceClient::new(channel).deliver(frames).await
             });
-            life.live(open.await).await;
+            life.serve_stream(open.await).await;
         };
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             _ = tokio::time::timeout(length, living) => {}
         }
-        paused(plan.lives.pause, &stop).await;
+        sleep_unless_stopped(plan.restarts.pause, &stop).await;
     }
 }
 
-impl Life<'_> {
+impl RogueConsumerConnection<'_> {
     /// Receives deliveries, and sends answers and heartbeats, until the stream or the subscription ends.
-    async fn live(&mut self, mut frames: Frames<DeliverRequest, DeliverResponse>) {
+    async fn serve_stream(&mut self, mut frames: RawStream<DeliverRequest, DeliverResponse>) {
         let mut heartbeat_at = Instant::now() + HEARTBEAT;
         loop {
             let mut request = DeliverRequest::default();
@@ -159,7 +159,7 @@ impl Life<'_> {
                 biased;
                 response = frames.responses.message() => match response {
                     Ok(Some(response)) => {
-                        let Some(answers) = self.take(response).await else { return };
+                        let Some(answers) = self.handle_frame(response).await else { return };
                         request.answers = answers;
                     }
                     _ => return,
@@ -178,9 +178,9 @@ impl Life<'_> {
     }
 
     /// Handles a frame from the node, and returns the answers to send. Returns `None` if the subscription has ended.
-    async fn take(&mut self, response: DeliverResponse) -> Option<Vec<proto::Answer>> {
+    async fn handle_frame(&mut self, response: DeliverResponse) -> Option<Vec<proto::Answer>> {
         for result in &response.results {
-            self.judge(result);
+            self.handle_result(result);
         }
         for state in response.states {
             match state.state {
@@ -202,9 +202,9 @@ impl Life<'_> {
             return Some(Vec::new());
         }
         for deliveries in response.deliveries {
-            self.note(deliveries);
+            self.record_deliveries(deliveries);
         }
-        let pause = about(self.random, self.plan.pace);
+        let pause = random_duration_around(self.random, self.plan.pace);
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -214,7 +214,7 @@ impl Life<'_> {
         Some(self.answers())
     }
 
-    fn note(&mut self, deliveries: Deliveries) {
+    fn record_deliveries(&mut self, deliveries: Deliveries) {
         for delivery in deliveries.deliveries {
             let traits = match &delivery.content {
                 Some(delivery::Content::Message(message)) => {
@@ -252,7 +252,8 @@ impl Life<'_> {
                 raw: true,
             });
             let interface = &self.plan.interface;
-            self.event_log.tell(interface, delivery.sequence, traits);
+            self.event_log
+                .record_traits(interface, delivery.sequence, traits);
             if deliveries.epoch == self.epoch {
                 self.last = delivery.sequence;
             }
@@ -273,7 +274,7 @@ impl Life<'_> {
     }
 
     /// Builds an acknowledgment under the current epoch, and records it in the history before it is sent.
-    fn ack(&self, sequence: u64) -> (proto::Answer, Pending) {
+    fn ack(&self, sequence: u64) -> (proto::Answer, AnswerInFlight) {
         let call = self.event_log.next_call();
         self.event_log.record(EventBody::Answer {
             call,
@@ -283,7 +284,7 @@ impl Life<'_> {
             sequence,
             kind: AnswerKind::Ack,
         });
-        (ack(self.epoch, sequence), Pending::Ack(call))
+        (ack(self.epoch, sequence), AnswerInFlight::Ack(call))
     }
 
     /// Returns an acknowledgment of all received deliveries, sometimes preceded or followed by an invalid answer.
@@ -292,14 +293,14 @@ impl Life<'_> {
         let last = self.last;
         let mut answers = vec![self.ack(last)];
         if self.random.random_range(0..100) < self.plan.wrong_percent {
-            let wrong = |guarantee, text: String| Pending::Wrong(guarantee, text);
+            let wrong = |guarantee, text: String| AnswerInFlight::Wrong(guarantee, text);
             let (at, answer, pending) = match self.random.random_range(0..4) {
                 0 => {
                     let text = format!(
                         "an ack of {} was recorded, and {last} was the last that was sent",
-                        last + FAR
+                        last + FAR_OFFSET
                     );
-                    (0, ack(epoch, last + FAR), wrong(6, text))
+                    (0, ack(epoch, last + FAR_OFFSET), wrong(6, text))
                 }
                 1 => {
                     let text = format!(
@@ -313,9 +314,9 @@ impl Life<'_> {
                     // operator's action starts a new epoch.
                     let text = format!(
                         "an ack under epoch {} was recorded, and the grant's is {epoch}",
-                        epoch + FAR
+                        epoch + FAR_OFFSET
                     );
-                    (1, ack(epoch + FAR, last), wrong(6, text))
+                    (1, ack(epoch + FAR_OFFSET, last), wrong(6, text))
                 }
                 _ => {
                     let text = format!("a retry of {last} was recorded after it was acknowledged");
@@ -331,16 +332,16 @@ impl Life<'_> {
 
     /// Matches a result with the oldest answer in flight. Records the result of a valid answer, or a violation if an
     /// invalid answer was accepted.
-    fn judge(&mut self, result: &AnswerResult) {
+    fn handle_result(&mut self, result: &AnswerResult) {
         let verdict = verdict(result.reason, &result.text);
         let recorded = verdict == Verdict::Recorded;
         match self.pending.pop_front() {
-            Some(Pending::Ack(call)) => self.event_log.record(EventBody::Answered {
+            Some(AnswerInFlight::Ack(call)) => self.event_log.record(EventBody::Answered {
                 call,
                 verdict,
                 checkpoint: recorded.then_some(result.checkpoint),
             }),
-            Some(Pending::Wrong(guarantee, text)) if recorded => {
+            Some(AnswerInFlight::Wrong(guarantee, text)) if recorded => {
                 self.event_log.record(EventBody::Unlawful {
                     interface: self.plan.interface.clone(),
                     guarantee,
@@ -354,7 +355,7 @@ impl Life<'_> {
 
 fn ack(epoch: u64, sequence: u64) -> proto::Answer {
     proto::Answer {
-        subscription: NUMBER,
+        subscription: SUBSCRIPTION,
         epoch,
         sequence,
         answer: Some(answer::Answer::Ack(AnswerAck::default())),

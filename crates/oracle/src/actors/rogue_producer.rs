@@ -15,9 +15,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::raw::{Frames, Raw};
-use super::script::{Script, ScriptOdds};
-use super::{about, paused, reason_name};
+use super::raw::{Raw, RawStream};
+use super::script::{MessageScript, ScriptOdds};
+use super::{random_duration_around, reason_name, sleep_unless_stopped};
 use crate::history::{EventBody, InterfaceShape, SendResult};
 use crate::name::Digest;
 use crate::recorder::EventLog;
@@ -25,7 +25,7 @@ use crate::recorder::EventLog;
 /// If messages stay unanswered for this long, the producer drops the stream and reconnects.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long the producer waits for results before it sends the next frame.
-const LOOK: Duration = Duration::from_millis(5);
+const RESULT_WAIT: Duration = Duration::from_millis(5);
 
 /// Parameters of a rogue producer, which drops streams and ignores refusals on purpose.
 #[derive(Clone, Debug)]
@@ -76,7 +76,7 @@ impl RogueProducerPlan {
 
 /// A message that the rogue producer has sent, kept so that it can be replayed or repeated.
 #[derive(Clone)]
-struct Unanswered {
+struct ReplayableMessage {
     call: u64,
     interface: usize,
     message_id: Uuid,
@@ -86,21 +86,21 @@ struct Unanswered {
     sent_before: bool,
 }
 
-struct Run<'a> {
+struct RogueProducer<'a> {
     plan: &'a RogueProducerPlan,
     event_log: &'a EventLog,
     random: StdRng,
     orders: Vec<u64>,
     /// Number of distinct messages created so far.
     begun: u64,
-    unanswered: VecDeque<Unanswered>,
+    unanswered: VecDeque<ReplayableMessage>,
     /// For each interface, the number of the latest transient refusal on the current stream; 0 for none.
     refusals: Vec<u64>,
-    answered: Option<Unanswered>,
+    answered: Option<ReplayableMessage>,
 }
 
 /// Why the rogue producer stopped using a stream: all messages are answered, or the stream broke or was dropped.
-enum End {
+enum IngestStreamEnd {
     Done,
     Cut,
 }
@@ -112,7 +112,7 @@ pub async fn rogue_produce(
     plan: RogueProducerPlan,
     stop: CancellationToken,
 ) {
-    let mut run = Run {
+    let mut run = RogueProducer {
         plan: &plan,
         event_log: &event_log,
         random: StdRng::seed_from_u64(plan.seed),
@@ -128,7 +128,7 @@ pub async fn rogue_produce(
             let open = raw.open(None, |channel, frames| async move {
                 IngestServiceClient::new(channel).ingest(frames).await
             });
-            if let End::Done = run.stream(open.await, &stop).await {
+            if let IngestStreamEnd::Done = run.stream(open.await, &stop).await {
                 return;
             }
             for unanswered in &mut run.unanswered {
@@ -143,20 +143,20 @@ pub async fn rogue_produce(
     }
 }
 
-impl Run<'_> {
+impl RogueProducer<'_> {
     /// Runs one ingest stream: replays the unanswered messages in order, and then sends new messages.
     async fn stream(
         &mut self,
-        mut frames: Frames<IngestRequest, IngestResponse>,
+        mut frames: RawStream<IngestRequest, IngestResponse>,
         stop: &CancellationToken,
-    ) -> End {
+    ) -> IngestStreamEnd {
         let replay: Vec<_> = self.unanswered.iter().cloned().collect();
         if !replay.is_empty() && frames.requests.send(self.frame(&replay)).await.is_err() {
-            return End::Cut;
+            return IngestStreamEnd::Cut;
         }
         loop {
             let fresh = if self.unanswered.len() < self.plan.unanswered_max {
-                self.fresh()
+                self.next_frame_messages()
             } else {
                 Vec::new()
             };
@@ -165,31 +165,35 @@ impl Run<'_> {
             if sent {
                 self.unanswered.extend(fresh.iter().cloned());
                 if frames.requests.send(self.frame(&fresh)).await.is_err() {
-                    return End::Cut;
+                    return IngestStreamEnd::Cut;
                 }
                 if self.chance(self.plan.cut_percent) {
-                    return End::Cut;
+                    return IngestStreamEnd::Cut;
                 }
-                paused(about(&mut self.random, self.plan.pace), stop).await;
+                sleep_unless_stopped(
+                    random_duration_around(&mut self.random, self.plan.pace),
+                    stop,
+                )
+                .await;
             } else if idle && self.begun >= self.plan.messages {
-                return End::Done;
+                return IngestStreamEnd::Done;
             }
-            let patience = if sent { LOOK } else { SILENCE_MAX };
+            let patience = if sent { RESULT_WAIT } else { SILENCE_MAX };
             match timeout(patience, frames.responses.message()).await {
                 Ok(Ok(Some(response))) => {
                     for result in response.results {
-                        self.take(result);
+                        self.handle_result(result);
                     }
                 }
                 Err(_) if sent => {}
-                _ => return End::Cut,
+                _ => return IngestStreamEnd::Cut,
             }
         }
     }
 
     /// Generates the messages of the next frame, and records them in the history. Sometimes adds a duplicate of the
     /// last answered message.
-    fn fresh(&mut self) -> Vec<Unanswered> {
+    fn next_frame_messages(&mut self) -> Vec<ReplayableMessage> {
         let left = (self.plan.messages - self.begun).min(self.plan.frame_max as u64);
         if left == 0 {
             return Vec::new();
@@ -198,7 +202,7 @@ impl Run<'_> {
         for _ in 0..self.random.random_range(1..=left) {
             let interface = self.random.random_range(0..self.plan.interfaces.len());
             let shape = &self.plan.interfaces[interface];
-            let script = Script::draw(&mut self.random, shape, &self.plan.odds);
+            let script = MessageScript::draw(&mut self.random, shape, &self.plan.odds);
             let bytes = self.random.random_range(0..=self.plan.payload_bytes_max);
             let payload = script.payload(bytes, &mut self.random);
             let message_id = Uuid::from_u128(self.random.random());
@@ -222,7 +226,7 @@ impl Run<'_> {
         message_id: Uuid,
         payload: Bytes,
         order: Option<u64>,
-    ) -> Unanswered {
+    ) -> ReplayableMessage {
         let call = self.event_log.next_call();
         self.event_log.record(EventBody::Send {
             call,
@@ -232,7 +236,7 @@ impl Run<'_> {
             order,
             numbered: None,
         });
-        Unanswered {
+        ReplayableMessage {
             call,
             interface,
             message_id,
@@ -241,7 +245,7 @@ impl Run<'_> {
         }
     }
 
-    fn frame(&mut self, messages: &[Unanswered]) -> IngestRequest {
+    fn frame(&mut self, messages: &[ReplayableMessage]) -> IngestRequest {
         let heeds = self.chance(self.plan.heed_percent);
         let batches = messages.iter().map(|message| IngestBatch {
             interface: self.plan.interfaces[message.interface].name.to_string(),
@@ -264,7 +268,7 @@ impl Run<'_> {
     }
 
     /// Records a result, which belongs to the oldest unanswered message.
-    fn take(&mut self, result: IngestResult) {
+    fn handle_result(&mut self, result: IngestResult) {
         let Some(message) = self.unanswered.pop_front() else {
             return;
         };

@@ -14,10 +14,10 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::raw::{Frames, Raw};
+use super::raw::{Raw, RawStream};
 use super::raw_work;
-use super::script::{Script, Work};
-use super::{Lives, paused, verdict};
+use super::script::{MessageScript, WorkOutcome};
+use super::{RestartSchedule, sleep_unless_stopped, verdict};
 use crate::history::{EventBody, Verdict};
 use crate::name::Name;
 use crate::recorder::EventLog;
@@ -45,7 +45,7 @@ pub struct RogueWorkerPlan {
     /// queue at the node meanwhile, and their leases may expire before they arrive.
     pub reads_late_percent: u8,
     /// When the worker disconnects and reconnects.
-    pub lives: Lives,
+    pub restarts: RestartSchedule,
 }
 
 impl RogueWorkerPlan {
@@ -59,7 +59,7 @@ impl RogueWorkerPlan {
             wrong_percent: random.random_range(10..=100),
             late: lease.mul_f64(random.random_range(1.0..2.0)),
             reads_late_percent: 0,
-            lives: Lives::draw(random),
+            restarts: RestartSchedule::draw(random),
         }
     }
 
@@ -72,10 +72,10 @@ impl RogueWorkerPlan {
             reads_late_percent: random.random_range(10..50),
             late: lease.mul_f64(random.random_range(1.1..2.0)),
             // Stay connected long enough to read the delayed assignments.
-            lives: Lives {
+            restarts: RestartSchedule {
                 min: lease * 5,
                 max: lease * 10,
-                ..Lives::draw(random)
+                ..RestartSchedule::draw(random)
             },
             ..Self::draw(random, stages, lease)
         }
@@ -84,7 +84,7 @@ impl RogueWorkerPlan {
 
 /// A report that the rogue worker has decided to send.
 #[derive(Clone)]
-struct Planned {
+struct PlannedReport {
     interface: Name,
     interface_id: Bytes,
     sequence: u64,
@@ -92,18 +92,18 @@ struct Planned {
     turn: u32,
     /// The `stage_generation` of the assignment, which an `unavailable` report echoes.
     generation: u32,
-    work: Work,
+    work: WorkOutcome,
     /// True if the report names a turn or sequence that can't exist, so the cluster must refuse it.
     impossible: bool,
 }
 
-struct Life<'a> {
+struct RogueWorkerConnection<'a> {
     plan: &'a RogueWorkerPlan,
     event_log: &'a EventLog,
     random: &'a mut StdRng,
     /// The reports that await a result, oldest first, each with its call number in the history.
-    pending: VecDeque<(u64, Planned)>,
-    late: VecDeque<(Instant, Planned)>,
+    pending: VecDeque<(u64, PlannedReport)>,
+    late: VecDeque<(Instant, PlannedReport)>,
 }
 
 /// Runs a rogue worker until `stop` is cancelled.
@@ -118,27 +118,27 @@ pub async fn rogue_work(
         let stages = &plan.stages;
         let prefix = &plan.interface_prefix;
         let hello = raw_work::hello(&mut random, &event_log, stages, prefix, plan.credits);
-        let length = Lives::length(Some(&plan.lives), &mut random);
-        let mut life = Life {
+        let length = RestartSchedule::length(Some(&plan.restarts), &mut random);
+        let mut life = RogueWorkerConnection {
             plan: &plan,
             event_log: &event_log,
             random: &mut random,
             pending: VecDeque::new(),
             late: VecDeque::new(),
         };
-        let living = async { life.live(raw_work::open(&raw, hello).await).await };
+        let living = async { life.serve_stream(raw_work::open(&raw, hello).await).await };
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             _ = tokio::time::timeout(length, living) => {}
         }
-        paused(plan.lives.pause, &stop).await;
+        sleep_unless_stopped(plan.restarts.pause, &stop).await;
     }
 }
 
-impl Life<'_> {
+impl RogueWorkerConnection<'_> {
     /// Receives assignments, and sends reports and heartbeats, until the stream ends.
-    async fn live(&mut self, mut frames: Frames<WorkRequest, WorkResponse>) {
+    async fn serve_stream(&mut self, mut frames: RawStream<WorkRequest, WorkResponse>) {
         let mut heartbeat_at = Instant::now() + HEARTBEAT;
         loop {
             if self.random.random_range(0..100) < self.plan.reads_late_percent {
@@ -151,7 +151,7 @@ impl Life<'_> {
                 response = frames.responses.message() => match response {
                     Ok(Some(response)) => {
                         for result in &response.results {
-                            self.judge(verdict(result.reason, &result.text));
+                            self.handle_verdict(verdict(result.reason, &result.text));
                         }
                         for assignment in response.assignments {
                             let reports = self.plan_reports(assignment);
@@ -178,12 +178,12 @@ impl Life<'_> {
     }
 
     /// Records an assignment, and returns the reports to send for it immediately. Delayed reports are queued in `late`.
-    fn plan_reports(&mut self, assignment: WorkAssignment) -> Vec<Planned> {
-        raw_work::note(self.event_log, &assignment);
+    fn plan_reports(&mut self, assignment: WorkAssignment) -> Vec<PlannedReport> {
+        raw_work::record_assignment(self.event_log, &assignment);
         let interface = Name::from(assignment.interface);
         let stage = Name::from(assignment.stage);
-        let right = Planned {
-            work: Script::work(
+        let right = PlannedReport {
+            work: MessageScript::work(
                 &assignment.payload,
                 &stage,
                 assignment.attempts,
@@ -211,7 +211,7 @@ impl Life<'_> {
             }
             2 => {
                 wrong.turn = wrong.turn.saturating_sub(1);
-                wrong.work = Work::Reject;
+                wrong.work = WorkOutcome::Reject;
             }
             3 => {
                 wrong.turn = FAR;
@@ -231,7 +231,7 @@ impl Life<'_> {
             // Falsely report an outage, after a delay in which other workers may have reported one already.
             6 => {
                 let after = Duration::ZERO;
-                wrong.work = Work::Unavailable { after };
+                wrong.work = WorkOutcome::Unavailable { after };
                 let at =
                     Instant::now() + self.plan.late.mul_f64(self.random.random_range(0.0..0.5));
                 self.late.push_back((at, wrong));
@@ -248,13 +248,13 @@ impl Life<'_> {
     }
 
     /// Records the planned reports in the history, and converts them to protocol messages.
-    fn reports(&mut self, planned: Vec<Planned>) -> Vec<WorkReport> {
+    fn reports(&mut self, planned: Vec<PlannedReport>) -> Vec<WorkReport> {
         let mut reports = Vec::new();
         for planned in planned {
             let call = self.event_log.next_call();
             let interface = &planned.interface;
             let sequence = planned.sequence;
-            raw_work::give_key(self.event_log, interface, sequence, &planned.work);
+            raw_work::record_key_change(self.event_log, interface, sequence, &planned.work);
             self.event_log.record(EventBody::Report {
                 call,
                 interface: planned.interface.clone(),
@@ -277,7 +277,7 @@ impl Life<'_> {
     }
 
     /// Records the verdict on the oldest report in flight, and a violation if an impossible report was accepted.
-    fn judge(&mut self, verdict: Verdict) {
+    fn handle_verdict(&mut self, verdict: Verdict) {
         let Some((call, planned)) = self.pending.pop_front() else {
             return;
         };
@@ -295,10 +295,10 @@ impl Life<'_> {
     }
 }
 
-fn outcome(work: &Work, stage_generation: u32) -> work_report::Outcome {
+fn outcome(work: &WorkOutcome, stage_generation: u32) -> work_report::Outcome {
     let reason = || "as the script says".to_owned();
     match work {
-        Work::Complete {
+        WorkOutcome::Complete {
             payload,
             destinations,
             key,
@@ -308,14 +308,14 @@ fn outcome(work: &Work, stage_generation: u32) -> work_report::Outcome {
             destinations: destinations.iter().map(ToString::to_string).collect(),
             key: key.clone(),
         }),
-        Work::Retry => work_report::Outcome::Retry(WorkRetry { reason: reason() }),
-        Work::Reject => work_report::Outcome::Reject(WorkReject { reason: reason() }),
-        Work::Filter => work_report::Outcome::Filter(WorkFilter { reason: reason() }),
-        Work::Defer { after, state } => work_report::Outcome::Defer(WorkDefer {
+        WorkOutcome::Retry => work_report::Outcome::Retry(WorkRetry { reason: reason() }),
+        WorkOutcome::Reject => work_report::Outcome::Reject(WorkReject { reason: reason() }),
+        WorkOutcome::Filter => work_report::Outcome::Filter(WorkFilter { reason: reason() }),
+        WorkOutcome::Defer { after, state } => work_report::Outcome::Defer(WorkDefer {
             after_ms: after.as_millis() as u64,
             state: state.clone(),
         }),
-        Work::Unavailable { after } => work_report::Outcome::Unavailable(WorkUnavailable {
+        WorkOutcome::Unavailable { after } => work_report::Outcome::Unavailable(WorkUnavailable {
             after_ms: after.as_millis() as u64,
             reason: reason(),
             stage_generation,

@@ -23,17 +23,17 @@ const DEFER_MS: u64 = 800;
 
 /// The instructions, embedded in a payload, that tell worker and consumer actors how to handle the message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Script {
+pub struct MessageScript {
     /// Instructions for workers, keyed by stage name. A stage without an entry completes the message at once.
-    pub stages: BTreeMap<Name, AtStage>,
+    pub stages: BTreeMap<Name, StageScript>,
     /// Instructions for consumers, keyed by destination name. A destination without an entry acknowledges the message
     /// at once.
-    pub destinations: BTreeMap<Name, AtDestination>,
+    pub destinations: BTreeMap<Name, DestinationScript>,
 }
 
 /// How a worker actor is to handle a message in one stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AtStage {
+pub struct StageScript {
     /// Number of attempts that fail with `retry` before the worker does anything else.
     pub retries: u32,
     /// Number of times that the worker defers the message, after the retries.
@@ -43,12 +43,12 @@ pub struct AtStage {
     /// True if the work takes the worker plan's `slow` time, which may exceed the lease.
     pub slow: bool,
     /// What the worker reports after the retries and deferrals.
-    pub end: End,
+    pub end: ScriptedStageEnd,
 }
 
 /// The report with which a worker actor ends a stage, after any retries and deferrals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum End {
+pub enum ScriptedStageEnd {
     /// Complete the message unchanged.
     #[default]
     Complete,
@@ -64,7 +64,7 @@ pub enum End {
 
 /// The outcome that a worker actor reports for an assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Work {
+pub enum WorkOutcome {
     /// The stage succeeded.
     Complete {
         /// The new payload; `None` if the payload is unchanged.
@@ -94,7 +94,7 @@ pub enum Work {
     },
 }
 
-impl Work {
+impl WorkOutcome {
     /// Converts the outcome to the form in which the history records it.
     #[must_use]
     pub fn kind(&self) -> ReportKind {
@@ -120,7 +120,7 @@ impl Work {
 
 /// How a consumer actor is to handle a message at one destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AtDestination {
+pub struct DestinationScript {
     /// Number of attempts that the consumer answers with `retry` first.
     pub retries: u32,
     /// True if the consumer rejects the message after the retries, instead of acknowledging it.
@@ -191,7 +191,7 @@ impl ScriptOdds {
     }
 }
 
-impl Script {
+impl MessageScript {
     /// Generates a random script for one message of an interface.
     pub fn draw(random: &mut StdRng, shape: &InterfaceShape, odds: &ScriptOdds) -> Self {
         let mut script = Self::default();
@@ -203,14 +203,14 @@ impl Script {
             let keys = chance(odds.key);
             let ends = [odds.reject, odds.filter, odds.replace, odds.only].map(&mut chance);
             let end = match ends {
-                [true, ..] => End::Reject,
-                [_, true, ..] => End::Filter,
-                [_, _, true, _] => End::Replace,
+                [true, ..] => ScriptedStageEnd::Reject,
+                [_, true, ..] => ScriptedStageEnd::Filter,
+                [_, _, true, _] => ScriptedStageEnd::Replace,
                 [.., true] if shape.destinations.len() > 1 => {
                     let one = random.random_range(0..shape.destinations.len());
-                    End::Only(shape.destinations[one].name.clone())
+                    ScriptedStageEnd::Only(shape.destinations[one].name.clone())
                 }
-                _ => End::Complete,
+                _ => ScriptedStageEnd::Complete,
             };
             let mut some = |wanted| {
                 if wanted {
@@ -222,14 +222,14 @@ impl Script {
             let retries = some(retries);
             let deferrals = some(defers);
             let key = keys.then(|| some(true));
-            let at = AtStage {
+            let at = StageScript {
                 retries,
                 deferrals,
                 key,
                 slow,
                 end,
             };
-            if at != AtStage::default() {
+            if at != StageScript::default() {
                 script.stages.insert(stage.name.clone(), at);
             }
         }
@@ -240,8 +240,8 @@ impl Script {
                 0
             };
             let reject = random.random_range(0..1000) < odds.delivery_reject;
-            let at = AtDestination { retries, reject };
-            if at != AtDestination::default() {
+            let at = DestinationScript { retries, reject };
+            if at != DestinationScript::default() {
                 script.destinations.insert(destination.name.clone(), at);
             }
         }
@@ -298,11 +298,11 @@ impl Script {
                     for order in orders.split(',') {
                         match order {
                             "slow" => at.slow = true,
-                            "replace" => at.end = End::Replace,
-                            "reject" => at.end = End::Reject,
-                            "filter" => at.end = End::Filter,
+                            "replace" => at.end = ScriptedStageEnd::Replace,
+                            "reject" => at.end = ScriptedStageEnd::Reject,
+                            "filter" => at.end = ScriptedStageEnd::Filter,
                             order => match order.strip_prefix("only:") {
-                                Some(name) => at.end = End::Only(name.into()),
+                                Some(name) => at.end = ScriptedStageEnd::Only(name.into()),
                                 None if order.starts_with('d') => at.deferrals = number(order),
                                 None if order.starts_with('k') => at.key = Some(number(order)),
                                 None => at.retries = number(order),
@@ -318,30 +318,30 @@ impl Script {
     /// Returns the outcome that the payload's script prescribes for `stage`, given the numbers of failed attempts and
     /// deferrals so far.
     #[must_use]
-    pub fn work(payload: &Bytes, stage: &Name, attempts: u32, deferrals: u32) -> Work {
+    pub fn work(payload: &Bytes, stage: &Name, attempts: u32, deferrals: u32) -> WorkOutcome {
         let at = Self::of(payload).stages.remove(stage).unwrap_or_default();
         if attempts < at.retries {
-            return Work::Retry;
+            return WorkOutcome::Retry;
         }
         if deferrals < at.deferrals {
             let digest = xxh3_64(payload);
-            return Work::Defer {
+            return WorkOutcome::Defer {
                 after: DEFER_MIN + Duration::from_millis(digest % DEFER_MS),
                 state: format!("{stage} {} {digest:016x}", deferrals + 1).into(),
             };
         }
         let key = at.key.map_or_else(Bytes::new, key);
-        let complete = |payload, destinations| Work::Complete {
+        let complete = |payload, destinations| WorkOutcome::Complete {
             payload,
             destinations,
             key,
         };
         match at.end {
-            End::Complete => complete(None, Vec::new()),
-            End::Replace => complete(Some(Self::replaced(payload)), Vec::new()),
-            End::Only(name) => complete(None, vec![name]),
-            End::Reject => Work::Reject,
-            End::Filter => Work::Filter,
+            ScriptedStageEnd::Complete => complete(None, Vec::new()),
+            ScriptedStageEnd::Replace => complete(Some(Self::replaced(payload)), Vec::new()),
+            ScriptedStageEnd::Only(name) => complete(None, vec![name]),
+            ScriptedStageEnd::Reject => WorkOutcome::Reject,
+            ScriptedStageEnd::Filter => WorkOutcome::Filter,
         }
     }
 
@@ -358,11 +358,11 @@ impl Script {
             orders.extend(at.key.map(|key| format!("k{key}")));
             orders.extend(at.slow.then(|| "slow".to_owned()));
             orders.extend(match &at.end {
-                End::Complete => None,
-                End::Replace => Some("replace".to_owned()),
-                End::Only(name) => Some(format!("only:{name}")),
-                End::Reject => Some("reject".to_owned()),
-                End::Filter => Some("filter".to_owned()),
+                ScriptedStageEnd::Complete => None,
+                ScriptedStageEnd::Replace => Some("replace".to_owned()),
+                ScriptedStageEnd::Only(name) => Some(format!("only:{name}")),
+                ScriptedStageEnd::Reject => Some("reject".to_owned()),
+                ScriptedStageEnd::Filter => Some("filter".to_owned()),
             });
             part(stage, orders);
         }
@@ -433,16 +433,16 @@ mod tests {
             delivery_reject: 500,
         };
         for _ in 0..500 {
-            let script = Script::draw(&mut random, &shape(), &often);
+            let script = MessageScript::draw(&mut random, &shape(), &often);
             let bytes = random.random_range(0..300);
             let payload = script.payload(bytes, &mut random);
             assert!(payload.len() >= bytes);
-            assert_eq!(Script::of(&payload), script);
-            let replaced = Script::replaced(&payload);
+            assert_eq!(MessageScript::of(&payload), script);
+            let replaced = MessageScript::replaced(&payload);
             assert_ne!(replaced, payload);
-            assert_eq!(replaced, Script::replaced(&payload));
+            assert_eq!(replaced, MessageScript::replaced(&payload));
             assert_eq!(
-                (Script::of(&replaced), replaced.len()),
+                (MessageScript::of(&replaced), replaced.len()),
                 (script, payload.len())
             );
         }
@@ -451,8 +451,11 @@ mod tests {
     #[test]
     fn a_payload_of_somebody_else_asks_for_nothing() {
         for payload in [&b""[..], b"MSH|^~\\&|lab", &[0xff, 0xfe, b'=']] {
-            assert_eq!(Script::of(payload), Script::default());
-            assert_ne!(Script::replaced(&Bytes::copy_from_slice(payload)), payload);
+            assert_eq!(MessageScript::of(payload), MessageScript::default());
+            assert_ne!(
+                MessageScript::replaced(&Bytes::copy_from_slice(payload)),
+                payload
+            );
         }
     }
 }

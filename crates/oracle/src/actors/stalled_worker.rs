@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::raw::{Frames, Raw};
+use super::raw::{Raw, RawStream};
 use super::raw_work;
 use crate::name::Name;
 use crate::recorder::EventLog;
@@ -49,7 +49,7 @@ pub async fn stall(
     let stalling = async {
         loop {
             let hello = raw_work::hello(&mut random, &event_log, &plan.stages, "", plan.credits);
-            take(raw_work::open(&raw, hello).await, &event_log).await;
+            serve_stream(raw_work::open(&raw, hello).await, &event_log).await;
         }
     };
     tokio::select! {
@@ -60,7 +60,7 @@ pub async fn stall(
 }
 
 /// Records assignments and sends heartbeats until the stream ends.
-async fn take(mut frames: Frames<WorkRequest, WorkResponse>, event_log: &EventLog) {
+async fn serve_stream(mut frames: RawStream<WorkRequest, WorkResponse>, event_log: &EventLog) {
     let mut heartbeats = interval(HEARTBEAT);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -69,7 +69,7 @@ async fn take(mut frames: Frames<WorkRequest, WorkResponse>, event_log: &EventLo
             response = frames.responses.message() => {
                 let Ok(Some(response)) = response else { return };
                 for assignment in &response.assignments {
-                    raw_work::note(event_log, assignment);
+                    raw_work::record_assignment(event_log, assignment);
                 }
             }
             _ = heartbeats.tick() => {

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{Lives, paused};
+use super::{RestartSchedule, sleep_unless_stopped};
 use crate::history::{EventBody, WatchEvent};
 use crate::name::Name;
 use crate::recorder::EventLog;
@@ -19,7 +19,7 @@ use crate::recorder::EventLog;
 /// The watch cursor that precedes all retained events.
 pub(super) const BEGINNING: &str = "0";
 /// Interval at which `Bookmark::reaches` polls the bookmark.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Parameters of a watcher actor.
 #[derive(Clone, Debug)]
@@ -29,7 +29,7 @@ pub struct WatcherPlan {
     /// Name prefix of the interfaces to watch.
     pub prefix: String,
     /// When the watcher disconnects and reconnects.
-    pub lives: Lives,
+    pub restarts: RestartSchedule,
 }
 
 impl WatcherPlan {
@@ -39,7 +39,7 @@ impl WatcherPlan {
         Self {
             seed: random.random(),
             prefix: common_prefix(interfaces).to_owned(),
-            lives: Lives::draw(random),
+            restarts: RestartSchedule::draw(random),
         }
     }
 }
@@ -47,11 +47,11 @@ impl WatcherPlan {
 /// The point from which a watcher resumes. It is updated with every recorded event, and survives a crash of the
 /// watcher. Clones are cheap and share the same state.
 #[derive(Clone, Debug)]
-pub struct Bookmark(Arc<Mutex<Place>>);
+pub struct Bookmark(Arc<Mutex<ResumeCursors>>);
 
 /// Two cursors that both follow the last received event. Resuming from either must give the same events.
 #[derive(Clone, Debug)]
-struct Place {
+struct ResumeCursors {
     /// The cursor of the last received event.
     event: String,
     /// The cursor of the watch stream, which may have advanced past later log entries that had no matching event.
@@ -62,19 +62,19 @@ impl Default for Bookmark {
     fn default() -> Self {
         let event = BEGINNING.to_owned();
         let watch = BEGINNING.to_owned();
-        Self(Arc::new(Mutex::new(Place { event, watch })))
+        Self(Arc::new(Mutex::new(ResumeCursors { event, watch })))
     }
 }
 
 impl Bookmark {
     /// Waits until the watcher has received the event with this cursor.
     pub async fn reaches(&self, cursor: &str) {
-        while self.place().event != cursor {
-            sleep(LOOK).await;
+        while self.cursors().event != cursor {
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn place(&self) -> MutexGuard<'_, Place> {
+    fn cursors(&self) -> MutexGuard<'_, ResumeCursors> {
         // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
         self.0.lock()
     }
@@ -93,20 +93,20 @@ pub async fn watch(
 ) -> Result<(), CallError> {
     let mut random = StdRng::seed_from_u64(plan.seed);
     while !stop.is_cancelled() {
-        let place = bookmark.place().clone();
+        let place = bookmark.cursors().clone();
         let after = if random.random_bool(0.5) {
             place.event
         } else {
             place.watch
         };
-        let life = Lives::length(Some(&plan.lives), &mut random);
+        let life = RestartSchedule::length(Some(&plan.restarts), &mut random);
         let watching = listen(&cluster, &event_log, &plan.prefix, &after, &bookmark);
         tokio::select! {
             biased;
-            _ = paused(life, &stop) => {}
+            _ = sleep_unless_stopped(life, &stop) => {}
             refused = watching => return Err(refused),
         }
-        paused(plan.lives.pause, &stop).await;
+        sleep_unless_stopped(plan.restarts.pause, &stop).await;
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ async fn listen(
             interface: event.interface.as_str().into(),
             event: WatchEvent::of(&event),
         });
-        *bookmark.place() = Place {
+        *bookmark.cursors() = ResumeCursors {
             event: event.cursor,
             watch: watch.cursor().to_owned(),
         };

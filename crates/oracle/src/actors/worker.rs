@@ -8,8 +8,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
-use super::script::{Script, Work};
-use super::{Lives, about, paused, raw_work, runs, sub_seed};
+use super::script::{MessageScript, WorkOutcome};
+use super::{
+    RestartSchedule, random_duration_around, raw_work, runs, sleep_unless_stopped, sub_seed,
+};
 use crate::history::{EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
@@ -35,7 +37,7 @@ pub struct WorkerPlan {
     /// True if the client library extends leases automatically. Otherwise some leases expire during slow work.
     pub extends: bool,
     /// When the worker disconnects and reconnects; `None` to stay connected.
-    pub lives: Option<Lives>,
+    pub restarts: Option<RestartSchedule>,
     /// The periods in which the worker reports `unavailable`; `None` for no outages.
     pub outages: Option<Outages>,
     /// How long a clean shutdown waits for the last reports to reach a leader.
@@ -75,7 +77,9 @@ impl WorkerPlan {
             concurrency: 1 << random.random_range(0..8),
             pace: Duration::from_millis(random.random_range(0..30)),
             slow: lease.mul_f64(random.random_range(0.5..2.0)),
-            lives: random.random_bool(0.5).then(|| Lives::draw(random)),
+            restarts: random
+                .random_bool(0.5)
+                .then(|| RestartSchedule::draw(random)),
             outages: None,
             drain_max: Duration::from_secs(30),
             extends: random.random_bool(0.5),
@@ -118,7 +122,7 @@ pub async fn work(
             });
         }
         let mut worker = builder.start()?;
-        let life = Lives::length(plan.lives.as_ref(), &mut random);
+        let life = RestartSchedule::length(plan.restarts.as_ref(), &mut random);
         let ended = tokio::select! {
             biased;
             () = stop.cancelled() => false,
@@ -129,7 +133,7 @@ pub async fn work(
                 true
             }
             () = tokio::time::sleep(life) => {
-                plan.lives.is_some_and(|lives| lives.ends_abruptly(&mut random))
+                plan.restarts.is_some_and(|lives| lives.ends_abruptly(&mut random))
             }
         };
         if !ended {
@@ -137,9 +141,9 @@ pub async fn work(
             let _ = worker.drain().await;
         }
         let pause = plan
-            .lives
+            .restarts
             .map_or(Duration::from_millis(100), |lives| lives.pause);
-        paused(pause, &stop).await;
+        sleep_unless_stopped(pause, &stop).await;
     }
     Ok(())
 }
@@ -164,12 +168,14 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     // Record the origin and key only if no earlier stage has marked the message. Otherwise that stage's worker has
     // recorded them, and in a chain this assignment's key may never be committed.
     if marks.is_empty() {
-        event_log.tell(&interface, sequence, traits);
+        event_log.record_traits(&interface, sequence, traits);
     }
     let deferrals = assignment.deferrals();
     let state = assignment.defer_state();
-    raw_work::resume(&event_log, &interface, sequence, &stage, deferrals, state);
-    let orders = Script::of(assignment.payload()).stages.remove(&stage);
+    raw_work::record_defer_state(&event_log, &interface, sequence, &stage, deferrals, state);
+    let orders = MessageScript::of(assignment.payload())
+        .stages
+        .remove(&stage);
     let slow = orders.is_some_and(|at| at.slow);
     let seed = sub_seed(plan.seed, &format!("{interface} {sequence} {stage} {turn}"));
     let mut random = StdRng::seed_from_u64(seed);
@@ -178,7 +184,7 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     let time = if slow {
         plan.slow
     } else {
-        about(&mut random, plan.pace)
+        random_duration_around(&mut random, plan.pace)
     };
     if !time.is_zero() {
         tokio::time::sleep(time).await;
@@ -186,11 +192,11 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     // `is_down` was sampled before the sleep. Work that began before an outage can thus complete during it, and an
     // `unavailable` report can arrive after the outage has ended.
     let work = if is_down {
-        Work::Unavailable {
-            after: about(&mut random, PAUSE),
+        WorkOutcome::Unavailable {
+            after: random_duration_around(&mut random, PAUSE),
         }
     } else {
-        Script::work(
+        MessageScript::work(
             assignment.payload(),
             &stage,
             assignment.attempts(),
@@ -198,7 +204,7 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
         )
     };
     let kind = work.kind();
-    raw_work::give_key(&event_log, &interface, sequence, &work);
+    raw_work::record_key_change(&event_log, &interface, sequence, &work);
     let call = event_log.next_call();
     let mark = plan
         .marks_runs
@@ -217,10 +223,10 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     }
 }
 
-fn outcome(work: Work) -> Outcome {
+fn outcome(work: WorkOutcome) -> Outcome {
     let reason = "as the script says";
     match work {
-        Work::Complete {
+        WorkOutcome::Complete {
             payload,
             destinations,
             key,
@@ -228,10 +234,10 @@ fn outcome(work: Work) -> Outcome {
             .map_or_else(Outcome::complete, Outcome::complete_with)
             .with_key(key)
             .for_destinations(destinations.iter().map(|name| &**name)),
-        Work::Retry => Outcome::retry(reason),
-        Work::Reject => Outcome::reject(reason),
-        Work::Filter => Outcome::filter(reason),
-        Work::Defer { after, state } => Outcome::defer(after, state),
-        Work::Unavailable { after } => Outcome::unavailable(after, reason),
+        WorkOutcome::Retry => Outcome::retry(reason),
+        WorkOutcome::Reject => Outcome::reject(reason),
+        WorkOutcome::Filter => Outcome::filter(reason),
+        WorkOutcome::Defer { after, state } => Outcome::defer(after, state),
+        WorkOutcome::Unavailable { after } => Outcome::unavailable(after, reason),
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::Account;
 use crate::interface_history::InterfaceHistory;
 use crate::name::Name;
@@ -11,8 +11,8 @@ use crate::name::Name;
 pub(super) const SENTENCE: &str = "An interface accounts for every sequence at every destination, as a watch reported what became of it (guarantee 9).";
 pub(super) const HEALED_ONLY: bool = true;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let (Some(account), Some((_, status))) = (&history.account, history.last) else {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let (Some(account), Some((_, status))) = (&history.account, history.final_status) else {
         return Ok(());
     };
     if let Some(sequence) = account.missing {

@@ -4,19 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{AuditRow, Decision, OperateResult, OperatorAction};
-use crate::interface_history::{InterfaceHistory, Operate};
+use crate::interface_history::{InterfaceHistory, OperatorCall};
 
 pub(super) const SENTENCE: &str = "Every operator's action that changed something leaves an audit row, and the rows are one chain.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let Some(audit) = &history.audit else {
         return Ok(());
     };
     if let Some(text) = &audit.first_break {
-        return Err(Seen::new(
+        return Err(Counterexample::new(
             format!("the audit rows are no chain: {text}"),
             [],
         ));
@@ -35,13 +35,15 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         [],
         "the interface was created, and no audit row says so"
     );
-    let redrives_many = |operate: &&Operate<'_>| operate.action == OperatorAction::RedriveAll;
-    let many = history.operates.iter().filter(redrives_many);
+    let redrives_many = |operate: &&OperatorCall<'_>| operate.action == OperatorAction::RedriveAll;
+    let many = history.operator_calls.iter().filter(redrives_many);
     let many: BTreeSet<usize> = many.map(|operate| operate.at).collect();
-    for operate in &history.operates {
+    for operate in &history.operator_calls {
         // A bulk redrive has a single row, so skip the per-dead-letter calls that the index derived from it.
         let is_part = many.contains(&operate.at) && !redrives_many(&operate);
-        let answered = operate.counted().filter(|answered| *answered < audit.at);
+        let answered = operate
+            .confirmed_at()
+            .filter(|answered| *answered < audit.at);
         let Some(answered) = answered else {
             continue;
         };
@@ -73,7 +75,7 @@ fn sequence_of(row: &AuditRow) -> Option<u64> {
 }
 
 /// Returns false if the call's response shows that it was a no-op, which leaves no audit row.
-fn has_changed(operate: &Operate<'_>) -> bool {
+fn has_changed(operate: &OperatorCall<'_>) -> bool {
     match operate.operated {
         Some((_, OperateResult::RedrivenAll { dead_letters })) => !dead_letters.is_empty(),
         Some((_, OperateResult::Reentered { messages, .. })) => {
@@ -85,7 +87,7 @@ fn has_changed(operate: &Operate<'_>) -> bool {
 }
 
 /// Returns the action name that the call's audit row must have, and the sequence if the call concerns a single message.
-fn row_of(operate: &Operate<'_>) -> (&'static str, Option<u64>) {
+fn row_of(operate: &OperatorCall<'_>) -> (&'static str, Option<u64>) {
     let action = match operate.action {
         OperatorAction::Discard => "discard",
         OperatorAction::Redrive { .. } => "redrive",

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{AnswerKind, Verdict};
-use crate::interface_history::{InterfaceHistory, Step};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 
 pub(super) const SENTENCE: &str = "An answer of an epoch that is over changes nothing, and one that is recorded has moved the checkpoint (guarantees 1 and 6).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut newest = BTreeMap::new();
     let note = |newest: &mut BTreeMap<_, _>, destination, epoch, at| {
         let known = newest.entry(destination).or_insert((epoch, at));
@@ -18,12 +18,12 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     };
     for step in &history.steps {
         match *step {
-            Step::Granted(number) => {
-                let granted = &history.granted[number];
+            InterfaceStep::Granted(number) => {
+                let granted = &history.grants[number];
                 note(&mut newest, granted.destination, granted.epoch, granted.at);
             }
-            Step::Delivered(number) => {
-                let delivered = &history.delivered[number];
+            InterfaceStep::Delivered(number) => {
+                let delivered = &history.deliveries[number];
                 note(
                     &mut newest,
                     delivered.destination,
@@ -31,7 +31,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                     delivered.at,
                 );
             }
-            Step::Answer(number) => {
+            InterfaceStep::Answer(number) => {
                 let answer = &history.answers[number];
                 let Some((at, Verdict::Recorded, checkpoint)) = answer.answered else {
                     continue;

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{OperateResult, OperatorAction};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them; so do those of a bulk redrive.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     bulk_redrives_are_in_order(history)?;
-    for operate in &history.operates {
+    for operate in &history.operator_calls {
         let OperatorAction::DecideKey { key, .. } = operate.action else {
             continue;
         };
@@ -29,7 +29,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         for sequence in *first..first + messages {
             // If the final state was not read, no actor may have seen this copy's origin and key.
             let Some(traits) = history
-                .descriptions
+                .observed_traits
                 .iter()
                 .find(|seen| seen.sequence == sequence)
             else {
@@ -53,8 +53,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-fn bulk_redrives_are_in_order(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let operates = history.operates.iter();
+fn bulk_redrives_are_in_order(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let operates = history.operator_calls.iter();
     for operate in operates.filter(|operate| history.is_at_latest_level(operate.at)) {
         let Some((at, OperateResult::RedrivenAll { dead_letters })) = operate.operated else {
             continue;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, OperatorAction};
 use crate::interface_history::InterfaceHistory;
 
@@ -11,19 +11,19 @@ pub(super) const SENTENCE: &str =
     "What was cancelled is not delivered, and a skip marker never becomes a message (guarantee 5).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut cancelled = BTreeMap::new();
-    for operate in &history.operates {
+    for operate in &history.operator_calls {
         let is_for_all = operate.destination.is_none();
         if let (OperatorAction::Cancel, true, Some(at)) =
-            (operate.action, is_for_all, operate.counted())
+            (operate.action, is_for_all, operate.confirmed_at())
         {
             cancelled.entry(operate.sequence).or_insert(at);
         }
     }
     // For each (destination, sequence), the epoch and event index of the first skip marker.
     let mut skipped = BTreeMap::new();
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         let sequence = delivered.sequence;
         let epoch = delivered.epoch;
         let at = delivered.at;

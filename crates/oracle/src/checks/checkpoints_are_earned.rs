@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::OperatorAction;
-use crate::interface_history::{InterfaceHistory, Step};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 use crate::name::Name;
 
 pub(super) const SENTENCE: &str = "A checkpoint moves only over what a consumer has answered or an operator decided, or what is not meant for it (guarantees 5 and 9).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut answered: BTreeMap<&Name, u64> = BTreeMap::new();
     let earned = |answered: &BTreeMap<&Name, u64>, destination: &Name, checkpoint, at| {
         let through = answered.get(destination).copied().unwrap_or_default();
-        let due = history.first_due(destination, through, checkpoint + 1);
+        let due = history.first_required_sequence(destination, through, checkpoint + 1);
         if let Some(due) = due {
             ensure!(
                 false,
@@ -27,26 +27,26 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     };
     for step in &history.steps {
         match *step {
-            Step::Answer(number) => {
+            InterfaceStep::Answer(number) => {
                 let answer = &history.answers[number];
                 // Any kind of answer, not only an acknowledgment, may have moved the checkpoint past this sequence.
-                if answer.may_count() {
+                if answer.may_have_effect() {
                     let through = answered.entry(answer.destination).or_default();
                     *through = (*through).max(answer.sequence);
                 }
             }
-            Step::Operate(number) => {
-                let decision = &history.operates[number];
+            InterfaceStep::Operate(number) => {
+                let decision = &history.operator_calls[number];
                 if let OperatorAction::Decide { .. } = decision.action
                     && let Some(destination) = decision.destination
-                    && decision.may_count()
+                    && decision.may_have_effect()
                 {
                     let through = answered.entry(destination).or_default();
                     *through = (*through).max(decision.sequence);
                 }
             }
-            Step::Granted(number) => {
-                let granted = &history.granted[number];
+            InterfaceStep::Granted(number) => {
+                let granted = &history.grants[number];
                 earned(
                     &answered,
                     granted.destination,
@@ -54,13 +54,13 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                     granted.at,
                 )?;
             }
-            Step::Answered(number) => {
+            InterfaceStep::Answered(number) => {
                 let answer = &history.answers[number];
                 if let Some((at, _, Some(checkpoint))) = answer.answered {
                     earned(&answered, answer.destination, checkpoint, at)?;
                 }
             }
-            Step::Read(number) => {
+            InterfaceStep::Read(number) => {
                 let read = &history.reads[number];
                 for (destination, status) in &read.status.destinations {
                     earned(&answered, destination, status.checkpoint, read.at)?;
@@ -69,7 +69,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             _ => {}
         }
     }
-    if let Some((at, status)) = history.last {
+    if let Some((at, status)) = history.final_status {
         for (destination, status) in &status.destinations {
             earned(&answered, destination, status.checkpoint, at)?;
         }

@@ -3,18 +3,22 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::ReportKind;
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "A worker that defers a message leaves a state, and the next one gets exactly that back (guarantee 10).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // The event index of the first report of each (origin, stage, defer state). The key uses the origin because a
     // redriven copy inherits the defer state.
     let mut left = BTreeMap::new();
-    for report in history.reports.iter().filter(|report| report.may_count()) {
+    for report in history
+        .reports
+        .iter()
+        .filter(|report| report.may_have_effect())
+    {
         if let (ReportKind::Defer { state }, Some(origin)) =
             (report.kind, history.origin(report.sequence))
         {
@@ -22,7 +26,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             left.entry(key).or_insert(report.at);
         }
     }
-    for resumed in &history.resumed {
+    for resumed in &history.defer_states {
         let Some(origin) = history.origin(resumed.sequence) else {
             continue;
         };

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::Content;
-use crate::interface_history::{InterfaceHistory, Operate};
+use crate::interface_history::{InterfaceHistory, OperatorCall};
 use crate::name::Digest;
 
 pub(super) const SENTENCE: &str = "Contents that an operator gives a message are those of no other message, and for one destination those of no other destination.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let edits = history.operates.iter();
-    let edits: BTreeMap<Digest, &Operate<'_>> = edits
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let edits = history.operator_calls.iter();
+    let edits: BTreeMap<Digest, &OperatorCall<'_>> = edits
         .filter_map(|operate| Some((operate.action.edit()?, operate)))
         .collect();
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         let Content::Message { digest, .. } = delivered.content else {
             continue;
         };

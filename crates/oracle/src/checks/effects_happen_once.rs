@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::Content;
 use crate::interface_history::InterfaceHistory;
 use crate::name::Name;
@@ -13,22 +13,24 @@ pub(super) const HEALED_ONLY: bool = false;
 /// A model of one destination's receiver, which deduplicates by sequence across all consumers that serve the
 /// destination.
 #[derive(Default)]
-struct Receiver {
+struct DeduplicatingReceiver {
     last: u64,
     last_at: usize,
     messages: BTreeMap<uuid::Uuid, (u64, usize)>,
 }
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let mut receivers: BTreeMap<&Name, Receiver> = BTreeMap::new();
-    for delivered in &history.delivered {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let mut receivers: BTreeMap<&Name, DeduplicatingReceiver> = BTreeMap::new();
+    for delivered in &history.deliveries {
         let sequence = delivered.sequence;
         let at = delivered.at;
         let receiver = receivers.entry(delivered.destination).or_default();
         if sequence <= receiver.last {
             continue;
         }
-        if let Some(due) = history.first_due(delivered.destination, receiver.last, sequence) {
+        if let Some(due) =
+            history.first_required_sequence(delivered.destination, receiver.last, sequence)
+        {
             ensure!(
                 false,
                 [receiver.last_at, at],

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, MessageStatus};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "How a message ended is what its consumers saw (guarantee 5).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut seen = BTreeMap::new();
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         let skip = matches!(delivered.content, Content::Skip { .. });
         let redrive_of = match delivered.content {
             Content::Message { redrive_of, .. } => Some(*redrive_of),
@@ -23,9 +23,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let destinations = || history.shape.destinations.iter().map(|shape| &shape.name);
     let refused = |sequence| destinations().any(|it| history.may_be_refused(it, sequence));
     let parked: BTreeSet<u64> = history
-        .delivered
+        .deliveries
         .iter()
-        .filter(|it| matches!(it.content, Content::Skip { .. }) && history.is_decided_apart(it))
+        .filter(|it| {
+            matches!(it.content, Content::Skip { .. }) && history.may_be_destination_specific(it)
+        })
         .map(|delivered| delivered.sequence)
         .collect();
     for message in &history.messages {

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
-use crate::interface_history::{InterfaceHistory, Step};
+use super::{Counterexample, ensure};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 use crate::name::Name;
 
 pub(super) const SENTENCE: &str = "An epoch is one consumer's, and nothing is delivered under an old one after a newer was seen (guarantee 6).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut holders: BTreeMap<(&Name, u64), (&Name, usize)> = BTreeMap::new();
     // The highest epoch seen so far, with its event index: `own` for each (consumer, destination), and `any` for each
     // destination.
@@ -18,12 +18,12 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut any: BTreeMap<&Name, (u64, usize)> = BTreeMap::new();
     for step in &history.steps {
         let (actor, destination, epoch, at, raw) = match *step {
-            Step::Granted(number) => {
-                let g = &history.granted[number];
+            InterfaceStep::Granted(number) => {
+                let g = &history.grants[number];
                 (g.actor, g.destination, g.epoch, g.at, g.raw)
             }
-            Step::Delivered(number) => {
-                let d = &history.delivered[number];
+            InterfaceStep::Delivered(number) => {
+                let d = &history.deliveries[number];
                 (d.actor, d.destination, d.epoch, d.at, d.raw)
             }
             _ => continue,

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
-use crate::interface_history::{InterfaceHistory, Step};
+use super::{Counterexample, ensure};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 
 pub(super) const SENTENCE: &str = "A message sent after a sequence was seen gets a higher one: the history fits one that happened step by step (guarantees 2 and 12).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // The highest sequence observed so far, and the index of the event that showed it.
     let mut top = (0, 0);
     // The value of `top` when each message id was first sent (`floors`), and when each operator call began
@@ -18,18 +18,18 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut redrives = BTreeMap::new();
     for step in &history.steps {
         let (id, sequence, at) = match *step {
-            Step::Send(number) => {
+            InterfaceStep::Send(number) => {
                 floors
                     .entry(history.sends[number].message_id)
                     .or_insert(top);
                 continue;
             }
-            Step::Operate(number) => {
+            InterfaceStep::Operate(number) => {
                 redrives.insert(number, top);
                 continue;
             }
-            Step::Operated(number) => {
-                let redrive = &history.operates[number];
+            InterfaceStep::Operated(number) => {
+                let redrive = &history.operator_calls[number];
                 let (Some(sequence), Some((at, _))) = (redrive.tail(), redrive.operated) else {
                     continue;
                 };
@@ -42,24 +42,24 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 top = top.max((sequence, at));
                 continue;
             }
-            Step::Read(number) => {
+            InterfaceStep::Read(number) => {
                 let read = &history.reads[number];
                 top = top.max((read.status.last_sequence, read.at));
                 continue;
             }
-            Step::Sent(number) => {
+            InterfaceStep::Sent(number) => {
                 let send = &history.sends[number];
                 let Some((at, sequence)) = send.accepted() else {
                     continue;
                 };
                 (send.message_id, sequence, at)
             }
-            Step::Assigned(number) => {
-                let assigned = &history.assigned[number];
+            InterfaceStep::Assigned(number) => {
+                let assigned = &history.assignments[number];
                 (assigned.message_id, assigned.sequence, assigned.at)
             }
-            Step::Delivered(number) => {
-                let delivered = &history.delivered[number];
+            InterfaceStep::Delivered(number) => {
+                let delivered = &history.deliveries[number];
                 (delivered.message_id, delivered.sequence, delivered.at)
             }
             _ => continue,

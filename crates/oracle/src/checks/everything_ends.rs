@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, EventKind, InterfaceStatus, MessageStatus, SkipCause};
 use crate::interface_history::{FinalMessage, InterfaceHistory};
 use crate::name::Name;
@@ -11,10 +11,10 @@ use crate::name::Name;
 pub(super) const SENTENCE: &str = "In the end every sequence was delivered or skipped at every destination, and every failure is a dead letter or was resolved (guarantees 8 and 9).";
 pub(super) const HEALED_ONLY: bool = true;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let Some((at, status)) = history.last else {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let Some((at, status)) = history.final_status else {
         let text = "nobody read where the interface stood in the end";
-        return Err(Seen::new(text, []));
+        return Err(Counterexample::new(text, []));
     };
     all_is_done(status, at)?;
     for send in &history.sends {
@@ -28,15 +28,16 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         }
     }
     let mut delivered: BTreeMap<&Name, BTreeSet<u64>> = BTreeMap::new();
-    for delivery in &history.delivered {
+    for delivery in &history.deliveries {
         let sequences = delivered.entry(delivery.destination).or_default();
         sequences.insert(delivery.sequence);
     }
     let none = BTreeSet::new();
     for destination in history.shape.destinations.iter().map(|shape| &shape.name) {
         let had = delivered.get(destination).unwrap_or(&none);
-        let missing = (1..=status.last_sequence)
-            .find(|sequence| !had.contains(sequence) && !history.may_pass(destination, *sequence));
+        let missing = (1..=status.last_sequence).find(|sequence| {
+            !had.contains(sequence) && !history.may_be_omitted(destination, *sequence)
+        });
         if let Some(sequence) = missing {
             ensure!(
                 false,
@@ -56,7 +57,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     Ok(())
 }
 
-fn all_is_done(status: &InterfaceStatus, at: usize) -> Result<(), Seen> {
+fn all_is_done(status: &InterfaceStatus, at: usize) -> Result<(), Counterexample> {
     let last = status.last_sequence;
     ensure!(
         status.watermark == last,
@@ -79,8 +80,8 @@ fn all_is_done(status: &InterfaceStatus, at: usize) -> Result<(), Seen> {
 
 /// Checks that every failure has a dead letter or was resolved. A failure in a stage has one dead letter for all
 /// destinations; a consumer's rejection has one for that destination.
-fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    if history.redrove_unseen() {
+fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    if history.has_unconfirmed_bulk_redrive() {
         return Ok(());
     }
     let dead_letters = history
@@ -88,12 +89,12 @@ fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         .iter()
         .map(|dead_letter| (dead_letter.sequence, dead_letter.destination));
     let resolved = history
-        .operates
+        .operator_calls
         .iter()
-        .filter(|operate| operate.may_count());
+        .filter(|operate| operate.may_have_effect());
     let resolved = resolved.map(|operate| (operate.sequence, operate.destination));
     let known: BTreeSet<_> = dead_letters.chain(resolved).collect();
-    for delivery in &history.delivered {
+    for delivery in &history.deliveries {
         let failed = matches!(
             delivery.content,
             Content::Skip { cause, .. }
@@ -102,9 +103,9 @@ fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         ensure!(
             !failed
                 || known.contains(&(delivery.sequence, None))
-                || (history.is_decided_apart(delivery)
+                || (history.may_be_destination_specific(delivery)
                     && known.contains(&(delivery.sequence, Some(delivery.destination))))
-                || history.came_again(delivery.sequence),
+                || history.may_have_later_copy(delivery.sequence),
             [delivery.at],
             "sequence {} failed, and is neither a dead letter in the end nor was it resolved",
             delivery.sequence

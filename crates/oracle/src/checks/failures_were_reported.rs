@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{AnswerKind, Decision, EventKind, OperatorAction, ReportKind};
 use crate::interface_history::InterfaceHistory;
 use crate::name::Name;
@@ -12,13 +12,17 @@ pub(super) const SENTENCE: &str = "Every failure in a message's own history was 
 pub(super) const HEALED_ONLY: bool = false;
 
 /// Identifies a kind of failure of one message: (sequence, kind of event, stage or destination).
-type Failed<'a> = (u64, EventKind, &'a Name);
+type FailureKey<'a> = (u64, EventKind, &'a Name);
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // The reports, answers and decisions that may have caused each kind of failure. The sets deduplicate them, because
     // at most one per turn or epoch can take effect.
-    let mut reported: BTreeMap<Failed<'_>, BTreeSet<(u64, usize)>> = BTreeMap::new();
-    for report in history.reports.iter().filter(|report| report.may_count()) {
+    let mut reported: BTreeMap<FailureKey<'_>, BTreeSet<(u64, usize)>> = BTreeMap::new();
+    for report in history
+        .reports
+        .iter()
+        .filter(|report| report.may_have_effect())
+    {
         let kind = match report.kind {
             ReportKind::Retry => EventKind::Retried,
             ReportKind::Reject => EventKind::Rejected,
@@ -34,7 +38,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             reported.entry(key).or_default().insert(turn);
         }
     }
-    for answer in history.answers.iter().filter(|answer| answer.may_count()) {
+    for answer in history
+        .answers
+        .iter()
+        .filter(|answer| answer.may_have_effect())
+    {
         let kinds: &[_] = match answer.kind {
             // A `retry` that uses up the last attempt is recorded as a rejection.
             AnswerKind::Retry => &[EventKind::DeliveryRetried, EventKind::DeliveryRejected],
@@ -47,8 +55,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             answers.insert((answer.epoch, 0));
         }
     }
-    for (number, decision) in history.operates.iter().enumerate() {
-        if let (Some(destination), true) = (decision.destination, decision.may_count()) {
+    for (number, decision) in history.operator_calls.iter().enumerate() {
+        if let (Some(destination), true) = (decision.destination, decision.may_have_effect()) {
             let key = (decision.sequence, EventKind::DeliveryRejected, destination);
             reported.entry(key).or_default().insert((0, number + 1));
         }
@@ -90,7 +98,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
 /// Counts the operator decisions that may have ended the message's delay in a stage early. The cluster's history of the
 /// message shows each as a retry.
 fn delays_ended(history: &InterfaceHistory<'_>, sequence: u64) -> usize {
-    let operates = history.operates.iter().filter(|operate| {
+    let operates = history.operator_calls.iter().filter(|operate| {
         let retries = matches!(
             operate.action,
             OperatorAction::Decide {
@@ -99,7 +107,7 @@ fn delays_ended(history: &InterfaceHistory<'_>, sequence: u64) -> usize {
             }
         );
         let is_its = operate.sequence == sequence && operate.destination.is_none();
-        retries && is_its && operate.may_count()
+        retries && is_its && operate.may_have_effect()
     });
     operates.count()
 }

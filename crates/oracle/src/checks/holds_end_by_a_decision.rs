@@ -1,19 +1,19 @@
 //! Checks that on an interface whose failure policy holds, a failed message is released only by an operator's decision
 //! or when the hold expires (guarantee 8).
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, ReportKind, SkipCause};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Where failures hold the interface, a failed message is released by an operator's decision or when its time is up (guarantee 8).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let failures = history.shape.failures;
     if failures.hold_ms == 0 || failures.hold_key {
         return Ok(());
     }
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         let failure = match delivered.content {
             Content::Skip {
                 cause: SkipCause::Rejected,
@@ -27,10 +27,10 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         };
         let sequence = delivered.sequence;
         let at = delivered.at;
-        let mut decisions = history.operates.iter();
+        let mut decisions = history.operator_calls.iter();
         if decisions.any(|decision| {
             let is_its = decision.sequence == sequence && decision.destination.is_none();
-            is_its && decision.may_count() && decision.at < at
+            is_its && decision.may_have_effect() && decision.at < at
         }) {
             continue;
         }

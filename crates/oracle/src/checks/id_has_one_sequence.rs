@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str =
     "A message_id keeps its first sequence for as long as it is known (guarantees 2 and 4).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut sequences: BTreeMap<_, BTreeMap<u64, usize>> = BTreeMap::new();
     for observation in &history.observations {
         let known = sequences.entry(observation.message_id).or_default();

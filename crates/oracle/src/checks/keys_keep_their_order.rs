@@ -3,34 +3,34 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::OperatorAction;
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Messages of one key are delivered in the order of their origins, but for one that an operator sends again by itself, and one that has its key only since it came again.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    if history.redrove_unseen() {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    if history.has_unconfirmed_bulk_redrive() {
         return Ok(());
     }
     let mut apart = BTreeSet::new();
     for operate in history
-        .operates
+        .operator_calls
         .iter()
-        .filter(|operate| operate.may_count())
+        .filter(|operate| operate.may_have_effect())
     {
         if let OperatorAction::Redrive { .. } = operate.action {
             apart.insert(history.origin(operate.sequence));
         }
     }
-    let resent = history.made().filter(|made| history.is_resent(*made));
+    let resent = history.copies().filter(|made| history.is_resent(*made));
     let resent: BTreeSet<_> = resent.map(|made| history.origin(made)).collect();
     let acknowledged = history.acknowledged();
     let mut latest = BTreeMap::new();
     for ((line, sequence), at) in history.keyed_deliveries() {
         let origin = history.origin(sequence);
-        let is_resent = history.is_made(sequence) && resent.contains(&origin);
+        let is_resent = history.is_copy(sequence) && resent.contains(&origin);
         if apart.contains(&origin) || is_resent || history.may_get_its_key_late(sequence) {
             continue;
         }

@@ -1,23 +1,23 @@
 //! Checks that the cluster records each late rejection, and keeps it open until an operator dismisses it or sends the
 //! message again (guarantee 9).
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{EventKind, OperateResult, OperatorAction};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "A late rejection is recorded, and stays open until an operator dismisses it or sends the message again (guarantee 9).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let Some((end, status)) = history.last else {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let Some((end, status)) = history.final_status else {
         return Ok(());
     };
     for (destination, status) in &status.destinations {
         let calls = || {
             history
-                .operates
+                .operator_calls
                 .iter()
-                .filter(|it| it.destination == Some(destination) && it.may_count())
+                .filter(|it| it.destination == Some(destination) && it.may_have_effect())
         };
         let mut open = 0;
         let mut sent_again = 0;
@@ -57,7 +57,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 .find(|it| matches!(it, EventKind::RejectedLate | EventKind::Dismissed));
             if last == Some(EventKind::RejectedLate) {
                 open += 1;
-                if history.came_again(sequence) {
+                if history.may_have_later_copy(sequence) {
                     sent_again += 1;
                 }
             }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{ReportKind, Verdict};
-use crate::interface_history::{InterfaceHistory, Step};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 
 pub(super) const SENTENCE: &str = "A report takes effect in its turn only, a completion in its stage only, and each once (guarantee 11).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // All keyed by sequence: the highest turn and stage assigned so far, each with its event index; the first delivery;
     // and the reports that took effect.
     let mut turns = BTreeMap::new();
@@ -19,8 +19,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut effective = BTreeMap::new();
     for step in &history.steps {
         match *step {
-            Step::Assigned(number) => {
-                let assigned = &history.assigned[number];
+            InterfaceStep::Assigned(number) => {
+                let assigned = &history.assignments[number];
                 if history.may_be_chained(assigned) {
                     continue;
                 }
@@ -31,11 +31,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 let stage = stages.entry(sequence).or_insert((assigned.stage, at));
                 *stage = (*stage).max((assigned.stage, at));
             }
-            Step::Delivered(number) => {
-                let delivery = &history.delivered[number];
+            InterfaceStep::Delivered(number) => {
+                let delivery = &history.deliveries[number];
                 delivered.entry(delivery.sequence).or_insert(delivery.at);
             }
-            Step::Report(number) => {
+            InterfaceStep::Report(number) => {
                 let report = &history.reports[number];
                 let Some((at, Verdict::Recorded)) = report.reported else {
                     continue;

@@ -73,7 +73,7 @@ pub struct Check {
     pub sentence: &'static str,
     /// True if the check applies only to runs that were healed and drained.
     pub healed_only: bool,
-    run: fn(&InterfaceHistory<'_>) -> Result<(), Seen>,
+    run: fn(&InterfaceHistory<'_>) -> Result<(), Counterexample>,
 }
 
 impl fmt::Debug for Check {
@@ -87,12 +87,12 @@ impl fmt::Debug for Check {
 
 /// A failed check's description of what it observed, with the indexes of the history events that prove it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct Counterexample {
     text: String,
     events: Vec<usize>,
 }
 
-impl Seen {
+impl Counterexample {
     fn new(text: impl Into<String>, events: impl IntoIterator<Item = usize>) -> Self {
         Self {
             text: text.into(),
@@ -106,7 +106,7 @@ impl Seen {
 macro_rules! ensure {
     ($holds:expr, [$($at:expr),* $(,)?], $($text:tt)+) => {
         if !$holds {
-            return Err($crate::checks::Seen::new(format!($($text)+), [$($at),*]));
+            return Err($crate::checks::Counterexample::new(format!($($text)+), [$($at),*]));
         }
     };
 }
@@ -176,7 +176,7 @@ pub const UNREADABLE: &str = "history";
 
 /// A violation of a guarantee that a check found in a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub struct GuaranteeViolation {
     /// Name of the check that failed.
     pub check: &'static str,
     /// The rule that was broken.
@@ -189,7 +189,7 @@ pub struct Violation {
     pub events: Vec<usize>,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for GuaranteeViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.check, self.sentence)?;
         match &self.interface {
@@ -199,7 +199,7 @@ impl fmt::Display for Violation {
     }
 }
 
-impl Violation {
+impl GuaranteeViolation {
     /// Formats the violation as human-readable text, followed by its events and by up to `around` injected faults that
     /// precede the last of those events.
     #[must_use]
@@ -228,11 +228,11 @@ impl Violation {
 
 /// Checks a history. Returns at most one violation per check and interface, in the order of [`ALL`].
 #[must_use]
-pub fn check(history: &History, completeness: Completeness) -> Vec<Violation> {
+pub fn check(history: &History, completeness: Completeness) -> Vec<GuaranteeViolation> {
     let interfaces = match index(history) {
         Ok(interfaces) => interfaces,
         Err(unreadable) => {
-            return vec![Violation {
+            return vec![GuaranteeViolation {
                 check: UNREADABLE,
                 sentence: "a history names what it uses, and answers each call once",
                 interface: None,
@@ -246,7 +246,7 @@ pub fn check(history: &History, completeness: Completeness) -> Vec<Violation> {
     for check in ALL.iter().filter(due) {
         for (name, interface) in &interfaces {
             if let Err(seen) = (check.run)(interface) {
-                violations.push(Violation {
+                violations.push(GuaranteeViolation {
                     check: check.name,
                     sentence: check.sentence,
                     interface: Some(name.clone()),

@@ -1,27 +1,27 @@
 //! Checks that sequences are 1, 2, 3 and so on without gaps: every sequence belongs to some message (guarantee 2).
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str =
     "Sequences are 1, 2, 3, without gaps: each is some message's (guarantee 2).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let seen = history
         .observations
         .iter()
         .map(|observation| (observation.sequence, observation.at));
     let reads = history.reads.iter();
     let read = reads.map(|read| (read.status.last_sequence, read.at));
-    let last = history.last.iter();
+    let last = history.final_status.iter();
     let last = last.map(|(at, status)| (status.last_sequence, *at));
     let Some((highest, at)) = seen.chain(read).chain(last).max() else {
         return Ok(());
     };
     let known = history.ids.range(..=highest).count() as u64;
     let missing = highest - known.min(highest);
-    let unclaimed = unclaimed(history, highest);
+    let unclaimed = unobserved_sequences_max(history, highest);
     let first = (1..=highest).find(|sequence| !history.ids.contains_key(sequence));
     ensure!(
         missing <= unclaimed,
@@ -35,7 +35,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
 
 /// Returns an upper bound on the number of sequences that may exist without any actor having observed their message,
 /// such as those of sends with an unknown outcome.
-fn unclaimed(history: &InterfaceHistory<'_>, highest: u64) -> u64 {
+fn unobserved_sequences_max(history: &InterfaceHistory<'_>, highest: u64) -> u64 {
     let sequence_of = |id| {
         let observations = history.observations.iter();
         observations
@@ -56,5 +56,5 @@ fn unclaimed(history: &InterfaceHistory<'_>, highest: u64) -> u64 {
             .is_none_or(|sequence| !history.ids.contains_key(&sequence))
     });
     let single = (sends.count() + redrives.count()) as u64;
-    single.saturating_add(history.block_messages())
+    single.saturating_add(history.bulk_copies_max())
 }

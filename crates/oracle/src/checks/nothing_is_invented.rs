@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, ReportKind};
-use crate::interface_history::{InterfaceHistory, Send};
+use crate::interface_history::{InterfaceHistory, SendCall};
 use crate::name::Digest;
 
 pub(super) const SENTENCE: &str = "What a worker or a consumer is handed was sent by a producer, or left so by the stage before or by an operator (guarantees 9 and 10).";
@@ -17,13 +17,13 @@ pub(super) const HEALED_ONLY: bool = false;
 /// possible.
 type Payloads = BTreeMap<Digest, usize>;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     for observation in &history.observations {
         let id = observation.message_id;
         let sent = history.sends_of.get(&id);
         let begun = sent.is_some_and(|calls| history.sends[calls[0]].at < observation.at);
         ensure!(
-            begun || history.redrives.contains_key(&id) || history.may_be_of_a_block(&id),
+            begun || history.redrives.contains_key(&id) || history.may_be_bulk_copy(&id),
             [observation.at],
             "sequence {} is message {id}, which nobody had sent",
             observation.sequence
@@ -44,7 +44,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         );
         Ok(())
     };
-    for assigned in &history.assigned {
+    for assigned in &history.assignments {
         let stage = assigned.stage;
         ensure!(
             stage.is_some(),
@@ -56,7 +56,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         expect(assigned.sequence, stage, assigned.digest, assigned.at)?;
     }
     let end = history.shape.stages.len();
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         if let Content::Message { digest, .. } = delivered.content {
             expect(delivered.sequence, end, *digest, delivered.at)?;
         }
@@ -84,7 +84,11 @@ fn add(payloads: &mut Payloads, digest: Digest, since: usize) {
 /// after the last stage.
 fn payloads(history: &InterfaceHistory<'_>) -> BTreeMap<u64, Vec<Payloads>> {
     let mut reports: BTreeMap<u64, Vec<_>> = BTreeMap::new();
-    for report in history.reports.iter().filter(|report| report.may_count()) {
+    for report in history
+        .reports
+        .iter()
+        .filter(|report| report.may_have_effect())
+    {
         reports.entry(report.sequence).or_default().push(report);
     }
     let mut payloads: BTreeMap<u64, Vec<Payloads>> = BTreeMap::new();
@@ -139,8 +143,8 @@ fn payloads(history: &InterfaceHistory<'_>) -> BTreeMap<u64, Vec<Payloads>> {
 /// sequence. If every send was refused, returns all of them, because `refused_leaves_nothing` reports that violation.
 fn sent(history: &InterfaceHistory<'_>, sequence: u64, id: &Uuid) -> Payloads {
     let calls = history.sends_of.get(id).into_iter().flatten();
-    let sends: Vec<&Send<'_>> = calls.map(|call| &history.sends[*call]).collect();
-    let is_here = |send: &&&Send<'_>| send.accepted().is_some_and(|(_, here)| here == sequence);
+    let sends: Vec<&SendCall<'_>> = calls.map(|call| &history.sends[*call]).collect();
+    let is_here = |send: &&&SendCall<'_>| send.accepted().is_some_and(|(_, here)| here == sequence);
     let accepted = sends.iter().find(is_here);
     let unrefused = sends.iter().any(|send| !send.refused());
     let mut payloads = Payloads::new();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::OperatorAction;
 use crate::interface_history::InterfaceHistory;
 
@@ -11,11 +11,11 @@ pub(super) const SENTENCE: &str =
     "Of several decisions about one turn of a message, or one hold of a key, one counts.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut turns = BTreeMap::new();
     let mut holds = BTreeMap::new();
-    for operate in &history.operates {
-        let Some(at) = operate.counted() else {
+    for operate in &history.operator_calls {
+        let Some(at) = operate.confirmed_at() else {
             continue;
         };
         let first = match operate.action {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, SkipCause};
 use crate::interface_history::InterfaceHistory;
 use crate::name::Digest;
@@ -14,18 +14,20 @@ pub(super) const HEALED_ONLY: bool = false;
 /// The part of a delivery that must never change: the payload digest and `redrive_of`, or the skip cause. The
 /// `dead_letter` flag is left out, because it changes when the dead letter is resolved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Outcome {
+enum ReleasedOutcome {
     Message(Digest, u64),
     Skip(SkipCause),
 }
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut outcomes = BTreeMap::new();
-    let all = history.delivered.iter();
-    for delivered in all.filter(|delivered| !history.is_decided_apart(delivered)) {
+    let all = history.deliveries.iter();
+    for delivered in all.filter(|delivered| !history.may_be_destination_specific(delivered)) {
         let outcome = match delivered.content {
-            Content::Message { digest, redrive_of } => Outcome::Message(*digest, *redrive_of),
-            Content::Skip { cause, .. } => Outcome::Skip(*cause),
+            Content::Message { digest, redrive_of } => {
+                ReleasedOutcome::Message(*digest, *redrive_of)
+            }
+            Content::Skip { cause, .. } => ReleasedOutcome::Skip(*cause),
         };
         let sequence = delivered.sequence;
         let at = delivered.at;

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Everyone sees the same origin and key of a message, unless a worker gives it another key: the outside knows the work on it by its origin (guarantee 10).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut first = BTreeMap::new();
-    for seen in &history.descriptions {
+    for seen in &history.observed_traits {
         let (at, traits) = *first.entry(seen.sequence).or_insert((seen.at, seen.traits));
         let may_differ = traits.key != seen.traits.key && history.may_change_its_key(seen.sequence);
         // Assignments do not carry `resend_of`, so for a reprocessed copy a worker sees 0 where other actors see a
@@ -20,7 +20,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             traits.key == seen.traits.key
                 && traits.resend_of.min(seen.traits.resend_of) == 0
                 && history
-                    .assigned
+                    .assignments
                     .iter()
                     .any(|it| it.sequence == seen.sequence)
         };

@@ -1,14 +1,14 @@
 //! Checks that a message that is reprocessed, or redriven from its original, starts at the first stage with the
 //! producer's payload, and reaches only the destinations that the operator named (guarantee 10).
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, OperateResult, OperatorAction, ReportKind};
-use crate::interface_history::{InterfaceHistory, Operate};
+use crate::interface_history::{InterfaceHistory, OperatorCall};
 
 pub(super) const SENTENCE: &str = "What is reprocessed, or redriven from its original, begins at the first stage as its producer sent it, and goes only where the operator said (guarantee 10).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     for operate in history.restarts() {
         let (named, made) = match (operate.action, operate.operated.map(|(_, result)| result)) {
             (
@@ -41,9 +41,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
 
 fn check_deliveries(
     history: &InterfaceHistory<'_>,
-    operate: &Operate<'_>,
+    operate: &OperatorCall<'_>,
     (sequence, origin): (u64, u64),
-) -> Result<(), Seen> {
+) -> Result<(), Counterexample> {
     let sent = history
         .sends
         .iter()
@@ -55,7 +55,7 @@ fn check_deliveries(
                 .any(|(edit, at, _)| edit == digest && at > operate.at)
     };
     for delivered in history
-        .delivered
+        .deliveries
         .iter()
         .filter(|it| it.sequence == sequence)
     {
@@ -73,7 +73,7 @@ fn check_deliveries(
             is_original(*digest)
         } else {
             let mut runs = history
-                .assigned
+                .assignments
                 .iter()
                 .filter(|assigned| {
                     assigned.at > operate.at
@@ -91,7 +91,7 @@ fn check_deliveries(
                         && report.sequence == sequence
                         && report.stage == Some(0)
                         && matches!(report.kind, ReportKind::Complete { .. })
-                        && report.may_count()
+                        && report.may_have_effect()
                 })
             }
         };

@@ -3,29 +3,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::ReportKind;
-use crate::interface_history::{InterfaceHistory, Step};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 
 pub(super) const SENTENCE: &str = "An assignment counts the failed attempts that were reported, up to the stage's limit, and neither deferrals nor outages (guarantee 9).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // For each (sequence, stage), the turns in which a `retry` report may have taken effect.
     let mut failed: BTreeMap<_, BTreeSet<u32>> = BTreeMap::new();
     for step in &history.steps {
         match *step {
-            Step::Report(number) => {
+            InterfaceStep::Report(number) => {
                 let report = &history.reports[number];
-                if *report.kind == ReportKind::Retry && report.may_count() {
+                if *report.kind == ReportKind::Retry && report.may_have_effect() {
                     let key = (report.sequence, report.stage);
                     failed.entry(key).or_default().insert(report.turn);
                 }
             }
-            Step::Assigned(number) => {
-                let assigned = &history.assigned[number];
+            InterfaceStep::Assigned(number) => {
+                let assigned = &history.assignments[number];
                 // Skip copies, because one that was requeued in bulk keeps the attempts of its earlier sequence.
-                if history.is_made(assigned.sequence) {
+                if history.is_copy(assigned.sequence) {
                     continue;
                 }
                 let limit = assigned

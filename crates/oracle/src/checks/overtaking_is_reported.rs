@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{OperateResult, OperatorAction};
-use crate::interface_history::{InterfaceHistory, Operate};
+use crate::interface_history::{InterfaceHistory, OperatorCall};
 use crate::name::Name;
 
 pub(super) const SENTENCE: &str = "A message that an operator sends again comes behind a later one of its key only if the answer said so.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let acknowledged = history.acknowledged();
     // For each (destination, key), the highest origin acknowledged so far and the event index of its delivery.
     let mut latest = BTreeMap::new();
@@ -25,7 +25,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             continue;
         }
         if let Some((later, later_at)) = latest.get(&line).filter(|(later, _)| *later > origin) {
-            if let Some((call, answer)) = silent_cause(history, destination, sequence) {
+            if let Some((call, answer)) =
+                call_that_reported_no_overtaking(history, destination, sequence)
+            {
                 ensure!(
                     false,
                     [call, answer, *later_at, at],
@@ -42,14 +44,18 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
 
 /// Finds the last operator call that appended this copy, or an earlier copy of the same origin, for `destination`.
 /// Returns the event indexes of its request and response, but only if the response certainly reported no overtaking.
-fn silent_cause(
+fn call_that_reported_no_overtaking(
     history: &InterfaceHistory<'_>,
     destination: &Name,
     sequence: u64,
 ) -> Option<(usize, usize)> {
     let origin = history.origin(sequence);
-    let mut last: Option<(u64, &Operate<'_>, u64)> = None;
-    for operate in history.operates.iter().filter(|it| it.may_count()) {
+    let mut last: Option<(u64, &OperatorCall<'_>, u64)> = None;
+    for operate in history
+        .operator_calls
+        .iter()
+        .filter(|it| it.may_have_effect())
+    {
         if operate.destination.is_some_and(|it| it != destination) {
             continue;
         }
@@ -70,7 +76,7 @@ fn silent_cause(
                     overtaken,
                 }),
             ) => (*first..first + messages, *overtaken),
-            _ if operate.counted().is_some() => continue,
+            _ if operate.confirmed_at().is_some() => continue,
             // The remaining calls have an unknown outcome. One that may concern this origin makes the result uncertain.
             (OperatorAction::Redrive { .. }, _) if history.origin(operate.sequence) != origin => {
                 continue;
@@ -96,5 +102,5 @@ fn silent_cause(
     let is_certain = history.origin(made).is_some() && history.is_at_latest_level(operate.at);
     // The response to a reprocess does not count overtaking.
     let has_count = !matches!(operate.action, OperatorAction::Reprocess { .. });
-    (is_certain && has_count && overtaken == 0).then_some((operate.at, operate.counted()?))
+    (is_certain && has_count && overtaken == 0).then_some((operate.at, operate.confirmed_at()?))
 }

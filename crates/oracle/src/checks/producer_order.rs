@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str =
     "A producer's messages get their sequences in the order in which it sent them (guarantee 3).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // For each producer, the lowest sequence of each message, keyed by sending order. A replay after the cluster has
     // forgotten the id gets a second, higher sequence.
     let mut accepted: BTreeMap<_, BTreeMap<u64, (u64, usize)>> = BTreeMap::new();

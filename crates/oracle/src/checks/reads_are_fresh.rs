@@ -3,53 +3,53 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{InterfaceStatus, Verdict};
-use crate::interface_history::{InterfaceHistory, Step};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 use crate::name::Name;
 
 pub(super) const SENTENCE: &str = "A read shows everything that was known to have happened before it was begun, and nothing that nobody asked for (guarantee 12).";
 pub(super) const HEALED_ONLY: bool = false;
 
 /// A lower bound on a monotonic counter: (highest value observed, index of the event that showed it).
-type Known = (u64, usize);
+type LowerBound = (u64, usize);
 
 #[derive(Clone, Default)]
-struct Knowledge<'h> {
-    last: Known,
-    watermark: Known,
-    failed: Known,
-    filtered: Known,
-    checkpoints: BTreeMap<&'h Name, Known>,
-    epochs: BTreeMap<&'h Name, Known>,
+struct LowerBounds<'h> {
+    last: LowerBound,
+    watermark: LowerBound,
+    failed: LowerBound,
+    filtered: LowerBound,
+    checkpoints: BTreeMap<&'h Name, LowerBound>,
+    epochs: BTreeMap<&'h Name, LowerBound>,
 }
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let mut known = Knowledge::default();
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let mut known = LowerBounds::default();
     let mut begun = BTreeMap::new();
     // An upper bound on the last sequence: one for each send or operator call so far, plus all copies that were
     // appended in bulk.
-    let mut calls = history.block_messages();
+    let mut calls = history.bulk_copies_max();
     for step in &history.steps {
         match *step {
-            Step::Send(_) | Step::Operate(_) => calls = calls.saturating_add(1),
-            Step::Sent(number) => {
+            InterfaceStep::Send(_) | InterfaceStep::Operate(_) => calls = calls.saturating_add(1),
+            InterfaceStep::Sent(number) => {
                 if let Some((at, sequence)) = history.sends[number].accepted() {
                     grow(&mut known.last, sequence, at);
                 }
             }
-            Step::Operated(number) => {
-                let operate = &history.operates[number];
+            InterfaceStep::Operated(number) => {
+                let operate = &history.operator_calls[number];
                 if let (Some(sequence), Some((at, _))) = (operate.tail(), operate.operated) {
                     grow(&mut known.last, sequence, at);
                 }
             }
-            Step::Assigned(number) => {
-                let assigned = &history.assigned[number];
+            InterfaceStep::Assigned(number) => {
+                let assigned = &history.assignments[number];
                 grow(&mut known.last, assigned.sequence, assigned.at);
             }
-            Step::Delivered(number) => {
-                let d = &history.delivered[number];
+            InterfaceStep::Delivered(number) => {
+                let d = &history.deliveries[number];
                 grow(&mut known.last, d.sequence, d.at);
                 grow(&mut known.watermark, d.sequence, d.at);
                 grow(
@@ -58,8 +58,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                     d.at,
                 );
             }
-            Step::Granted(number) => {
-                let g = &history.granted[number];
+            InterfaceStep::Granted(number) => {
+                let g = &history.grants[number];
                 let checkpoint = known.checkpoints.entry(g.destination).or_default();
                 grow(checkpoint, g.checkpoint, g.at);
                 grow(
@@ -68,38 +68,38 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                     g.at,
                 );
             }
-            Step::Answered(number) => {
+            InterfaceStep::Answered(number) => {
                 let answer = &history.answers[number];
                 if let Some((at, Verdict::Recorded, Some(checkpoint))) = answer.answered {
                     let known = known.checkpoints.entry(answer.destination).or_default();
                     grow(known, checkpoint, at);
                 }
             }
-            Step::Reading(at) => {
+            InterfaceStep::Reading(at) => {
                 begun.insert(at, known.clone());
             }
-            Step::Read(number) => {
+            InterfaceStep::Read(number) => {
                 let read = &history.reads[number];
                 let before = begun.remove(&read.began).unwrap_or_default();
-                fresh(&before, read.status, calls, read.at)?;
+                check_read(&before, read.status, calls, read.at)?;
                 known.learn(read.status, read.at);
             }
             _ => {}
         }
     }
-    match history.last {
-        Some((at, status)) => fresh(&known, status, calls, at),
+    match history.final_status {
+        Some((at, status)) => check_read(&known, status, calls, at),
         None => Ok(()),
     }
 }
 
-fn grow(known: &mut Known, to: u64, at: usize) {
+fn grow(known: &mut LowerBound, to: u64, at: usize) {
     if to > known.0 {
         *known = (to, at);
     }
 }
 
-impl<'h> Knowledge<'h> {
+impl<'h> LowerBounds<'h> {
     fn learn(&mut self, status: &'h InterfaceStatus, at: usize) {
         grow(&mut self.last, status.last_sequence, at);
         grow(&mut self.watermark, status.watermark, at);
@@ -113,13 +113,13 @@ impl<'h> Knowledge<'h> {
     }
 }
 
-fn fresh(
-    known: &Knowledge<'_>,
+fn check_read(
+    known: &LowerBounds<'_>,
     status: &InterfaceStatus,
     calls: u64,
     at: usize,
-) -> Result<(), Seen> {
-    let at_least = |what: &str, read: u64, known: Known| {
+) -> Result<(), Counterexample> {
+    let at_least = |what: &str, read: u64, known: LowerBound| {
         ensure!(
             read >= known.0,
             [known.1, at],

@@ -1,15 +1,15 @@
 //! Checks that every read satisfies `checkpoint <= watermark <= last sequence` (guarantee 5).
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str =
     "Whenever it is read, checkpoint <= watermark <= last sequence (guarantee 5).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let reads = history.reads.iter().map(|read| (read.at, read.status));
-    for (at, status) in reads.chain(history.last) {
+    for (at, status) in reads.chain(history.final_status) {
         let watermark = status.watermark;
         let last = status.last_sequence;
         ensure!(

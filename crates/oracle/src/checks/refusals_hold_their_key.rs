@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{OperatorAction, SkipCause};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Where a refusal holds the key, the destination takes no later message of that key before an operator has decided.";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // The last refused sequence for each (destination, key).
     let mut refused = BTreeMap::new();
     for event in history.final_watch.into_iter().flatten() {
@@ -30,11 +30,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         if origins.is_some_and(|(own, held)| own < held) {
             continue;
         }
-        let mut deliveries = history.delivered.iter().rev();
+        let mut deliveries = history.deliveries.iter().rev();
         let delivery =
             deliveries.find(|it| (it.destination, it.sequence) == (destination, sequence));
         let at = delivery.map_or(usize::MAX, |delivery| delivery.at);
-        let is_decided = history.operates.iter().any(|operate| {
+        let is_decided = history.operator_calls.iter().any(|operate| {
             let ends_hold = matches!(
                 operate.action,
                 OperatorAction::DecideKey { .. }
@@ -42,7 +42,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                     | OperatorAction::Cancel
             );
             let is_its = (operate.destination, operate.sequence) == (Some(destination), failed);
-            ends_hold && is_its && operate.may_count() && operate.at < at
+            ends_hold && is_its && operate.may_have_effect() && operate.at < at
         });
         ensure!(
             is_decided,

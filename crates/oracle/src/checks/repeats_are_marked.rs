@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{AnswerKind, Content};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "A message that is delivered again has a repeat, unless its consumers have declined every earlier delivery (guarantee 7).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let declined: BTreeSet<_> = history
         .answers
         .iter()
@@ -18,7 +18,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         .map(|answer| (answer.destination, answer.sequence, answer.epoch))
         .collect();
     let mut deliveries: Vec<_> = history
-        .delivered
+        .deliveries
         .iter()
         .filter(|delivered| matches!(delivered.content, Content::Message { .. }))
         .collect();

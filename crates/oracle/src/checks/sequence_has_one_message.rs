@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Whoever sees a sequence sees the same message (guarantee 2).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut first = BTreeMap::new();
     for observation in &history.observations {
         let at = observation.at;

@@ -3,30 +3,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, Decision, EventKind, OperatorAction, ReportKind, SkipCause};
-use crate::interface_history::{Delivered, InterfaceHistory, Report};
+use crate::interface_history::{InterfaceHistory, ObservedDelivery, ReportCall};
 
 pub(super) const SENTENCE: &str = "A skip has a cause that somebody reported, and a failure leaves a dead letter (guarantees 5 and 9).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let mut reports: BTreeMap<u64, Vec<&Report<'_>>> = BTreeMap::new();
-    for report in history.reports.iter().filter(|report| report.may_count()) {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let mut reports: BTreeMap<u64, Vec<&ReportCall<'_>>> = BTreeMap::new();
+    for report in history
+        .reports
+        .iter()
+        .filter(|report| report.may_have_effect())
+    {
         reports.entry(report.sequence).or_default().push(report);
     }
     let resolving: BTreeSet<_> = history
-        .operates
+        .operator_calls
         .iter()
-        .filter(|operate| operate.may_count() && operate.destination.is_none())
+        .filter(|operate| operate.may_have_effect() && operate.destination.is_none())
         .map(|operate| operate.sequence)
         .collect();
     // Cases in which the dead letter may already be gone: a bulk redrive with an unknown outcome may have resolved it,
     // or a parked message may have been requeued.
     let is_again = |cause| {
-        history.redrove_unseen() || (cause == SkipCause::HeldKey && history.block_messages() > 0)
+        history.has_unconfirmed_bulk_redrive()
+            || (cause == SkipCause::HeldKey && history.bulk_copies_max() > 0)
     };
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         let Content::Skip { cause, dead_letter } = delivered.content else {
             continue;
         };
@@ -50,27 +55,27 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
 
 fn has_cause(
     history: &InterfaceHistory<'_>,
-    delivered: &Delivered<'_>,
+    delivered: &ObservedDelivery<'_>,
     cause: SkipCause,
-    reports: &[&Report<'_>],
+    reports: &[&ReportCall<'_>],
 ) -> bool {
     let before = || reports.iter().filter(|report| report.at < delivered.at);
     // A copy may have inherited attempts and losses from its earlier sequence, so those causes can't be verified for
     // it.
-    let made = history.is_made(delivered.sequence);
+    let made = history.is_copy(delivered.sequence);
     match cause {
         SkipCause::Attempts | SkipCause::Losses if made => true,
         SkipCause::Rejected => {
             // An operator can skip a message whose `unavailable` report suspended the stage. The message then fails as
             // rejected.
-            let was_skipped = history.operates.iter().any(|operate| {
+            let was_skipped = history.operator_calls.iter().any(|operate| {
                 matches!(
                     operate.action,
                     OperatorAction::Decide {
                         decision: Decision::Skip,
                         ..
                     }
-                ) && operate.may_count()
+                ) && operate.may_have_effect()
                     && operate.destination.is_none()
                     && operate.sequence == delivered.sequence
                     && operate.at < delivered.at

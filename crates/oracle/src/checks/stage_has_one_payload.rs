@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Whoever is handed a message for a stage gets the same bytes unless an operator edits them, and a turn belongs to one try of one stage (guarantees 10 and 11).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let mut payloads = BTreeMap::new();
     let mut turns: BTreeMap<u64, BTreeMap<u32, _>> = BTreeMap::new();
-    for assigned in &history.assigned {
+    for assigned in &history.assignments {
         if history.may_be_chained(assigned) {
             continue;
         }

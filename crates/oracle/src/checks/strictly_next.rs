@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
-use crate::interface_history::{InterfaceHistory, Step};
+use super::{Counterexample, ensure};
+use crate::interface_history::{InterfaceHistory, InterfaceStep};
 
 pub(super) const SENTENCE: &str = "Under a grant sequences arrive as checkpoint + 1, + 2 and on, without omission or repeat (guarantee 5).";
 pub(super) const HEALED_ONLY: bool = false;
 
 /// How far one consumer has got in the deliveries of one destination.
 #[derive(Clone, Copy, Default)]
-struct Line {
+struct ConsumerDeliveryState {
     epoch: u64,
     /// The last sequence delivered in this epoch, or else the grant's checkpoint, with its event index. `None` if
     /// neither was observed.
@@ -21,30 +21,30 @@ struct Line {
     handled: u64,
 }
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
-    let mut lines: BTreeMap<_, Line> = BTreeMap::new();
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
+    let mut lines: BTreeMap<_, ConsumerDeliveryState> = BTreeMap::new();
     // For each destination, the highest sequence that any consumer has answered, unless that answer was refused.
     let mut acked: BTreeMap<_, u64> = BTreeMap::new();
     for step in &history.steps {
         match *step {
-            Step::Granted(number) => {
-                let granted = &history.granted[number];
+            InterfaceStep::Granted(number) => {
+                let granted = &history.grants[number];
                 let key = (granted.actor, granted.destination);
                 let line = lines.entry(key).or_default();
                 line.epoch = granted.epoch;
                 line.last = Some((granted.checkpoint, granted.at));
             }
-            Step::Answer(number) => {
+            InterfaceStep::Answer(number) => {
                 let answer = &history.answers[number];
                 let line = lines.entry((answer.actor, answer.destination)).or_default();
                 line.handled = line.handled.max(answer.sequence);
-                if answer.may_count() {
+                if answer.may_have_effect() {
                     let acked = acked.entry(answer.destination).or_default();
                     *acked = (*acked).max(answer.sequence);
                 }
             }
-            Step::Delivered(number) => {
-                let delivered = &history.delivered[number];
+            InterfaceStep::Delivered(number) => {
+                let delivered = &history.deliveries[number];
                 let sequence = delivered.sequence;
                 let at = delivered.at;
                 let key = (delivered.actor, delivered.destination);
@@ -72,7 +72,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                 } else {
                     last.max(line.handled)
                 };
-                if let Some(due) = history.first_due(delivered.destination, from, sequence) {
+                if let Some(due) =
+                    history.first_required_sequence(delivered.destination, from, sequence)
+                {
                     ensure!(
                         false,
                         [before, at],

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "A watch that is interrupted and goes on after its last cursor tells what one from the beginning does, in the same order.";
 pub(super) const HEALED_ONLY: bool = true;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let Some(all) = history.final_watch else {
         return Ok(());
     };
@@ -17,7 +17,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let first = &pair[0].cursor;
         let second = &pair[1].cursor;
         ensure!(
-            place(first) < place(second),
+            parse_cursor(first) < parse_cursor(second),
             [],
             "a watch from the beginning reported {second} after {first}"
         );
@@ -62,7 +62,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
 
 /// Parses a cursor into a sortable pair: (log index, position among that entry's events). A cursor without a position
 /// sorts after all events of the entry.
-fn place(cursor: &str) -> (u64, u64) {
+fn parse_cursor(cursor: &str) -> (u64, u64) {
     let numbers = cursor.split(|c: char| !c.is_ascii_digit());
     let mut numbers = numbers.filter_map(|number| number.parse().ok());
     let index = numbers.next().unwrap_or_default();

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::{Content, OperatorAction, SkipCause, WatchEvent, WatchKind};
-use crate::interface_history::{Delivered, InterfaceHistory};
+use crate::interface_history::{InterfaceHistory, ObservedDelivery};
 use crate::name::Name;
 
 pub(super) const SENTENCE: &str = "A watch tells how each message ended for each destination, once and as it was seen there, and nothing that did not happen.";
 pub(super) const HEALED_ONLY: bool = true;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     let Some(events) = history.final_watch else {
         return Ok(());
     };
-    let mut seen: BTreeMap<_, Vec<&Delivered<'_>>> = BTreeMap::new();
-    for delivered in &history.delivered {
+    let mut seen: BTreeMap<_, Vec<&ObservedDelivery<'_>>> = BTreeMap::new();
+    for delivered in &history.deliveries {
         let key = (delivered.destination, delivered.sequence);
         seen.entry(key).or_default().push(delivered);
     }
@@ -47,9 +47,12 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             );
         }
         let there = seen.remove(&(destination, sequence)).unwrap_or_default();
-        if !has_ended_so(history, (destination, sequence), skipped, &there) {
+        if !outcome_matches_deliveries(history, (destination, sequence), skipped, &there) {
             let text = format!("a watch reports {outcome}, and consumers saw something else");
-            return Err(Seen::new(text, there.iter().map(|delivered| delivered.at)));
+            return Err(Counterexample::new(
+                text,
+                there.iter().map(|delivered| delivered.at),
+            ));
         }
         let failed = failed.contains(&sequence);
         ensure!(
@@ -66,8 +69,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             "a watch does not tell how sequence {sequence} ended for {destination}"
         );
     }
-    for discard in &history.operates {
-        let is_done = discard.action == OperatorAction::Discard && discard.counted().is_some();
+    for discard in &history.operator_calls {
+        let is_done = discard.action == OperatorAction::Discard && discard.confirmed_at().is_some();
         let is_reported = |event: &WatchEvent| {
             let of = (event.sequence, event.destination.as_ref());
             event.kind == WatchKind::Discarded && of == (discard.sequence, discard.destination)
@@ -78,8 +81,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             "a watch does not tell that this dead letter was discarded"
         );
     }
-    names_are_right(history, events)?;
-    lost_is_lost(history, events)
+    check_origins_and_ids(history, events)?;
+    check_may_come(history, events)
 }
 
 fn in_words(event: &WatchEvent) -> String {
@@ -106,8 +109,8 @@ fn has_happened(
         (WatchKind::Held, None) => failed.contains(&sequence),
         (WatchKind::Held, Some(destination)) => history.may_be_refused(destination, sequence),
         (WatchKind::Cancelled, None) => history.cancels(sequence).next().is_some(),
-        (WatchKind::Discarded, _) => history.operates.iter().any(|operate| {
-            let discards = operate.action == OperatorAction::Discard && operate.may_count();
+        (WatchKind::Discarded, _) => history.operator_calls.iter().any(|operate| {
+            let discards = operate.action == OperatorAction::Discard && operate.may_have_effect();
             discards && (operate.sequence, operate.destination) == (sequence, destination)
         }),
         _ => false,
@@ -116,14 +119,14 @@ fn has_happened(
 
 /// Returns true if the outcome that a watch reported (`skipped`, or `None` for delivered) is consistent with the
 /// deliveries in `there` and with the consumers' and operators' actions.
-fn has_ended_so(
+fn outcome_matches_deliveries(
     history: &InterfaceHistory<'_>,
     (destination, sequence): (&Name, u64),
     skipped: Option<SkipCause>,
-    there: &[&Delivered<'_>],
+    there: &[&ObservedDelivery<'_>],
 ) -> bool {
     let is_message =
-        |delivered: &&Delivered<'_>| matches!(delivered.content, Content::Message { .. });
+        |delivered: &&ObservedDelivery<'_>| matches!(delivered.content, Content::Message { .. });
     let got_message = there.iter().any(is_message);
     let got_marker = there.iter().any(|delivered| match delivered.content {
         Content::Skip { cause, .. } => Some(*cause) == skipped,
@@ -153,9 +156,9 @@ fn agrees_with_failure(
     failed: bool,
 ) -> bool {
     let is_decided = || {
-        let mut decisions = history.operates.iter();
-        let decided = decisions.any(|there| there.sequence == sequence && there.may_count());
-        decided || history.redrove_unseen()
+        let mut decisions = history.operator_calls.iter();
+        let decided = decisions.any(|there| there.sequence == sequence && there.may_have_effect());
+        decided || history.has_unconfirmed_bulk_redrive()
     };
     match skipped {
         Some(
@@ -167,11 +170,16 @@ fn agrees_with_failure(
 }
 
 /// Checks that each watch event has the right origin, and the message id under which the producer sent the message.
-fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Result<(), Seen> {
+fn check_origins_and_ids(
+    history: &InterfaceHistory<'_>,
+    events: &[WatchEvent],
+) -> Result<(), Counterexample> {
     let sent = history.sends.iter();
     let sent = sent.filter_map(|send| Some((send.accepted()?.1, send.sent_as)));
     let sent: BTreeMap<u64, Uuid> = sent.collect();
-    let last = history.last.map_or(0, |(_, status)| status.last_sequence);
+    let last = history
+        .final_status
+        .map_or(0, |(_, status)| status.last_sequence);
     for event in events {
         let sequence = event.sequence;
         let origin = event.origin;
@@ -191,9 +199,12 @@ fn names_are_right(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Res
 
 /// Checks that a watch reports no delivery for an origin after an event whose `may_come` was false. Resent messages are
 /// exempt.
-fn lost_is_lost(history: &InterfaceHistory<'_>, events: &[WatchEvent]) -> Result<(), Seen> {
+fn check_may_come(
+    history: &InterfaceHistory<'_>,
+    events: &[WatchEvent],
+) -> Result<(), Counterexample> {
     let resent = history
-        .descriptions
+        .observed_traits
         .iter()
         .filter(|seen| seen.traits.resend_of > 0);
     let resent: BTreeSet<u64> = resent.map(|seen| seen.traits.origin).collect();

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Seen, ensure};
+use super::{Counterexample, ensure};
 use crate::history::Verdict;
 use crate::interface_history::InterfaceHistory;
 
@@ -11,7 +11,7 @@ pub(super) const SENTENCE: &str =
     "What a destination is done with never comes back under a later epoch (guarantees 5 and 7).";
 pub(super) const HEALED_ONLY: bool = false;
 
-pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // For each destination and epoch, the highest checkpoint known to be reached by the end of that epoch, with its
     // event index. A grant's checkpoint counts for the preceding epoch, because it also bounds the grant's own
     // deliveries.
@@ -21,7 +21,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let best = epochs.entry(epoch).or_insert((checkpoint, at));
         *best = (*best).max((checkpoint, at));
     };
-    for granted in &history.granted {
+    for granted in &history.grants {
         let epoch = granted.epoch.saturating_sub(1);
         note(granted.destination, epoch, granted.checkpoint, granted.at);
     }
@@ -31,7 +31,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         }
     }
     let reads = history.reads.iter().map(|read| (read.at, read.status));
-    for (at, status) in reads.chain(history.last) {
+    for (at, status) in reads.chain(history.final_status) {
         for (destination, status) in &status.destinations {
             note(destination, status.epoch, status.checkpoint, at);
         }
@@ -43,7 +43,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             *reached = best;
         }
     }
-    for delivered in &history.delivered {
+    for delivered in &history.deliveries {
         let epochs = reached.get(delivered.destination);
         let before = epochs.and_then(|epochs| epochs.range(..delivered.epoch).next_back());
         if let Some((epoch, (checkpoint, at))) = before {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use uuid::Uuid;
 
-use super::event::{Event, InterfaceEvent};
+use super::event::{DrillEvent, InterfaceEvent};
 use super::loss::{InterfaceLoss, Loss};
 use crate::name::{Digest, Name};
 
@@ -15,7 +15,7 @@ use crate::name::{Digest, Name};
 /// uncommitted *tail*: messages beyond the last sequence that both histories certainly share. Those count as lost too,
 /// but need not be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
+pub enum DrillRule {
     /// A restore keeps every message that was archived.
     ArchiveIsRestored,
     /// A message that was not lost keeps its sequence, and no other message gets that sequence.
@@ -44,16 +44,16 @@ pub enum Rule {
 
 /// A violation of one of the drill's rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub struct DrillViolation {
     /// The rule that was violated.
-    pub rule: Rule,
+    pub rule: DrillRule,
     /// The interface on which the rule was violated.
     pub interface: Name,
     /// A description of what was observed.
     pub text: String,
 }
 
-impl fmt::Display for Violation {
+impl fmt::Display for DrillViolation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} on {}: {}", self.rule, self.interface, self.text)
     }
@@ -61,9 +61,9 @@ impl fmt::Display for Violation {
 
 /// The result of checking a drill: the violations, and counts that show which cases the drill covered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub struct DrillFindings {
     /// The violations found; empty if the drill passed.
-    pub violations: Vec<Violation>,
+    pub violations: Vec<DrillViolation>,
     /// Number of distinct messages sent.
     pub messages: u64,
     /// Number of messages that a restore lost.
@@ -79,16 +79,16 @@ pub struct Findings {
 
 /// Checks the events of a finished drill.
 #[must_use]
-pub fn check(events: &[Event]) -> Findings {
-    let mut findings = Findings::default();
-    let mut interfaces: BTreeMap<&Name, Interface> = BTreeMap::new();
+pub fn check(events: &[DrillEvent]) -> DrillFindings {
+    let mut findings = DrillFindings::default();
+    let mut interfaces: BTreeMap<&Name, DrillInterfaceChecker> = BTreeMap::new();
     for event in events {
         match event {
-            Event::On(name, event) => {
+            DrillEvent::On(name, event) => {
                 let interface = interfaces.entry(name).or_default();
                 interface.apply(event, &mut findings);
             }
-            Event::Restored(loss) => {
+            DrillEvent::Restored(loss) => {
                 for (name, interface) in &mut interfaces {
                     interface.restore(loss, loss.of(name), &mut findings);
                 }
@@ -97,17 +97,20 @@ pub fn check(events: &[Event]) -> Findings {
     }
     for (name, mut interface) in interfaces {
         interface.end();
-        let violations = interface.broken.into_iter().map(|(rule, text)| Violation {
-            rule,
-            interface: name.clone(),
-            text,
-        });
+        let violations = interface
+            .broken
+            .into_iter()
+            .map(|(rule, text)| DrillViolation {
+                rule,
+                interface: name.clone(),
+                text,
+            });
         findings.violations.extend(violations);
     }
     findings
 }
 
-struct Message {
+struct DrillMessageState {
     sender: Name,
     number: u64,
     digest: Digest,
@@ -122,9 +125,9 @@ struct Message {
 }
 
 #[derive(Default)]
-struct Interface {
-    broken: Vec<(Rule, String)>,
-    messages: BTreeMap<Uuid, Message>,
+struct DrillInterfaceChecker {
+    broken: Vec<(DrillRule, String)>,
+    messages: BTreeMap<Uuid, DrillMessageState>,
     by_sequence: BTreeMap<u64, Uuid>,
     /// Maps each idempotency key to the (message id, stage) that used it.
     effects: BTreeMap<Uuid, (Uuid, Name)>,
@@ -137,11 +140,11 @@ struct Interface {
     epoch: u64,
     archived: u64,
     restores: u32,
-    last_restore: Option<Restore>,
+    last_restore: Option<RestoreConstraints>,
 }
 
 /// The facts about an interface's latest restore against which later events are checked.
-struct Restore {
+struct RestoreConstraints {
     old_incarnation: u32,
     incarnation: u32,
     branch_point: u64,
@@ -153,14 +156,14 @@ struct Restore {
     received_through: u64,
 }
 
-impl Interface {
-    fn require(&mut self, holds: bool, rule: Rule, text: fmt::Arguments<'_>) {
+impl DrillInterfaceChecker {
+    fn require(&mut self, holds: bool, rule: DrillRule, text: fmt::Arguments<'_>) {
         if !holds {
             self.broken.push((rule, text.to_string()));
         }
     }
 
-    fn apply(&mut self, event: &InterfaceEvent, findings: &mut Findings) {
+    fn apply(&mut self, event: &InterfaceEvent, findings: &mut DrillFindings) {
         self.check_against_restore(event, findings);
         match *event {
             InterfaceEvent::Sent {
@@ -170,7 +173,7 @@ impl Interface {
                 digest,
             } => {
                 findings.messages += 1;
-                let message = Message {
+                let message = DrillMessageState {
                     sender: sender.clone(),
                     number,
                     digest,
@@ -186,15 +189,15 @@ impl Interface {
                 message_id,
                 sequence,
                 ..
-            } => self.place(message_id, sequence),
+            } => self.record_sequence(message_id, sequence),
             InterfaceEvent::Worked {
                 message_id,
                 sequence,
                 ref stage,
                 key,
             } => {
-                self.place(message_id, sequence);
-                self.effect(message_id, stage, key, findings);
+                self.record_sequence(message_id, sequence);
+                self.record_effect(message_id, stage, key, findings);
             }
             InterfaceEvent::Delivered {
                 message_id,
@@ -204,7 +207,7 @@ impl Interface {
                 digest,
                 stored,
             } => {
-                self.place(message_id, sequence);
+                self.record_sequence(message_id, sequence);
                 self.epoch = self.epoch.max(epoch);
                 if stored {
                     self.position = (incarnation, sequence);
@@ -217,7 +220,7 @@ impl Interface {
     }
 
     /// Checks an event against the rules that apply only after a restore. Does nothing before the first restore.
-    fn check_against_restore(&mut self, event: &InterfaceEvent, findings: &mut Findings) {
+    fn check_against_restore(&mut self, event: &InterfaceEvent, findings: &mut DrillFindings) {
         let Some(mut restore) = self.last_restore.take() else {
             return;
         };
@@ -225,10 +228,13 @@ impl Interface {
         let mut require = |holds, rule| self.require(holds, rule, format_args!("{event:?}"));
         match *event {
             InterfaceEvent::Accepted { duplicate, .. } => {
-                require(duplicate || !restore.ingest_held, Rule::NothingWhileHeld);
+                require(
+                    duplicate || !restore.ingest_held,
+                    DrillRule::NothingWhileHeld,
+                );
             }
             InterfaceEvent::Worked { .. } => {
-                require(!restore.delivery_held, Rule::NothingWhileHeld)
+                require(!restore.delivery_held, DrillRule::NothingWhileHeld)
             }
             InterfaceEvent::Delivered {
                 incarnation,
@@ -236,10 +242,13 @@ impl Interface {
                 epoch,
                 ..
             } => {
-                require(!restore.delivery_held, Rule::NothingWhileHeld);
-                require(sequence > restore.received_through, Rule::DeliveredOnce);
+                require(!restore.delivery_held, DrillRule::NothingWhileHeld);
+                require(
+                    sequence > restore.received_through,
+                    DrillRule::DeliveredOnce,
+                );
                 let is_new = incarnation == restore.incarnation && epoch > restore.old_epoch;
-                require(is_new, Rule::EpochsRise);
+                require(is_new, DrillRule::EpochsRise);
             }
             InterfaceEvent::Inspected {
                 last_sequence,
@@ -247,12 +256,12 @@ impl Interface {
                 ahead,
             } => {
                 let is_unchanged = last_sequence == restore.last_sequence;
-                require(held && is_unchanged, Rule::NothingWhileHeld);
+                require(held && is_unchanged, DrillRule::NothingWhileHeld);
                 // The expected hold is known only if the receiver stored a position in the old incarnation. Otherwise
                 // it may have presented any of that incarnation's checkpoints.
                 if position.0 == restore.old_incarnation {
                     let expected = (position.1 > restore.branch_point).then_some(position.1);
-                    require(ahead == expected, Rule::ReceiversAheadAreHeld);
+                    require(ahead == expected, DrillRule::ReceiversAheadAreHeld);
                 }
                 if ahead.is_some() {
                     findings.receivers_ahead += 1;
@@ -267,23 +276,29 @@ impl Interface {
     }
 
     /// Records that a message was observed with this sequence, and checks that neither was paired differently before.
-    fn place(&mut self, message_id: Uuid, sequence: u64) {
+    fn record_sequence(&mut self, message_id: Uuid, sequence: u64) {
         let Some(message) = self.messages.get_mut(&message_id) else {
             let text = format!("{message_id} at {sequence} was never sent");
-            return self.broken.push((Rule::EveryMessageArrives, text));
+            return self.broken.push((DrillRule::EveryMessageArrives, text));
         };
         let first = *message.sequence.get_or_insert(sequence);
         let owner = *self.by_sequence.entry(sequence).or_insert(message_id);
         self.require(
             first == sequence && owner == message_id,
-            Rule::SequencesAreKept,
+            DrillRule::SequencesAreKept,
             format_args!(
                 "{message_id}, first seen at {first}, is at {sequence}, which was {owner}"
             ),
         );
     }
 
-    fn effect(&mut self, message_id: Uuid, stage: &Name, key: Uuid, findings: &mut Findings) {
+    fn record_effect(
+        &mut self,
+        message_id: Uuid,
+        stage: &Name,
+        key: Uuid,
+        findings: &mut DrillFindings,
+    ) {
         let Some(message) = self.messages.get_mut(&message_id) else {
             return;
         };
@@ -294,24 +309,24 @@ impl Interface {
         }
         self.require(
             earlier_key == key,
-            Rule::EffectsHappenOnce,
+            DrillRule::EffectsHappenOnce,
             format_args!("{stage} of {message_id} had the key {earlier_key}, and then {key}"),
         );
         let effect = (message_id, stage.clone());
         let owner = self.effects.entry(key).or_insert(effect.clone()).clone();
         self.require(
             owner == effect,
-            Rule::EffectsHappenOnce,
+            DrillRule::EffectsHappenOnce,
             format_args!("{effect:?} got the key of {owner:?}"),
         );
         self.require(
             !self.retired_keys.contains(&key),
-            Rule::EffectsHappenOnce,
+            DrillRule::EffectsHappenOnce,
             format_args!("{effect:?} got a key from beyond the shared history"),
         );
     }
 
-    fn store(&mut self, message_id: Uuid, digest: Digest, findings: &mut Findings) {
+    fn store(&mut self, message_id: Uuid, digest: Digest, findings: &mut DrillFindings) {
         let Some(message) = self.messages.get_mut(&message_id) else {
             return;
         };
@@ -326,38 +341,38 @@ impl Interface {
         let (highest, last) = std::mem::replace(numbers, (numbers.0.max(number), number));
         self.require(
             digest == expected,
-            Rule::PayloadsAreTheirOwn,
+            DrillRule::PayloadsAreTheirOwn,
             format_args!("{message_id} arrived as {digest} instead of {expected}"),
         );
         self.require(
             !was_stored,
-            Rule::DeliveredOnce,
+            DrillRule::DeliveredOnce,
             format_args!("{message_id} was stored twice"),
         );
         self.require(
             was_stored || (last < number && number <= highest + 1),
-            Rule::OrderHolds,
+            DrillRule::OrderHolds,
             format_args!("number {number} followed {last}; the highest before was {highest}"),
         );
     }
 
-    fn restore(&mut self, loss: &Loss, kept: Option<&InterfaceLoss>, findings: &mut Findings) {
+    fn restore(&mut self, loss: &Loss, kept: Option<&InterfaceLoss>, findings: &mut DrillFindings) {
         let Some(kept) = kept else {
             let text = "the interface was not restored".to_owned();
-            return self.broken.push((Rule::ArchiveIsRestored, text));
+            return self.broken.push((DrillRule::ArchiveIsRestored, text));
         };
         let archived = std::mem::take(&mut self.archived);
         let last_sequence = kept.last_sequence;
         self.require(
             archived <= last_sequence,
-            Rule::ArchiveIsRestored,
+            DrillRule::ArchiveIsRestored,
             format_args!("{archived} messages were archived, and {last_sequence} restored"),
         );
         let previous = self.last_restore.as_ref().map_or(0, |it| it.incarnation);
         let previous = previous.max(loss.old_incarnation);
         self.require(
             loss.incarnation > previous,
-            Rule::EpochsRise,
+            DrillRule::EpochsRise,
             format_args!("incarnation {} followed {previous}", loss.incarnation),
         );
         for (sequence, message_id) in self.by_sequence.split_off(&(kept.shared_sequence + 1)) {
@@ -375,7 +390,7 @@ impl Interface {
             *last = 0;
         }
         self.restores += 1;
-        self.last_restore = Some(Restore {
+        self.last_restore = Some(RestoreConstraints {
             old_incarnation: loss.old_incarnation,
             incarnation: loss.incarnation,
             branch_point: kept.branch_point,
@@ -399,7 +414,7 @@ impl Interface {
                 (true, None) => format!("{message_id} was lost and not accepted again"),
                 (false, sequence) => format!("{message_id} at {sequence:?} never arrived"),
             };
-            self.broken.push((Rule::EveryMessageArrives, text));
+            self.broken.push((DrillRule::EveryMessageArrives, text));
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::name::{Digest, Name};
 
 /// One event of a disaster drill. The check reads the events in recording order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum DrillEvent {
     /// An event on the named interface.
     On(Name, InterfaceEvent),
     /// The cluster was restored or recovered, with this loss report. Later events concern the new cluster.
@@ -72,7 +72,7 @@ pub enum InterfaceEvent {
 
 /// The highest sequences of one interface that were accepted, assigned and delivered since the latest restore.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Sequences {
+pub(super) struct HighestSequences {
     pub(super) accepted: u64,
     pub(super) assigned: u64,
     pub(super) delivered: u64,
@@ -80,22 +80,22 @@ pub(super) struct Sequences {
 
 /// The highest accepted, assigned and delivered sequences, keyed by interface name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Progress(BTreeMap<Name, Sequences>);
+pub(super) struct DrillProgress(BTreeMap<Name, HighestSequences>);
 
-impl Progress {
-    pub(super) fn of(&self, interface: &Name) -> Sequences {
+impl DrillProgress {
+    pub(super) fn of(&self, interface: &Name) -> HighestSequences {
         self.0.get(interface).copied().unwrap_or_default()
     }
 }
 
 /// The drill's recorded events, and the progress derived from them. Clones share the same journal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Journal(Arc<Mutex<(Vec<Event>, Progress)>>);
+pub(super) struct DrillJournal(Arc<Mutex<(Vec<DrillEvent>, DrillProgress)>>);
 
-impl Journal {
+impl DrillJournal {
     pub(super) fn record(&self, interface: &Name, event: InterfaceEvent) {
         let (events, progress) = &mut *self.lock();
-        let Sequences {
+        let HighestSequences {
             accepted,
             assigned,
             delivered,
@@ -106,24 +106,24 @@ impl Journal {
             InterfaceEvent::Delivered { sequence, .. } => *delivered = sequence.max(*delivered),
             _ => {}
         }
-        events.push(Event::On(interface.clone(), event));
+        events.push(DrillEvent::On(interface.clone(), event));
     }
 
     pub(super) fn restored(&self, loss: &Loss) {
         let (events, progress) = &mut *self.lock();
-        events.push(Event::Restored(loss.clone()));
-        *progress = Progress::default();
+        events.push(DrillEvent::Restored(loss.clone()));
+        *progress = DrillProgress::default();
     }
 
-    pub(super) fn progress(&self) -> Progress {
+    pub(super) fn progress(&self) -> DrillProgress {
         self.lock().1.clone()
     }
 
-    pub(super) fn events(&self) -> Vec<Event> {
+    pub(super) fn events(&self) -> Vec<DrillEvent> {
         self.lock().0.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, (Vec<Event>, Progress)> {
+    fn lock(&self) -> MutexGuard<'_, (Vec<DrillEvent>, DrillProgress)> {
         self.0.lock()
     }
 }

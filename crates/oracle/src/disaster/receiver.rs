@@ -7,14 +7,14 @@ use ordo_client::{Cluster, Delivery, Position, PositionStore, SubscribeTo};
 use tokio::sync::watch;
 
 use super::RETRY_PAUSE;
-use super::event::{InterfaceEvent, Journal};
+use super::event::{DrillJournal, InterfaceEvent};
 use crate::name::{Digest, Name};
 
 /// Receives and acknowledges deliveries forever. Resubscribes with the stored position whenever the cluster ends the
 /// subscription or `restarts` signals.
 pub(super) async fn receive(
     cluster: Cluster,
-    journal: Journal,
+    journal: DrillJournal,
     interface: Name,
     mut restarts: Option<watch::Receiver<()>>,
 ) {

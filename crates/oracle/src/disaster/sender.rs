@@ -12,9 +12,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::event::{InterfaceEvent, Journal};
+use super::event::{DrillJournal, InterfaceEvent};
 use super::{DrillError, DrillPlan, Loss, RETRY_PAUSE, STAGES, worker};
-use crate::actors::{about, paused, sub_seed};
+use crate::actors::{random_duration_around, sleep_unless_stopped, sub_seed};
 use crate::name::{Digest, Name};
 
 /// The producer name used for producer sequences.
@@ -27,34 +27,34 @@ const BATCH: usize = 8;
 const OVERTAKING: u64 = 3;
 
 #[derive(Clone, Copy, Debug)]
-struct Outgoing {
+struct DrillMessage {
     message_id: Uuid,
     producer_sequence: Option<u64>,
 }
 
 /// The producer for one drill interface.
 #[derive(Debug)]
-pub(super) struct Sender {
+pub(super) struct DrillSender {
     pub(super) interface: Name,
     /// True if, after a restore, the sender sends new messages before it resends the lost ones.
     pub(super) is_overtaken: bool,
     is_numbered: bool,
     producer: Producer,
-    journal: Journal,
+    journal: DrillJournal,
     random: StdRng,
     pace: Duration,
     payload_bytes: usize,
     /// All messages created so far, in the order in which the cluster must accept them.
-    messages: Vec<Outgoing>,
+    messages: Vec<DrillMessage>,
     /// Number of messages at the start of `messages` that the cluster has accepted.
     accepted: usize,
     last_number: u64,
 }
 
-impl Sender {
+impl DrillSender {
     pub(super) fn new(
         cluster: &Cluster,
-        journal: &Journal,
+        journal: &DrillJournal,
         plan: &DrillPlan,
         index: usize,
         interface: &Name,
@@ -81,11 +81,11 @@ impl Sender {
     pub(super) async fn run(mut self, stop: CancellationToken) -> Self {
         loop {
             let pause = if self.send_next().await {
-                about(&mut self.random, self.pace)
+                random_duration_around(&mut self.random, self.pace)
             } else {
                 RETRY_PAUSE
             };
-            if !paused(pause, &stop).await {
+            if !sleep_unless_stopped(pause, &stop).await {
                 return self;
             }
         }
@@ -156,7 +156,7 @@ impl Sender {
         }
     }
 
-    fn create(&mut self, sender: Name, number: u64) -> Outgoing {
+    fn create(&mut self, sender: Name, number: u64) -> DrillMessage {
         let message_id = Uuid::from_u128(self.random.random());
         let stages = STAGES.iter();
         let output = stages.fold(self.payload(message_id), |it, stage| {
@@ -169,7 +169,7 @@ impl Sender {
             digest: Digest::of(&output),
         };
         self.journal.record(&self.interface, sent);
-        Outgoing {
+        DrillMessage {
             message_id,
             producer_sequence: None,
         }
@@ -193,7 +193,7 @@ impl Sender {
 
     /// Queues a message immediately, before the future is polled, which preserves the sending order. The future
     /// resolves to true if the message is accepted.
-    fn send(&self, outgoing: Outgoing) -> impl Future<Output = bool> {
+    fn send(&self, outgoing: DrillMessage) -> impl Future<Output = bool> {
         let message_id = outgoing.message_id;
         let mut message = Message::new(self.payload(message_id)).with_id(message_id);
         if let Some(number) = outgoing.producer_sequence {

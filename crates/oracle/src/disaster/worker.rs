@@ -9,9 +9,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::watch;
 
-use super::event::{InterfaceEvent, Journal};
+use super::event::{DrillJournal, InterfaceEvent};
 use super::{DrillPlan, STAGES};
-use crate::actors::{about, sub_seed};
+use crate::actors::{random_duration_around, sub_seed};
 
 /// Maximum number of concurrent assignments. High enough that one interface's withheld reports cannot use up the
 /// credits for the others.
@@ -20,7 +20,7 @@ const CONCURRENCY: u32 = 10_000;
 /// Starts a worker for all drill stages. The worker withholds its reports while `held` is true.
 pub(super) fn start(
     cluster: &Cluster,
-    journal: &Journal,
+    journal: &DrillJournal,
     plan: &DrillPlan,
     held: &watch::Sender<bool>,
 ) -> Result<Worker, ConfigError> {
@@ -33,7 +33,7 @@ pub(super) fn start(
         let pace = plan.pace;
         builder = builder.stage(stage, move |assignment| {
             let seed = seed ^ assignment.message_id().as_u64_pair().0;
-            let time = about(&mut StdRng::seed_from_u64(seed), pace);
+            let time = random_duration_around(&mut StdRng::seed_from_u64(seed), pace);
             work(assignment, journal.clone(), time, held.clone())
         });
     }
@@ -47,7 +47,7 @@ pub(super) fn output(input: &[u8], stage: &str) -> Bytes {
 
 async fn work(
     assignment: Assignment,
-    journal: Journal,
+    journal: DrillJournal,
     time: Duration,
     mut held: watch::Receiver<bool>,
 ) -> Outcome {

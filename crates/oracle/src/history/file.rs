@@ -31,7 +31,7 @@ pub enum HistoryError {
 }
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
-struct Head {
+struct HistoryFileHeader {
     ordo_history: u32,
 }
 
@@ -41,7 +41,7 @@ impl History {
     /// # Errors
     /// Writing fails.
     pub fn write(&self, mut to: impl Write) -> Result<(), HistoryError> {
-        let head = Head {
+        let head = HistoryFileHeader {
             ordo_history: FORMAT_VERSION,
         };
         let failed = |error: serde_json::Error| HistoryError::Io(error.into());
@@ -62,7 +62,7 @@ impl History {
     pub fn read(from: impl BufRead) -> Result<Self, HistoryError> {
         let mut lines = from.lines();
         let head = lines.next().ok_or(HistoryError::Format)??;
-        match serde_json::from_str::<Head>(&head) {
+        match serde_json::from_str::<HistoryFileHeader>(&head) {
             Ok(head) if head.ordo_history == FORMAT_VERSION => {}
             _ => return Err(HistoryError::Format),
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
-use super::{InterfaceHistory, Operate, Send};
+use super::{InterfaceHistory, OperatorCall, SendCall};
 use crate::history::{Content, OperatorAction};
 
 impl InterfaceHistory<'_> {
@@ -13,7 +13,7 @@ impl InterfaceHistory<'_> {
     ///
     /// After a dead letter is discarded, a different payload under the same id is accepted as a new message (guarantee
     /// 4). The new message's id is derived from the old id and a counter.
-    pub(super) fn name_corrections(&mut self, derived_max: u64) {
+    pub(super) fn assign_correction_ids(&mut self, derived_max: u64) {
         let Some(since) = self.first_discard() else {
             return;
         };
@@ -26,13 +26,13 @@ impl InterfaceHistory<'_> {
         let derived: BTreeMap<Uuid, Uuid> = sent_as.iter().flat_map(derived).collect();
         for (sequence, id) in &seen {
             if let Some(sent_as) = derived.get(id) {
-                self.name_calls(*sequence, sent_as, *id);
+                self.assign_id_to_sends(*sequence, sent_as, *id);
             }
         }
         for sent_as in &sent_as {
             let first = seen.iter().find(|(_, id)| *id == sent_as);
             let first = first.map(|(sequence, _)| *sequence);
-            self.name_unseen(sent_as, first, |sequence, at| {
+            self.assign_placeholder_ids(sent_as, first, |sequence, at| {
                 at > since && !seen.contains_key(&sequence)
             });
         }
@@ -40,7 +40,7 @@ impl InterfaceHistory<'_> {
 
     /// Assigns `id` to the sends of `sent_as` that were accepted with this sequence. If there are none, lists the sends
     /// with an unknown outcome as the possible sources of `id`.
-    fn name_calls(&mut self, sequence: u64, sent_as: &Uuid, id: Uuid) {
+    fn assign_id_to_sends(&mut self, sequence: u64, sent_as: &Uuid, id: Uuid) {
         let calls = self.calls_of(sent_as).to_vec();
         let (here, others): (Vec<usize>, Vec<usize>) = calls.into_iter().partition(|call| {
             let accepted = self.sends[*call].accepted();
@@ -61,7 +61,7 @@ impl InterfaceHistory<'_> {
     /// Assigns placeholder ids to corrections that only their producer observed. These are sends that were accepted
     /// with a different sequence and payload than the original message, which is at `first` or at the lowest accepted
     /// sequence.
-    fn name_unseen(
+    fn assign_placeholder_ids(
         &mut self,
         sent_as: &Uuid,
         first: Option<u64>,
@@ -90,7 +90,7 @@ impl InterfaceHistory<'_> {
     /// Returns true if the send has an unknown outcome and may have been accepted as a correction of a discarded
     /// message.
     #[must_use]
-    pub fn may_correct(&self, send: &Send<'_>) -> bool {
+    pub fn may_correct(&self, send: &SendCall<'_>) -> bool {
         let others = self.calls_of(&send.message_id).iter();
         let mut others = others.map(|call| self.sends[*call].digest);
         send.is_unknown()
@@ -107,7 +107,7 @@ impl InterfaceHistory<'_> {
                 several.iter().map(|id| self.calls_of(id).len()).sum()
             }
         };
-        let in_blocks = match self.block_messages() {
+        let in_blocks = match self.bulk_copies_max() {
             0 => 0,
             // Each copy has its own sequence, so the highest sequence bounds the number of bulk copies.
             _ => self.highest_seen(),
@@ -120,10 +120,10 @@ impl InterfaceHistory<'_> {
     }
 
     fn first_discard(&self) -> Option<usize> {
-        let discards = |operate: &&Operate<'_>| {
-            operate.action == OperatorAction::Discard && operate.may_count()
+        let discards = |operate: &&OperatorCall<'_>| {
+            operate.action == OperatorAction::Discard && operate.may_have_effect()
         };
-        let first = self.operates.iter().find(discards);
+        let first = self.operator_calls.iter().find(discards);
         first.map(|operate| operate.at)
     }
 
@@ -140,16 +140,19 @@ impl InterfaceHistory<'_> {
     /// Returns the message id of each sequence that an actor other than a producer observed, excluding redrives and
     /// other copies.
     fn seen_by_others(&self) -> BTreeMap<u64, Uuid> {
-        let assigned = self.assigned.iter().map(|a| (a.sequence, a.message_id));
-        let delivered = self.delivered.iter().map(|d| (d.sequence, d.message_id));
-        let operates = self.operates.iter().filter(|o| !o.message_id.is_nil());
+        let assigned = self.assignments.iter().map(|a| (a.sequence, a.message_id));
+        let delivered = self.deliveries.iter().map(|d| (d.sequence, d.message_id));
+        let operates = self
+            .operator_calls
+            .iter()
+            .filter(|o| !o.message_id.is_nil());
         let operates = operates.map(|o| (o.sequence, o.message_id));
         let messages = self.messages.iter().map(|m| (m.sequence, m.message_id));
         let dead_letters = self.dead_letters.iter().map(|l| (l.sequence, l.message_id));
         let seen = assigned.chain(delivered).chain(operates);
         let mut seen: BTreeMap<u64, Uuid> = seen.chain(messages).chain(dead_letters).collect();
-        let tails = self.operates.iter().filter_map(Operate::tail);
-        let delivered = self.delivered.iter().map(|d| match d.content {
+        let tails = self.operator_calls.iter().filter_map(OperatorCall::tail);
+        let delivered = self.deliveries.iter().map(|d| match d.content {
             Content::Message { redrive_of, .. } => (d.sequence, *redrive_of),
             Content::Skip { .. } => (d.sequence, 0),
         });
@@ -158,7 +161,7 @@ impl InterfaceHistory<'_> {
         let redrives = delivered.chain(messages);
         let redrives = redrives.filter(|(sequence, of)| *of > 0 && of != sequence);
         let redrives = redrives.map(|(sequence, _)| sequence);
-        for redrive in tails.chain(redrives).chain(self.made()) {
+        for redrive in tails.chain(redrives).chain(self.copies()) {
             seen.remove(&redrive);
         }
         seen

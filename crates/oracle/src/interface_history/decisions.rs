@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{Delivered, InterfaceHistory, Operate};
+use super::{InterfaceHistory, ObservedDelivery, OperatorCall};
 use crate::history::{Content, OperateResult, OperatorAction, SkipCause};
 use crate::name::{Digest, Name};
 
@@ -30,12 +30,12 @@ impl InterfaceHistory<'_> {
     /// Returns true if the message at `sequence` is known to be a resend of a delivered message.
     #[must_use]
     pub fn is_resent(&self, sequence: u64) -> bool {
-        let mut seen = self.descriptions.iter();
+        let mut seen = self.observed_traits.iter();
         seen.any(|it| it.sequence == sequence && it.traits.resend_of > 0)
     }
 
     /// Returns the sequences that are known to be copies, because their origin is a different sequence.
-    pub fn made(&self) -> impl Iterator<Item = u64> + '_ {
+    pub fn copies(&self) -> impl Iterator<Item = u64> + '_ {
         let made = self.traits.iter();
         let made = made.filter(|(sequence, traits)| traits.origin != **sequence);
         made.map(|(sequence, _)| *sequence)
@@ -43,14 +43,14 @@ impl InterfaceHistory<'_> {
 
     /// Returns true if the message at `sequence` is known to be a copy.
     #[must_use]
-    pub fn is_made(&self, sequence: u64) -> bool {
+    pub fn is_copy(&self, sequence: u64) -> bool {
         let traits = self.traits.get(&sequence);
         traits.is_some_and(|traits| traits.origin != sequence)
     }
 
     /// Returns true if a later sequence has the same origin as this message, or if the origin is unknown.
     #[must_use]
-    pub fn came_again(&self, sequence: u64) -> bool {
+    pub fn may_have_later_copy(&self, sequence: u64) -> bool {
         let Some(origin) = self.origin(sequence) else {
             return true;
         };
@@ -62,7 +62,7 @@ impl InterfaceHistory<'_> {
     #[must_use]
     pub fn may_change_its_key(&self, sequence: u64) -> bool {
         let origin = self.origin(sequence);
-        let mut keyed = self.keyed.iter();
+        let mut keyed = self.rekeyed_sequences.iter();
         keyed.any(|keyed| *keyed == sequence || self.origin(*keyed) == origin)
     }
 
@@ -71,7 +71,10 @@ impl InterfaceHistory<'_> {
     #[must_use]
     pub fn may_get_its_key_late(&self, sequence: u64) -> bool {
         let origin = self.origin(sequence);
-        let mut again = self.keyed.iter().filter(|keyed| self.is_made(**keyed));
+        let mut again = self
+            .rekeyed_sequences
+            .iter()
+            .filter(|keyed| self.is_copy(**keyed));
         again.any(|keyed| self.origin(*keyed) == origin)
     }
 
@@ -79,7 +82,7 @@ impl InterfaceHistory<'_> {
     /// index of the last such delivery. Skip markers are left out.
     #[must_use]
     pub fn keyed_deliveries(&self) -> BTreeMap<((&Name, Digest), u64), usize> {
-        let messages = self.delivered.iter().filter_map(|delivered| {
+        let messages = self.deliveries.iter().filter_map(|delivered| {
             let is_message = matches!(delivered.content, Content::Message { .. });
             if !is_message {
                 return None;
@@ -94,12 +97,12 @@ impl InterfaceHistory<'_> {
     /// Returns an upper bound on the number of copies appended by bulk redrives, resends, reprocessing and the end of
     /// key holds. Returns `u64::MAX` if no bound is known.
     #[must_use]
-    pub fn block_messages(&self) -> u64 {
+    pub fn bulk_copies_max(&self) -> u64 {
         // With key holds, the cluster also requeues messages on its own, to keep them behind an earlier copy with the
         // same key. No response counts those.
         let mut destinations = self.shape.destinations.iter();
         let holds_keys = self.shape.failures.hold_key || destinations.any(|it| it.hold_key);
-        let reenters = |operate: &Operate<'_>| {
+        let reenters = |operate: &OperatorCall<'_>| {
             let reenters = matches!(
                 operate.action,
                 OperatorAction::DecideKey { .. }
@@ -108,12 +111,12 @@ impl InterfaceHistory<'_> {
                     | OperatorAction::Resend
                     | OperatorAction::Reprocess { .. }
             );
-            reenters && operate.may_count()
+            reenters && operate.may_have_effect()
         };
-        if holds_keys && self.operates.iter().any(reenters) {
+        if holds_keys && self.operator_calls.iter().any(reenters) {
             return u64::MAX;
         }
-        let blocks = self.operates.iter().filter(|operate| {
+        let blocks = self.operator_calls.iter().filter(|operate| {
             let makes = matches!(
                 operate.action,
                 OperatorAction::DecideKey { .. }
@@ -121,7 +124,7 @@ impl InterfaceHistory<'_> {
                     | OperatorAction::Resend
                     | OperatorAction::Reprocess { .. }
             );
-            makes && operate.may_count()
+            makes && operate.may_have_effect()
         });
         let messages = blocks.map(|operate| match operate.operated {
             Some((_, OperateResult::Reentered { messages, .. })) => *messages,
@@ -133,18 +136,18 @@ impl InterfaceHistory<'_> {
 
     /// Returns true if a bulk redrive has an unknown outcome, so that any dead letter may have been redriven.
     #[must_use]
-    pub fn redrove_unseen(&self) -> bool {
-        self.operates.iter().any(|operate| {
+    pub fn has_unconfirmed_bulk_redrive(&self) -> bool {
+        self.operator_calls.iter().any(|operate| {
             let all = operate.action == OperatorAction::RedriveAll;
-            all && operate.may_count() && operate.counted().is_none()
+            all && operate.may_have_effect() && operate.confirmed_at().is_none()
         })
     }
 
     /// Returns true if `id` may belong to a copy from a bulk operation: no producer sent the id, and no actor observed
     /// the message's origin.
     #[must_use]
-    pub fn may_be_of_a_block(&self, id: &Uuid) -> bool {
-        !self.sends_of.contains_key(id) && self.block_messages() > 0 && {
+    pub fn may_be_bulk_copy(&self, id: &Uuid) -> bool {
+        !self.sends_of.contains_key(id) && self.bulk_copies_max() > 0 && {
             let mut seen = self.ids.iter().filter(|(_, seen)| *seen == id);
             seen.all(|(sequence, _)| !self.traits.contains_key(sequence))
         }
@@ -152,8 +155,8 @@ impl InterfaceHistory<'_> {
 
     /// Returns the highest sequence in any assignment, delivery or final message record.
     pub(super) fn highest_seen(&self) -> u64 {
-        let assigned = self.assigned.iter().map(|assigned| assigned.sequence);
-        let delivered = self.delivered.iter().map(|delivered| delivered.sequence);
+        let assigned = self.assignments.iter().map(|assigned| assigned.sequence);
+        let delivered = self.deliveries.iter().map(|delivered| delivered.sequence);
         let messages = self.messages.iter().map(|message| message.sequence);
         let seen = assigned.chain(delivered).chain(messages);
         seen.max().unwrap_or_default()
@@ -164,11 +167,11 @@ impl InterfaceHistory<'_> {
     /// A copy's id is the UUIDv5 of its parent's id and a counter. The parent is found by trying each counter value
     /// with each earlier message of the same origin. Counters grow with the sequence, so the search starts after the
     /// last match.
-    pub(super) fn made_of_others(&self, derived_max: u64) -> BTreeMap<Uuid, u64> {
+    pub(super) fn copy_parents(&self, derived_max: u64) -> BTreeMap<Uuid, u64> {
         let mut families: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
         let mut made = BTreeMap::new();
         let mut last = 0;
-        for sequence in self.made() {
+        for sequence in self.copies() {
             let (Some(origin), Some(id)) = (self.origin(sequence), self.ids.get(&sequence)) else {
                 continue;
             };
@@ -194,24 +197,24 @@ impl InterfaceHistory<'_> {
     /// destination). The destination is `None` for an edit that applies to all.
     pub fn edits(&self, sequence: u64) -> impl Iterator<Item = (Digest, usize, Option<&Name>)> {
         let of = self
-            .operates
+            .operator_calls
             .iter()
-            .filter(move |operate| operate.sequence == sequence && operate.may_count());
+            .filter(move |operate| operate.sequence == sequence && operate.may_have_effect());
         of.filter_map(|operate| Some((operate.action.edit()?, operate.at, operate.destination)))
     }
 
     /// Returns the operator calls that may have cancelled the message, for one destination or for all.
-    pub fn cancels(&self, sequence: u64) -> impl Iterator<Item = &Operate<'_>> {
-        self.operates.iter().filter(move |operate| {
+    pub fn cancels(&self, sequence: u64) -> impl Iterator<Item = &OperatorCall<'_>> {
+        self.operator_calls.iter().filter(move |operate| {
             let cancels = operate.action == OperatorAction::Cancel;
-            cancels && operate.sequence == sequence && operate.may_count()
+            cancels && operate.sequence == sequence && operate.may_have_effect()
         })
     }
 
     /// Returns true if the delivery may differ from those of other destinations, because of an edit, a cancellation or
     /// a key hold for this destination alone.
     #[must_use]
-    pub fn is_decided_apart(&self, delivered: &Delivered<'_>) -> bool {
+    pub fn may_be_destination_specific(&self, delivered: &ObservedDelivery<'_>) -> bool {
         let is_its = |destination: Option<&Name>| destination == Some(delivered.destination);
         match delivered.content {
             Content::Message { digest, .. } => self

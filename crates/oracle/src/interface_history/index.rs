@@ -3,23 +3,26 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Answer, Assigned, Audit, Delivered, Description, FinalAccount, FinalDeadLetter, FinalMessage,
-    Granted, InterfaceHistory, Operate, Read, Report, Resumed, Send, Step,
+    AnswerCall, CompletedRead, FinalAccount, FinalDeadLetter, FinalMessage, InterfaceAudit,
+    InterfaceHistory, InterfaceStep, ObservedAssignment, ObservedDeferState, ObservedDelivery,
+    ObservedGrant, ObservedTraits, OperatorCall, ReportCall, SendCall,
 };
 use crate::history::{AuditTrail, Event, EventBody, History, OperateResult, OperatorAction};
 use crate::name::Name;
 
 /// Why a history is malformed, with the index of the offending event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unreadable {
+pub(crate) struct MalformedHistory {
     pub(crate) at: usize,
     pub(crate) text: String,
 }
 
 /// Splits `history` into one indexed history per interface. Fails if an event uses an undeclared interface, or if
 /// requests and responses do not match.
-pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory<'_>>, Unreadable> {
-    let mut index = Index {
+pub(crate) fn index(
+    history: &History,
+) -> Result<BTreeMap<Name, InterfaceHistory<'_>>, MalformedHistory> {
+    let mut index = HistoryIndexer {
         events: &history.events,
         interfaces: BTreeMap::new(),
         calls: BTreeMap::new(),
@@ -29,7 +32,7 @@ pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory
     for (at, event) in history.events.iter().enumerate() {
         index
             .take(at, event)
-            .map_err(|text| Unreadable { at, text })?;
+            .map_err(|text| MalformedHistory { at, text })?;
     }
     for history in index.interfaces.values_mut() {
         history.latest_level_from = index.latest_level_from;
@@ -41,11 +44,11 @@ pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory
     Ok(index.interfaces)
 }
 
-struct Index<'h> {
+struct HistoryIndexer<'h> {
     events: &'h [Event],
     interfaces: BTreeMap<Name, InterfaceHistory<'h>>,
     /// For each call number, the call's interface and its index in that interface's lists.
-    calls: BTreeMap<u64, (Name, Call)>,
+    calls: BTreeMap<u64, (Name, IndexedCall)>,
     /// The event index and content of the final audit trail, if the history has one.
     audit: Option<(usize, &'h AuditTrail)>,
     /// The event index from which the cluster is certainly at the latest feature level; see
@@ -54,7 +57,7 @@ struct Index<'h> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Call {
+enum IndexedCall {
     Send(usize),
     Report(usize),
     Answer(usize),
@@ -62,7 +65,7 @@ enum Call {
     Operate(usize),
 }
 
-impl<'h> Index<'h> {
+impl<'h> HistoryIndexer<'h> {
     fn history(&mut self, interface: &Name) -> Result<&mut InterfaceHistory<'h>, String> {
         self.interfaces
             .get_mut(interface)
@@ -71,14 +74,14 @@ impl<'h> Index<'h> {
 
     /// Registers a request, so that its response can be matched with it later. Fails if the call number was used
     /// before.
-    fn call(&mut self, call: u64, interface: &Name, kind: Call) -> Result<(), String> {
+    fn call(&mut self, call: u64, interface: &Name, kind: IndexedCall) -> Result<(), String> {
         match self.calls.insert(call, (interface.clone(), kind)) {
             None => Ok(()),
             Some(_) => Err(format!("call {call} is made twice")),
         }
     }
 
-    fn answered(&mut self, call: u64) -> Result<(&mut InterfaceHistory<'h>, Call), String> {
+    fn answered(&mut self, call: u64) -> Result<(&mut InterfaceHistory<'h>, IndexedCall), String> {
         let (interface, kind) = self
             .calls
             .get(&call)
@@ -131,7 +134,7 @@ impl<'h> Index<'h> {
             } => {
                 let history = self.history(interface)?;
                 let number = history.sends.len();
-                history.sends.push(Send {
+                history.sends.push(SendCall {
                     at,
                     actor,
                     message_id: *message_id,
@@ -146,8 +149,8 @@ impl<'h> Index<'h> {
                     .entry(*message_id)
                     .or_default()
                     .push(number);
-                history.steps.push(Step::Send(number));
-                self.call(*call, interface, Call::Send(number))
+                history.steps.push(InterfaceStep::Send(number));
+                self.call(*call, interface, IndexedCall::Send(number))
             }
             EventBody::Report {
                 call,
@@ -159,7 +162,7 @@ impl<'h> Index<'h> {
             } => {
                 let history = self.history(interface)?;
                 let number = history.reports.len();
-                history.reports.push(Report {
+                history.reports.push(ReportCall {
                     at,
                     sequence: *sequence,
                     stage: history.stage(stage),
@@ -167,8 +170,8 @@ impl<'h> Index<'h> {
                     kind,
                     reported: None,
                 });
-                history.steps.push(Step::Report(number));
-                self.call(*call, interface, Call::Report(number))
+                history.steps.push(InterfaceStep::Report(number));
+                self.call(*call, interface, IndexedCall::Report(number))
             }
             body => self.take_other_call(at, actor, body),
         }
@@ -191,7 +194,7 @@ impl<'h> Index<'h> {
             } => {
                 let history = self.history(interface)?;
                 let number = history.answers.len();
-                history.answers.push(Answer {
+                history.answers.push(AnswerCall {
                     at,
                     actor,
                     destination,
@@ -200,12 +203,14 @@ impl<'h> Index<'h> {
                     kind: *kind,
                     answered: None,
                 });
-                history.steps.push(Step::Answer(number));
-                self.call(*call, interface, Call::Answer(number))
+                history.steps.push(InterfaceStep::Answer(number));
+                self.call(*call, interface, IndexedCall::Answer(number))
             }
             EventBody::Reading { call, interface } => {
-                self.history(interface)?.steps.push(Step::Reading(at));
-                self.call(*call, interface, Call::Reading(at))
+                self.history(interface)?
+                    .steps
+                    .push(InterfaceStep::Reading(at));
+                self.call(*call, interface, IndexedCall::Reading(at))
             }
             EventBody::Operate {
                 call,
@@ -216,8 +221,8 @@ impl<'h> Index<'h> {
                 action,
             } => {
                 let history = self.history(interface)?;
-                let number = history.operates.len();
-                history.operates.push(Operate {
+                let number = history.operator_calls.len();
+                history.operator_calls.push(OperatorCall {
                     at,
                     sequence: *sequence,
                     message_id: *message_id,
@@ -225,8 +230,8 @@ impl<'h> Index<'h> {
                     action: *action,
                     operated: None,
                 });
-                history.steps.push(Step::Operate(number));
-                self.call(*call, interface, Call::Operate(number))
+                history.steps.push(InterfaceStep::Operate(number));
+                self.call(*call, interface, IndexedCall::Operate(number))
             }
             _ => Ok(()),
         }
@@ -243,12 +248,12 @@ impl<'h> Index<'h> {
         };
         let (history, of) = self.answered(*call)?;
         let first = match (body, of) {
-            (EventBody::Sent { result, .. }, Call::Send(number)) => {
-                history.steps.push(Step::Sent(number));
+            (EventBody::Sent { result, .. }, IndexedCall::Send(number)) => {
+                history.steps.push(InterfaceStep::Sent(number));
                 history.sends[number].sent.replace((at, result)).is_none()
             }
-            (EventBody::Reported { verdict, .. }, Call::Report(number)) => {
-                history.steps.push(Step::Reported(number));
+            (EventBody::Reported { verdict, .. }, IndexedCall::Report(number)) => {
+                history.steps.push(InterfaceStep::Reported(number));
                 let answer = (at, verdict);
                 history.reports[number].reported.replace(answer).is_none()
             }
@@ -258,27 +263,27 @@ impl<'h> Index<'h> {
                     checkpoint,
                     ..
                 },
-                Call::Answer(number),
+                IndexedCall::Answer(number),
             ) => {
-                history.steps.push(Step::Answered(number));
+                history.steps.push(InterfaceStep::Answered(number));
                 let answer = (at, verdict, *checkpoint);
                 history.answers[number].answered.replace(answer).is_none()
             }
-            (EventBody::Read { status, .. }, Call::Reading(began)) => {
+            (EventBody::Read { status, .. }, IndexedCall::Reading(began)) => {
                 let is_first = history.reads.iter().all(|read| read.began != began);
-                history.steps.push(Step::Read(history.reads.len()));
-                let read = Read { began, at, status };
+                history.steps.push(InterfaceStep::Read(history.reads.len()));
+                let read = CompletedRead { began, at, status };
                 history.reads.push(read);
                 is_first
             }
-            (EventBody::Operated { result, .. }, Call::Operate(number)) => {
-                history.steps.push(Step::Operated(number));
-                let operate = &mut history.operates[number];
+            (EventBody::Operated { result, .. }, IndexedCall::Operate(number)) => {
+                history.steps.push(InterfaceStep::Operated(number));
+                let operate = &mut history.operator_calls[number];
                 let begun = operate.at;
                 let is_first = operate.operated.is_none();
                 operate.operated = Some((at, result));
                 if let OperateResult::RedrivenAll { dead_letters } = result {
-                    let each = dead_letters.iter().map(|dead_letter| Operate {
+                    let each = dead_letters.iter().map(|dead_letter| OperatorCall {
                         at: begun,
                         sequence: dead_letter.sequence,
                         message_id: uuid::Uuid::nil(),
@@ -289,7 +294,7 @@ impl<'h> Index<'h> {
                         },
                         operated: Some((at, &dead_letter.result)),
                     });
-                    history.operates.extend(each);
+                    history.operator_calls.extend(each);
                 }
                 is_first
             }
@@ -315,8 +320,10 @@ impl<'h> Index<'h> {
                 digest,
             } => {
                 let history = self.history(interface)?;
-                history.steps.push(Step::Assigned(history.assigned.len()));
-                history.assigned.push(Assigned {
+                history
+                    .steps
+                    .push(InterfaceStep::Assigned(history.assignments.len()));
+                history.assignments.push(ObservedAssignment {
                     at,
                     sequence: *sequence,
                     message_id: *message_id,
@@ -335,8 +342,10 @@ impl<'h> Index<'h> {
                 raw,
             } => {
                 let history = self.history(interface)?;
-                history.steps.push(Step::Granted(history.granted.len()));
-                history.granted.push(Granted {
+                history
+                    .steps
+                    .push(InterfaceStep::Granted(history.grants.len()));
+                history.grants.push(ObservedGrant {
                     at,
                     actor,
                     destination,
@@ -356,8 +365,10 @@ impl<'h> Index<'h> {
                 raw,
             } => {
                 let history = self.history(interface)?;
-                history.steps.push(Step::Delivered(history.delivered.len()));
-                history.delivered.push(Delivered {
+                history
+                    .steps
+                    .push(InterfaceStep::Delivered(history.deliveries.len()));
+                history.deliveries.push(ObservedDelivery {
                     at,
                     actor,
                     destination,
@@ -380,11 +391,14 @@ impl<'h> Index<'h> {
                 interface,
                 sequence,
                 traits,
-            } => self.history(interface)?.descriptions.push(Description {
-                at,
-                sequence: *sequence,
-                traits,
-            }),
+            } => self
+                .history(interface)?
+                .observed_traits
+                .push(ObservedTraits {
+                    at,
+                    sequence: *sequence,
+                    traits,
+                }),
             EventBody::Resumed {
                 interface,
                 sequence,
@@ -394,7 +408,7 @@ impl<'h> Index<'h> {
             } => {
                 let history = self.history(interface)?;
                 let stage = history.stage(stage);
-                history.resumed.push(Resumed {
+                history.defer_states.push(ObservedDeferState {
                     at,
                     sequence: *sequence,
                     stage,
@@ -416,7 +430,7 @@ impl<'h> Index<'h> {
                 sequence,
                 ..
             } => {
-                self.history(interface)?.keyed.insert(*sequence);
+                self.history(interface)?.rekeyed_sequences.insert(*sequence);
             }
             EventBody::Order {
                 interface,
@@ -442,7 +456,7 @@ impl<'h> Index<'h> {
                 .unlawful
                 .push((at, *guarantee, text.as_str())),
             EventBody::Final { interface, status } => {
-                self.history(interface)?.last = Some((at, status))
+                self.history(interface)?.final_status = Some((at, status))
             }
             EventBody::FinalMessage {
                 interface,
@@ -513,7 +527,7 @@ impl<'h> Index<'h> {
         let mut first_break = trail.first_break();
         for (name, history) in &mut self.interfaces {
             let rows = trail.rows.iter().filter(|row| row.interface == *name);
-            history.audit = Some(Audit {
+            history.audit = Some(InterfaceAudit {
                 at,
                 rows: rows.collect(),
                 first_break: first_break.take(),

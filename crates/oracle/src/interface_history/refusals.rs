@@ -46,14 +46,14 @@ impl InterfaceHistory<'_> {
     #[must_use]
     pub fn may_be_refused(&self, destination: &Name, sequence: u64) -> bool {
         let mut answers = self.answers.iter();
-        let mut decisions = self.operates.iter();
+        let mut decisions = self.operator_calls.iter();
         answers.any(|answer| {
             let refuses = matches!(answer.kind, AnswerKind::Reject | AnswerKind::Retry);
             let is_its = (answer.destination, answer.sequence) == (destination, sequence);
-            refuses && is_its && answer.may_count()
+            refuses && is_its && answer.may_have_effect()
         }) || decisions.any(|decision| {
             let is_its = (decision.destination, decision.sequence) == (Some(destination), sequence);
-            is_its && decision.may_count()
+            is_its && decision.may_have_effect()
         }) || self.may_be_lost(destination, sequence)
     }
 

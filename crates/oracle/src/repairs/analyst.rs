@@ -2,9 +2,9 @@
 //! order is exempted from the check only if Ordo reported a difference or warning for it, or a call's outcome is
 //! unknown.
 
-use super::ledger::{DESTINATIONS, Fault, Order, PATIENTS};
-use super::ward::{KEPT_HOURS, POLL, Ward, insist};
-use super::{ACCEPTED, EXPIRED, Journal, REPAIRED_AGAIN};
+use super::ledger::{DESTINATIONS, InjectedStageFault, Order, PATIENTS};
+use super::ward::{KEPT_HOURS, POLL, Ward, retry_until_ok};
+use super::{ACCEPTED, EXPIRED, REPAIRED_AGAIN, RepairJournal};
 use ordo_client::proto::end_repair_request::Decision;
 use ordo_client::proto::{
     CancelMessageRequest, DeadLetter, EndRepairRequest, Interface, InterfaceRepair,
@@ -19,25 +19,30 @@ use rand::{RngExt, SeedableRng};
 use std::time::Duration;
 use tokio::time::sleep;
 
-const FAULTS_OF_COPIES: [Fault; 5] = [
-    Fault::Fails,
-    Fault::Fails,
-    Fault::Filters,
-    Fault::Reroutes,
-    Fault::Rekeys,
+const FAULTS_OF_COPIES: [InjectedStageFault; 5] = [
+    InjectedStageFault::Fails,
+    InjectedStageFault::Fails,
+    InjectedStageFault::Filters,
+    InjectedStageFault::Reroutes,
+    InjectedStageFault::Rekeys,
 ];
 
 pub(super) struct Analyst<'a> {
     ward: &'a Ward,
     rng: StdRng,
     hour: Duration,
-    journal: &'a dyn Journal,
+    journal: &'a dyn RepairJournal,
     /// Counts the confirmed repairs. Provides the repair ids and the edit numbers.
     actions: u32,
 }
 
 impl<'a> Analyst<'a> {
-    pub(super) fn new(ward: &'a Ward, seed: u64, hour: Duration, journal: &'a dyn Journal) -> Self {
+    pub(super) fn new(
+        ward: &'a Ward,
+        seed: u64,
+        hour: Duration,
+        journal: &'a dyn RepairJournal,
+    ) -> Self {
         Self {
             ward,
             rng: StdRng::seed_from_u64(seed),
@@ -56,11 +61,11 @@ impl<'a> Analyst<'a> {
         let mut origins = Vec::new();
         for number in suspects.clone() {
             if number == held_from {
-                insist(async || admin.hold_delivery(name, "", "incident").await).await;
+                retry_until_ok(async || admin.hold_delivery(name, "", "incident").await).await;
                 self.journal.line("held".to_owned());
             }
             let fault = if self.rng.random_bool(0.7) {
-                Fault::Maps
+                InjectedStageFault::Maps
             } else {
                 self.pick(&FAULTS_OF_COPIES)
             };
@@ -89,7 +94,7 @@ impl<'a> Analyst<'a> {
             self.meddle().await?;
         }
         self.ward.ledger().faults.clear();
-        insist(async || {
+        retry_until_ok(async || {
             admin
                 .end_delivery_hold_for(name, "", None, "incident")
                 .await
@@ -111,10 +116,10 @@ impl<'a> Analyst<'a> {
         let earlier = std::mem::take(&mut self.ward.ledger().faults);
         for (number, (fault, _)) in &earlier {
             if self.rng.random_bool(0.3) {
-                let next = if *fault == Fault::Maps {
+                let next = if *fault == InjectedStageFault::Maps {
                     self.pick(&FAULTS_OF_COPIES)
                 } else {
-                    Fault::Fails
+                    InjectedStageFault::Fails
                 };
                 self.ward.ledger().faults.insert(*number, (next, true));
             }
@@ -148,7 +153,7 @@ impl<'a> Analyst<'a> {
     }
 
     async fn interface(&self) -> Interface {
-        insist(async || self.ward.admin.get_interface(&self.ward.name).await).await
+        retry_until_ok(async || self.ward.admin.get_interface(&self.ward.name).await).await
     }
 
     async fn until_released(&self) {
@@ -169,7 +174,7 @@ impl<'a> Analyst<'a> {
                 .destinations
                 .iter()
                 .all(|state| state.checkpoint == interface.last_sequence)
-            && insist(async || self.ward.admin.list_problems(request.clone()).await)
+            && retry_until_ok(async || self.ward.admin.list_problems(request.clone()).await)
                 .await
                 .total
                 == 0
@@ -282,7 +287,7 @@ impl<'a> Analyst<'a> {
 
     async fn redrive(&mut self) {
         let Ward { admin, name, .. } = self.ward;
-        let mut dead_letters = insist(async || admin.list_dead_letters(name, 0, 0).await)
+        let mut dead_letters = retry_until_ok(async || admin.list_dead_letters(name, 0, 0).await)
             .await
             .dead_letters;
         dead_letters.retain(|dead_letter| dead_letter.redriven_as == 0 && !dead_letter.parked);

@@ -40,7 +40,7 @@ impl Order {
 /// How the stage mishandles an order: it produces wrong contents (`Maps`), rejects or filters the order, routes it
 /// wrongly, or sets a wrong key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum InjectedStageFault {
     Maps,
     Fails,
     Filters,
@@ -49,14 +49,14 @@ pub(super) enum Fault {
 }
 
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct RepairLedger {
     pub(super) orders: Vec<Order>,
     /// Maps each message origin to the number of its order.
     pub(super) origins: BTreeMap<u64, usize>,
     /// The numbers of the orders that the current incident affects.
     pub(super) suspects: Range<usize>,
     /// The stage's current fault for each order number, and whether that fault affects only copies.
-    pub(super) faults: BTreeMap<usize, (Fault, bool)>,
+    pub(super) faults: BTreeMap<usize, (InjectedStageFault, bool)>,
     /// For each (order number, destination), the number of the edit that the receiver must end up with.
     pub(super) edits: BTreeMap<(usize, String), u32>,
     /// The (order number, destination) pairs that are exempt from the check, because the analyst accepted a difference
@@ -67,7 +67,7 @@ pub(super) struct Ledger {
     books: BTreeMap<(&'static str, u8), Vec<Order>>,
 }
 
-impl Ledger {
+impl RepairLedger {
     pub(super) fn receive(&mut self, destination: &'static str, order: Order) {
         let book = self.books.entry((destination, order.patient)).or_default();
         book.retain(|earlier| earlier.number != order.number);

@@ -1,7 +1,7 @@
 //! The clients of the repair test: one interface with a producer, a worker for its single stage, and two receivers.
 
-use super::Journal;
-use super::ledger::{DESTINATIONS, Fault, Ledger, Order};
+use super::RepairJournal;
+use super::ledger::{DESTINATIONS, InjectedStageFault, Order, RepairLedger};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig, StageConfig};
 use ordo_client::{
     Admin, CallError, Cluster, Consumer, Message, Outcome, Producer, SubscribeTo, Worker,
@@ -18,7 +18,7 @@ pub(super) const POLL: Duration = Duration::from_millis(20);
 pub(super) struct Ward {
     pub(super) name: String,
     pub(super) admin: Admin,
-    ledger: Arc<Mutex<Ledger>>,
+    ledger: Arc<Mutex<RepairLedger>>,
     stage_sets_keys: bool,
     producer: Producer,
     consumer: Consumer,
@@ -26,7 +26,7 @@ pub(super) struct Ward {
 }
 
 /// Retries a call until it succeeds. There is no timeout; the enclosing test or simulation must impose one.
-pub(super) async fn insist<T>(call: impl AsyncFn() -> Result<T, CallError>) -> T {
+pub(super) async fn retry_until_ok<T>(call: impl AsyncFn() -> Result<T, CallError>) -> T {
     loop {
         if let Ok(response) = call().await {
             return response;
@@ -35,7 +35,7 @@ pub(super) async fn insist<T>(call: impl AsyncFn() -> Result<T, CallError>) -> T
     }
 }
 
-fn lock(ledger: &Mutex<Ledger>) -> MutexGuard<'_, Ledger> {
+fn lock(ledger: &Mutex<RepairLedger>) -> MutexGuard<'_, RepairLedger> {
     ledger.lock()
 }
 
@@ -64,7 +64,7 @@ impl Ward {
             keep_record_hours: KEPT_HOURS,
             ..Default::default()
         };
-        insist(async || {
+        retry_until_ok(async || {
             // Ignore the result: the read below shows whether the interface exists.
             let _ = admin.create_interface(&name, config.clone()).await;
             admin.get_interface(&name).await
@@ -94,7 +94,7 @@ impl Ward {
         }
     }
 
-    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+    pub(super) fn ledger(&self) -> MutexGuard<'_, RepairLedger> {
         lock(&self.ledger)
     }
 
@@ -112,7 +112,7 @@ impl Ward {
     }
 
     /// Consumes both destinations, and enters each new order in the ledger. Returns only if a subscription ends.
-    pub(super) async fn receive(&self, journal: &dyn Journal) {
+    pub(super) async fn receive(&self, journal: &dyn RepairJournal) {
         let receivers = DESTINATIONS.map(|destination| {
             Box::pin(async move {
                 let mut subscription = self
@@ -136,19 +136,19 @@ impl Ward {
     }
 }
 
-fn map(order: Order, fault: Option<Fault>, sets_keys: bool) -> Outcome {
+fn map(order: Order, fault: Option<InjectedStageFault>, sets_keys: bool) -> Outcome {
     let route = match fault {
-        Some(Fault::Fails) => return Outcome::reject("no such code"),
-        Some(Fault::Filters) => return Outcome::filter("not wanted"),
-        Some(Fault::Reroutes) => &DESTINATIONS[1..],
+        Some(InjectedStageFault::Fails) => return Outcome::reject("no such code"),
+        Some(InjectedStageFault::Filters) => return Outcome::filter("not wanted"),
+        Some(InjectedStageFault::Reroutes) => &DESTINATIONS[1..],
         _ => order.route(),
     };
     let mapped = Order {
-        is_wrong: fault == Some(Fault::Maps),
+        is_wrong: fault == Some(InjectedStageFault::Maps),
         ..order
     };
     let outcome = Outcome::complete_with(mapped.payload()).for_destinations(route.iter().copied());
-    if fault == Some(Fault::Rekeys) {
+    if fault == Some(InjectedStageFault::Rekeys) {
         outcome.with_key("ward")
     } else if sets_keys {
         outcome.with_key(order.key())

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ordo_oracle::access::Answer::{Denied, Expired, Served};
 use ordo_oracle::access::ChangeKind::{Create, Grant, RevokeRole, RevokeToken};
-use ordo_oracle::access::{AccessHistory, Answer, Change, Probe, TokenHistory};
+use ordo_oracle::access::ProbeAnswer::{Denied, Expired, Served};
+use ordo_oracle::access::{AccessHistory, Change, Probe, ProbeAnswer, TokenHistory};
 use ordo_oracle::{AuditHash, AuditRow};
 
 const EXPIRES: u64 = 100;
@@ -41,7 +41,7 @@ fn token(history: &mut AccessHistory) -> &mut TokenHistory {
     history.tokens.get_mut("token:a").unwrap()
 }
 
-fn probe(at: u64, answer: Answer) -> Probe {
+fn probe(at: u64, answer: ProbeAnswer) -> Probe {
     Probe {
         node: "n1".to_owned(),
         what: "list",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ordo_client::{Cluster, Connect, TcpConnector, proto};
 use ordo_node::config::PeerConfig;
-use ordo_node::transport::net::Listening;
+use ordo_node::transport::net::ConnectionSource;
 use ordo_node::{Config, Seams, ServeHandle, start};
 use ordo_oracle::actors::*;
 use ordo_oracle::*;
@@ -26,7 +26,11 @@ struct Node {
 impl Node {
     async fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let listen = async || Listening::bind(([127, 0, 0, 1], 0).into()).await.unwrap();
+        let listen = async || {
+            ConnectionSource::bind(([127, 0, 0, 1], 0).into())
+                .await
+                .unwrap()
+        };
         let peer = listen().await;
         let public = listen().await;
         let mut config = Config::local(1, directory.path().to_owned());
@@ -94,7 +98,7 @@ fn config(stages: &[&str], destinations: &[&str], window: u32) -> proto::Interfa
     }
 }
 
-fn panic_with(history: &History, violations: &[Violation]) {
+fn panic_with(history: &History, violations: &[GuaranteeViolation]) {
     for violation in violations {
         eprintln!("{}", violation.show(history, 3));
     }

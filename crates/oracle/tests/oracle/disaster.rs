@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use ordo_oracle::Digest;
 use ordo_oracle::disaster::InterfaceEvent::*;
-use ordo_oracle::disaster::{Event, Findings, InterfaceEvent, InterfaceLoss, Loss, Rule, check};
+use ordo_oracle::disaster::{
+    DrillEvent, DrillFindings, DrillRule, InterfaceEvent, InterfaceLoss, Loss, check,
+};
 use uuid::Uuid;
 
 const OLD: u32 = 1;
@@ -16,11 +18,11 @@ fn id(message: u64) -> Uuid {
     Uuid::from_u64_pair(0, message)
 }
 
-fn on(event: InterfaceEvent) -> Event {
-    Event::On("lab".into(), event)
+fn on(event: InterfaceEvent) -> DrillEvent {
+    DrillEvent::On("lab".into(), event)
 }
 
-fn sent(message: u64) -> Event {
+fn sent(message: u64) -> DrillEvent {
     let (sender, number) = match message {
         OTHER => ("other", 1),
         _ => ("first", message),
@@ -33,7 +35,7 @@ fn sent(message: u64) -> Event {
     })
 }
 
-fn accepted(message: u64, sequence: u64, duplicate: bool) -> Event {
+fn accepted(message: u64, sequence: u64, duplicate: bool) -> DrillEvent {
     on(Accepted {
         message_id: id(message),
         sequence,
@@ -41,7 +43,7 @@ fn accepted(message: u64, sequence: u64, duplicate: bool) -> Event {
     })
 }
 
-fn worked(message: u64, sequence: u64, accepted_in: u32) -> Event {
+fn worked(message: u64, sequence: u64, accepted_in: u32) -> DrillEvent {
     on(Worked {
         message_id: id(message),
         sequence,
@@ -50,7 +52,7 @@ fn worked(message: u64, sequence: u64, accepted_in: u32) -> Event {
     })
 }
 
-fn delivered(message: u64, sequence: u64, incarnation: u32) -> Event {
+fn delivered(message: u64, sequence: u64, incarnation: u32) -> DrillEvent {
     on(Delivered {
         message_id: id(message),
         incarnation,
@@ -61,12 +63,12 @@ fn delivered(message: u64, sequence: u64, incarnation: u32) -> Event {
     })
 }
 
-fn restored(incarnation: u32) -> Event {
+fn restored(incarnation: u32) -> DrillEvent {
     recovered(incarnation, 2)
 }
 
-fn recovered(incarnation: u32, shared_sequence: u64) -> Event {
-    Event::Restored(Loss {
+fn recovered(incarnation: u32, shared_sequence: u64) -> DrillEvent {
+    DrillEvent::Restored(Loss {
         old_incarnation: OLD,
         incarnation,
         interfaces: vec![InterfaceLoss {
@@ -80,7 +82,7 @@ fn recovered(incarnation: u32, shared_sequence: u64) -> Event {
     })
 }
 
-fn inspected(last_sequence: u64, held: bool, ahead: Option<u64>) -> Event {
+fn inspected(last_sequence: u64, held: bool, ahead: Option<u64>) -> DrillEvent {
     on(Inspected {
         last_sequence,
         held,
@@ -89,7 +91,7 @@ fn inspected(last_sequence: u64, held: bool, ahead: Option<u64>) -> Event {
 }
 
 /// Message 1 is released in the backup and 2 is pending. 3 and 4 are lost, and the receiver has 3.
-fn correct() -> Vec<Event> {
+fn correct() -> Vec<DrillEvent> {
     let mut events = Vec::new();
     for n in 1..=4 {
         events.extend([sent(n), accepted(n, n, false), worked(n, n, OLD)]);
@@ -120,7 +122,7 @@ fn correct() -> Vec<Event> {
 
 /// Replaces the last occurrence of each event by others, and checks that only `rule` is broken.
 #[track_caller]
-fn breaks(rule: Rule, changes: &[(Event, &[Event])]) {
+fn breaks(rule: DrillRule, changes: &[(DrillEvent, &[DrillEvent])]) {
     let mut events = correct();
     for (old, new) in changes {
         let index = events.iter().rposition(|event| event == old).unwrap();
@@ -133,7 +135,7 @@ fn breaks(rule: Rule, changes: &[(Event, &[Event])]) {
 
 /// Like `breaks`, with an event that is moved in front of another.
 #[track_caller]
-fn breaks_before(rule: Rule, moved: Event, other: Event) {
+fn breaks_before(rule: DrillRule, moved: DrillEvent, other: DrillEvent) {
     breaks(
         rule,
         &[(moved.clone(), &[]), (other.clone(), &[moved, other])],
@@ -142,7 +144,7 @@ fn breaks_before(rule: Rule, moved: Event, other: Event) {
 
 #[test]
 fn a_correct_drill_passes_and_its_cases_are_counted() {
-    let expected = Findings {
+    let expected = DrillFindings {
         violations: Vec::new(),
         messages: 5,
         lost: 2,
@@ -155,7 +157,7 @@ fn a_correct_drill_passes_and_its_cases_are_counted() {
 
 #[test]
 fn a_message_of_a_tail_may_repeat_under_a_new_key_and_one_that_it_displaced_must_be_resent() {
-    let broken = |after: &[Event]| {
+    let broken = |after: &[DrillEvent]| {
         let mut events = vec![sent(OTHER)];
         for n in 1..=2 {
             events.extend([sent(n), worked(n, n, OLD), delivered(n, n, OLD)]);
@@ -173,37 +175,40 @@ fn a_message_of_a_tail_may_repeat_under_a_new_key_and_one_that_it_displaced_must
     );
     assert_eq!(
         broken(&[worked(2, 2, OLD), other(3)]),
-        [Rule::EffectsHappenOnce]
+        [DrillRule::EffectsHappenOnce]
     );
     // The survivor had another message as 2.
     assert_eq!(broken(&[other(2), delivered(2, 3, NEW)]), []);
-    assert_eq!(broken(&[other(2)]), [Rule::EveryMessageArrives]);
+    assert_eq!(broken(&[other(2)]), [DrillRule::EveryMessageArrives]);
 }
 
 #[test]
 fn a_restore_that_ends_before_the_archive_is_found() {
     let old = on(Archived { sequence: 2 });
     let new = on(Archived { sequence: 3 });
-    breaks(Rule::ArchiveIsRestored, &[(old, &[new])]);
+    breaks(DrillRule::ArchiveIsRestored, &[(old, &[new])]);
 }
 
 #[test]
 fn an_interface_that_was_not_restored_is_found() {
-    let other = Event::On("other".into(), Archived { sequence: 0 });
-    breaks(Rule::ArchiveIsRestored, &[(sent(1), &[other, sent(1)])]);
+    let other = DrillEvent::On("other".into(), Archived { sequence: 0 });
+    breaks(
+        DrillRule::ArchiveIsRestored,
+        &[(sent(1), &[other, sent(1)])],
+    );
 }
 
 #[test]
 fn a_kept_message_that_is_accepted_again_is_found() {
     let last = accepted(4, 5, false);
     let again = [last.clone(), accepted(2, 6, false)];
-    breaks(Rule::SequencesAreKept, &[(last, &again)]);
+    breaks(DrillRule::SequencesAreKept, &[(last, &again)]);
 }
 
 #[test]
 fn a_new_message_that_the_receiver_never_gets_is_found() {
     breaks(
-        Rule::EveryMessageArrives,
+        DrillRule::EveryMessageArrives,
         &[(delivered(OTHER, 3, NEW), &[])],
     );
 }
@@ -212,7 +217,7 @@ fn a_new_message_that_the_receiver_never_gets_is_found() {
 fn a_resent_message_under_another_id_is_found() {
     let changed = [delivered(77, 5, NEW)];
     breaks(
-        Rule::EveryMessageArrives,
+        DrillRule::EveryMessageArrives,
         &[(delivered(4, 5, NEW), &changed)],
     );
 }
@@ -222,48 +227,56 @@ fn a_kept_message_that_is_stored_again_is_found() {
     let marked = on(MarkedReceived { sequence: 2 });
     let next = delivered(OTHER, 3, NEW);
     let again = [delivered(2, 2, NEW), next.clone()];
-    breaks(Rule::DeliveredOnce, &[(marked, &[]), (next, &again)]);
+    breaks(DrillRule::DeliveredOnce, &[(marked, &[]), (next, &again)]);
 }
 
 #[test]
 fn a_delivery_of_what_was_marked_as_received_is_found() {
     let marked = |sequence| on(MarkedReceived { sequence });
-    breaks(Rule::DeliveredOnce, &[(marked(2), &[marked(3)])]);
+    breaks(DrillRule::DeliveredOnce, &[(marked(2), &[marked(3)])]);
 }
 
 #[test]
 fn a_new_key_for_a_kept_message_is_found() {
     let changes = [(worked(2, 2, OLD), &[worked(2, 2, NEW)][..])];
-    breaks(Rule::EffectsHappenOnce, &changes);
+    breaks(DrillRule::EffectsHappenOnce, &changes);
 }
 
 #[test]
 fn the_key_of_a_lost_message_on_a_new_one_is_found() {
     let changes = [(worked(OTHER, 3, NEW), &[worked(OTHER, 3, OLD)][..])];
-    breaks(Rule::EffectsHappenOnce, &changes);
+    breaks(DrillRule::EffectsHappenOnce, &changes);
 }
 
 #[test]
 fn a_stale_report_on_the_new_message_of_a_sequence_is_found() {
     let mut wrong = delivered(OTHER, 3, NEW);
-    if let Event::On(_, Delivered { digest, .. }) = &mut wrong {
+    if let DrillEvent::On(_, Delivered { digest, .. }) = &mut wrong {
         *digest = Digest(3);
     }
     breaks(
-        Rule::PayloadsAreTheirOwn,
+        DrillRule::PayloadsAreTheirOwn,
         &[(delivered(OTHER, 3, NEW), &[wrong])],
     );
 }
 
 #[test]
 fn messages_out_of_their_senders_order_are_found() {
-    breaks_before(Rule::OrderHolds, delivered(4, 5, NEW), delivered(3, 4, NEW));
-    breaks_before(Rule::OrderHolds, delivered(2, 2, OLD), delivered(1, 1, OLD));
+    breaks_before(
+        DrillRule::OrderHolds,
+        delivered(4, 5, NEW),
+        delivered(3, 4, NEW),
+    );
+    breaks_before(
+        DrillRule::OrderHolds,
+        delivered(2, 2, OLD),
+        delivered(1, 1, OLD),
+    );
 }
 
 #[test]
 fn ingest_work_and_deliveries_before_the_release_are_found() {
-    let rule = Rule::NothingWhileHeld;
+    let rule = DrillRule::NothingWhileHeld;
     breaks_before(rule, accepted(3, 4, false), on(ReleasingIngest));
     breaks_before(rule, worked(2, 2, OLD), on(ReleasingDelivery));
     breaks_before(rule, delivered(OTHER, 3, NEW), on(ReleasingDelivery));
@@ -274,7 +287,7 @@ fn ingest_work_and_deliveries_before_the_release_are_found() {
 
 #[test]
 fn a_wrong_hold_of_a_destination_is_found() {
-    let rule = Rule::ReceiversAheadAreHeld;
+    let rule = DrillRule::ReceiversAheadAreHeld;
     let right = inspected(2, true, Some(3));
     breaks(rule, &[(right.clone(), &[inspected(2, true, None)])]);
     breaks(rule, &[(right, &[inspected(2, true, Some(2))])]);
@@ -292,12 +305,12 @@ fn a_wrong_hold_of_a_destination_is_found() {
 #[test]
 fn an_old_epoch_or_incarnation_is_found() {
     let mut wrong = delivered(4, 5, NEW);
-    if let Event::On(_, Delivered { epoch, .. }) = &mut wrong {
+    if let DrillEvent::On(_, Delivered { epoch, .. }) = &mut wrong {
         *epoch = OLD.into();
     }
-    breaks(Rule::EpochsRise, &[(delivered(4, 5, NEW), &[wrong])]);
+    breaks(DrillRule::EpochsRise, &[(delivered(4, 5, NEW), &[wrong])]);
     breaks(
-        Rule::EpochsRise,
+        DrillRule::EpochsRise,
         &[(restored(NEW), &[restored(NEW), restored(NEW)])],
     );
 }

@@ -10,8 +10,8 @@ use prost::Message;
 /// Reads a history such as `1 delivered, 1 copy failed`. Each version has the next sequence, and begins with its origin.
 /// A `copy` was reprocessed by the repair that is checked, and a `repeat` or `redrive` belongs to it too. An `old` one
 /// is of a repair whose differences were accepted.
-fn history(text: &str) -> Vec<Member> {
-    let mut members: Vec<Member> = Vec::new();
+fn history(text: &str) -> Vec<FamilyMember> {
+    let mut members: Vec<FamilyMember> = Vec::new();
     for (sequence, version) in (1..).zip(text.split(", ")) {
         let words: Vec<_> = version.split(' ').collect();
         let has = |word| words.contains(&word);

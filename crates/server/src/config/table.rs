@@ -7,7 +7,7 @@ use std::str::FromStr;
 use ordo_wire::units::{ByteSize, DURATION_EXAMPLES, Milliseconds, SIZE_EXAMPLES};
 use serde::de::DeserializeOwned;
 
-use super::{Dict, Problem, Reader, Value};
+use super::{Dict, InvalidSetting, Reader, Value};
 
 /// One table of a configuration.
 ///
@@ -217,9 +217,9 @@ impl<'a> Table<'a> {
     fn record(&self, name: &str, suffix: &str, found: String, allowed: &str) {
         let key = format!("{}{}", self.path, quoted(name));
         let value = self.values.get(name);
-        self.reader.problems.borrow_mut().push(Problem {
+        self.reader.problems.borrow_mut().push(InvalidSetting {
             place: value.and_then(|value| self.reader.place(&key, value)),
-            ..Problem::new(format!("{key}{suffix}"), found, allowed)
+            ..InvalidSetting::new(format!("{key}{suffix}"), found, allowed)
         });
     }
 }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use ordo_tls::{Fingerprint, LoadError, Mode, Serial, Settings};
 use ordo_wire::token::Secret;
 
-use super::{Problem, Table, render};
+use super::{InvalidSetting, Table, render};
 
 const CERTIFICATE: &str = "a PEM file with a valid certificate";
 const KEY: &str = "a PEM file with the certificate's unencrypted private key";
@@ -142,14 +142,14 @@ pub fn is_token(path: &Path) -> bool {
 
 /// Converts a file's load error into a configuration problem under `table`, such as `tls.peer` or `listen[0].tls`.
 #[must_use]
-pub fn file_problem(table: &str, error: &LoadError) -> Problem {
+pub fn file_problem(table: &str, error: &LoadError) -> InvalidSetting {
     let allowed = match error.setting {
         "certificate" => CERTIFICATE,
         "key" => KEY,
         _ => CA,
     };
     let key = format!("{table}.{}", error.setting);
-    Problem::new(key, format!("unusable: {}", error.text), allowed)
+    InvalidSetting::new(key, format!("unusable: {}", error.text), allowed)
 }
 
 /// Records a problem if the key `name` of a required file is missing. A key that is present but invalid was already

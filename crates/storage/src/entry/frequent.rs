@@ -10,8 +10,8 @@ use ordo_core::{
     Answer, AnswerKind, ChainedOutcome, Command, Epoch, Header, Ingest, MessageId, Outcome,
     ProducerSession, Report, ReportSource, Sequence, StageNumber, Turn,
 };
-use ordo_wire::encoded::Encoded;
-use ordo_wire::fields::{Fields, varint};
+use ordo_wire::encoded::EncodedMessage;
+use ordo_wire::fields::{FieldReader, varint};
 use ordo_wire::push_with;
 use ordo_wire::tags::internal as tags;
 use ordo_wire::tags::internal::command::{ANSWER, INGEST, REPORT};
@@ -20,23 +20,23 @@ use std::num::NonZeroU64;
 
 /// Counts the consecutive commands, of any kind, at the start of the unread part of an entry.
 pub(super) fn count(entry: &[u8]) -> usize {
-    Fields(entry).count(COMMANDS)
+    FieldReader(entry).count(COMMANDS)
 }
 
 /// Decodes the next field of `entry` into `commands`, if it is an ingest, a completion report or an acknowledgment.
 /// Otherwise returns `None` and leaves `entry` unchanged. Payloads are slices of `entry`, not copies.
 pub(super) fn read(entry: &mut Bytes, commands: &mut Vec<Command>) -> Option<()> {
-    let mut fields = Fields(entry);
-    let mut command = Fields(fields.bytes(COMMANDS)?);
+    let mut fields = FieldReader(entry);
+    let mut command = FieldReader(fields.bytes(COMMANDS)?);
     let ingest = command.bytes(INGEST);
     let report = command.bytes(REPORT);
     let answer = command.bytes(ANSWER);
     command.end()?;
     let left = fields.0.len();
     match (ingest, report, answer) {
-        (Some(ingest), None, None) => read_ingest(Fields(ingest), entry, commands)?,
-        (None, Some(report), None) => read_report(Fields(report), entry, commands)?,
-        (None, None, Some(answer)) => read_answer(Fields(answer), commands)?,
+        (Some(ingest), None, None) => read_ingest(FieldReader(ingest), entry, commands)?,
+        (None, Some(report), None) => read_report(FieldReader(report), entry, commands)?,
+        (None, None, Some(answer)) => read_answer(FieldReader(answer), commands)?,
         _ => return None,
     }
     entry.advance(entry.len() - left);
@@ -45,7 +45,7 @@ pub(super) fn read(entry: &mut Bytes, commands: &mut Vec<Command>) -> Option<()>
 
 /// Appends `command` to an entry if the fast path supports it. Returns false, and writes nothing, for any other
 /// command.
-pub(super) fn write(to: &mut Encoded, command: &Command) -> bool {
+pub(super) fn write(to: &mut EncodedMessage, command: &Command) -> bool {
     match command {
         Command::Ingest(ingest) => write_ingest(to, ingest),
         Command::Report(report) => write_report(to, report),
@@ -57,17 +57,17 @@ pub(super) fn write(to: &mut Encoded, command: &Command) -> bool {
 /// Appends a command whose fields `write` adds. `kind` is the command's field number in the `Command` message, and
 /// `payload_bytes` is the size of its payload.
 fn write_command(
-    to: &mut Encoded,
+    to: &mut EncodedMessage,
     kind: u32,
     payload_bytes: usize,
-    write: impl FnOnce(&mut Encoded),
+    write: impl FnOnce(&mut EncodedMessage),
 ) {
     to.message(COMMANDS, payload_bytes, |to| {
         to.message(kind, payload_bytes, write);
     });
 }
 
-fn read_ingest(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> Option<()> {
+fn read_ingest(mut fields: FieldReader<'_>, entry: &Bytes, to: &mut Vec<Command>) -> Option<()> {
     use tags::ingest as tag;
     let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
     let message_id = uuid(fields.bytes(tag::MESSAGE_ID)?, "message_id").ok()?;
@@ -97,7 +97,7 @@ fn read_ingest(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> 
     Some(())
 }
 
-fn write_ingest(to: &mut Encoded, c: &Ingest) -> bool {
+fn write_ingest(to: &mut EncodedMessage, c: &Ingest) -> bool {
     use tags::ingest as tag;
     write_command(to, INGEST, c.payload.len(), |to| {
         to.bytes(tag::INTERFACE_ID, c.interface.0.as_bytes());
@@ -121,7 +121,7 @@ fn write_ingest(to: &mut Encoded, c: &Ingest) -> bool {
     true
 }
 
-fn read_report(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> Option<()> {
+fn read_report(mut fields: FieldReader<'_>, entry: &Bytes, to: &mut Vec<Command>) -> Option<()> {
     use tags::report as tag;
     let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
     let sequence = Sequence(fields.number(tag::SEQUENCE));
@@ -155,7 +155,7 @@ fn read_report(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> 
 }
 
 #[inline]
-fn read_complete(of: &mut Fields<'_>, entry: &Bytes) -> Option<Outcome> {
+fn read_complete(of: &mut FieldReader<'_>, entry: &Bytes) -> Option<Outcome> {
     use tags::complete as tag;
     let payload = of.bytes(tag::PAYLOAD);
     let headers = of.messages(tag::HEADERS, header);
@@ -174,7 +174,7 @@ fn read_complete(of: &mut Fields<'_>, entry: &Bytes) -> Option<Outcome> {
     })
 }
 
-fn header(of: &mut Fields<'_>) -> Option<Header> {
+fn header(of: &mut FieldReader<'_>) -> Option<Header> {
     use ordo_wire::tags::v1::header as tag;
     Some(Header {
         name: of.text(tag::NAME).to_owned(),
@@ -190,7 +190,7 @@ pub(super) fn payload_bytes(outcome: &Outcome) -> usize {
     }
 }
 
-fn write_report(to: &mut Encoded, c: &Report) -> bool {
+fn write_report(to: &mut EncodedMessage, c: &Report) -> bool {
     use tags::report as tag;
     if !c.outcomes().all(Outcome::is_complete) {
         return false;
@@ -216,7 +216,7 @@ fn write_report(to: &mut Encoded, c: &Report) -> bool {
 
 /// Appends a `Complete` outcome. Writes nothing for any other outcome.
 #[inline]
-fn write_complete(to: &mut Encoded, outcome: &Outcome) {
+fn write_complete(to: &mut EncodedMessage, outcome: &Outcome) {
     use tags::complete as tag;
     let Outcome::Complete {
         payload,
@@ -229,7 +229,7 @@ fn write_complete(to: &mut Encoded, outcome: &Outcome) {
     };
     to.message(tags::report::COMPLETE, payload_bytes(outcome), |to| {
         if let Some(payload) = payload {
-            to.bytes_or_none(tag::PAYLOAD, payload);
+            to.optional_bytes(tag::PAYLOAD, payload);
         }
         to.headers(tag::HEADERS, headers);
         if !destinations.is_empty() {
@@ -245,13 +245,13 @@ fn write_complete(to: &mut Encoded, outcome: &Outcome) {
     });
 }
 
-fn read_answer(mut fields: Fields<'_>, to: &mut Vec<Command>) -> Option<()> {
+fn read_answer(mut fields: FieldReader<'_>, to: &mut Vec<Command>) -> Option<()> {
     use tags::answer as tag;
     let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
     let destination = destination(fields.number(tag::DESTINATION).try_into().ok()?).ok()?;
     let epoch = Epoch(fields.number(tag::EPOCH));
     let sequence = Sequence(fields.number(tag::SEQUENCE));
-    Fields(fields.bytes(tag::ACK)?).end()?;
+    FieldReader(fields.bytes(tag::ACK)?).end()?;
     let began_index = fields.number(tag::BEGAN_INDEX);
     fields.end()?;
     push_with(to, || {
@@ -268,7 +268,7 @@ fn read_answer(mut fields: Fields<'_>, to: &mut Vec<Command>) -> Option<()> {
     Some(())
 }
 
-fn write_answer(to: &mut Encoded, c: &Answer) -> bool {
+fn write_answer(to: &mut EncodedMessage, c: &Answer) -> bool {
     use tags::answer as tag;
     if !matches!(c.kind, AnswerKind::Ack) || c.reply.is_some() {
         return false;
@@ -343,7 +343,7 @@ mod tests {
             reply: None,
         });
         for command in [ingest, report, answer] {
-            let mut entry = Encoded::default();
+            let mut entry = EncodedMessage::default();
             assert!(write(&mut entry, &command), "{command:?}");
             let mut entry = Bytes::from(entry.0);
             assert_eq!(count(&entry), 1);

@@ -8,10 +8,10 @@ use ordo_core::{
     DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters,
     DismissFinalRejections, DismissOverdue, DismissRejections, DismissUnmatched, Edit,
     EndDeliveryHold, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished,
-    ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header, HoldDelivery, Holder, Incarnation,
-    Ingest, InterfaceId, InterfaceStart, LiftQuarantine, Lookup, Loss, MarkReceived, MessageId,
-    MessageKey, NewItem, NoteDelivery, Operate, Outcome, PrefixKey, PresentPosition, ProbeStage,
-    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    ForgetIds, Grant, GrantEnd, GrantHolder, GrantPrefix, HashState, Header, HoldDelivery,
+    Incarnation, Ingest, InterfaceId, InterfaceStart, LiftQuarantine, Lookup, Loss, MarkReceived,
+    MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, PrefixKey, PresentPosition,
+    ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
     RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, Report, ReportSource, Reprocess, Resend,
     ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence,
     SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber,
@@ -82,7 +82,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 owner: if c.consumer_id.is_empty() {
                     None
                 } else {
-                    Some(Holder {
+                    Some(GrantHolder {
                         consumer: ConsumerId(uuid(&c.consumer_id, "consumer_id")?),
                         name: c.name,
                     })
@@ -331,14 +331,14 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 digest: digest(&c.digest)?,
                 payload: c.payload,
                 headers: headers(c.headers),
-                by_hand: c.by_hand,
+                by_operator: c.by_hand,
                 fingerprint: c.fingerprint,
                 lookup: lookup(c.lookup),
             }),
             From::AbandonOrder(c) => Command::AbandonOrder(AbandonOrder {
                 interface: interface(&c.interface_id)?,
                 order: order(&c.order_id)?,
-                by_hand: c.by_hand,
+                by_operator: c.by_hand,
             }),
             From::ExpireOrder(c) => Command::ExpireOrder(ExpireOrder {
                 interface: interface(&c.interface_id)?,

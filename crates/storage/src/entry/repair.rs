@@ -31,7 +31,7 @@ pub(super) fn to_proto(command: &RepairMessages) -> proto::RepairMessages {
             .copied()
             .map(dead_letter_to_proto)
             .collect(),
-        mends: command.mends.map(|number| number.0.into()),
+        mends: command.gap_destination.map(|number| number.0.into()),
         key: key_to_proto(command.key.as_ref()),
         part: match &command.part {
             RepairPart::Whole => None,
@@ -103,7 +103,7 @@ pub(super) fn from_proto(command: proto::RepairMessages) -> Result<RepairMessage
         possibly_sent: dead_letter_keys(&command.possibly_sent)?
             .into_iter()
             .collect(),
-        mends: command.mends.map(destination).transpose()?,
+        gap_destination: command.mends.map(destination).transpose()?,
         key: message_key(&command.key)?,
         part: match command.part {
             None => RepairPart::Whole,

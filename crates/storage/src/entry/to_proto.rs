@@ -337,14 +337,14 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             digest: Bytes::copy_from_slice(&c.digest.0),
             payload: c.payload.clone(),
             headers: headers_to_proto(&c.headers),
-            by_hand: c.by_hand,
+            by_hand: c.by_operator,
             fingerprint: c.fingerprint.clone(),
             lookup: lookup_to_proto(c.lookup),
         }),
         Command::AbandonOrder(c) => To::AbandonOrder(proto::AbandonOrder {
             interface_id: id(c.interface.0),
             order_id: id(c.order.0),
-            by_hand: c.by_hand,
+            by_hand: c.by_operator,
         }),
         Command::ExpireOrder(c) => To::ExpireOrder(proto::ExpireOrder {
             interface_id: id(c.interface.0),

@@ -22,7 +22,7 @@ pub(crate) const fn blocks(bytes: u64) -> u64 {
 
 /// A byte position in the log: a segment number and an offset in that segment's file. Positions compare in write order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) struct Position {
+pub(crate) struct SegmentPosition {
     pub segment: u64,
     pub offset: u64,
 }
@@ -133,7 +133,7 @@ pub(crate) struct BatchHeader {
     /// restarts.
     pub next_index: u64,
     /// The sync marker: the position up to which the log had been synced when this batch was written.
-    pub marker: Position,
+    pub marker: SegmentPosition,
     /// The last committed index + 1, or 0 if no index is known to be committed.
     pub committed: u64,
     /// The meta file's last synced generation when this batch was written. Lets recovery detect a lost update of the
@@ -197,7 +197,7 @@ impl BatchHeader {
             segment_salt: u64_at(data, 32),
             salt: u64_at(data, 40),
             next_index: u64_at(data, 48),
-            marker: Position {
+            marker: SegmentPosition {
                 segment: u64_at(data, 56),
                 offset: u64_at(data, 64),
             },

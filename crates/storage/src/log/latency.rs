@@ -24,22 +24,22 @@ pub struct WriteLatency {
 
 /// Times the log writer's disk writes. Other threads can read the result while a write is in progress.
 #[derive(Default)]
-pub(crate) struct Stopwatch {
-    times: Mutex<Times>,
+pub(crate) struct WriteStopwatch {
+    times: Mutex<WriteTimes>,
     pub observer: OnceLock<Box<dyn Fn(Duration) + Send + Sync>>,
 }
 
 /// The start times of the write in progress, of the first write in the current streak of slow writes, and of the last
 /// completed write, plus that last write's duration.
 #[derive(Default)]
-struct Times {
+struct WriteTimes {
     current: Option<Instant>,
     first_slow: Option<Instant>,
     last: Option<Instant>,
     last_took: Duration,
 }
 
-impl Stopwatch {
+impl WriteStopwatch {
     pub fn start(&self) {
         self.times.lock().current = Some(Instant::now());
     }
@@ -85,7 +85,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_disk_is_slow_until_a_write_is_fast_again() {
-        let watch = Stopwatch::default();
+        let watch = WriteStopwatch::default();
         for (took, synced, slow_for) in [(2, true, 2), (0, false, 2), (3, true, 5), (0, true, 0)] {
             watch.start();
             advance(took * SLOW).await;

@@ -5,7 +5,7 @@
 //! vote. The slots differ only between the two syncs, and then by one generation.
 
 use super::format::{VERSION, is_zero, u32_at, u64_at};
-use super::{PurgePoint, Vote};
+use super::{PurgePoint, StoredVote};
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const VOTE_COMMITTED: u32 = 4;
 pub(crate) struct Meta {
     /// A counter that every update of the meta file increments.
     pub generation: u64,
-    pub vote: Option<Vote>,
+    pub vote: Option<StoredVote>,
     pub purge: Option<PurgePoint>,
     /// The number of the first segment that may contain unpurged records. Segments with lower numbers are obsolete.
     pub first_segment: u64,
@@ -88,7 +88,7 @@ impl Meta {
         let flags = u32_at(slot, 24);
         Some(Self {
             generation: u64_at(slot, 16),
-            vote: (flags & HAS_VOTE != 0).then(|| Vote {
+            vote: (flags & HAS_VOTE != 0).then(|| StoredVote {
                 term: u64_at(slot, 32),
                 node_id: u64_at(slot, 40),
                 committed: flags & VOTE_COMMITTED != 0,

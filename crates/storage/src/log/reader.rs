@@ -5,8 +5,8 @@
 //! log was opened.
 
 use super::format::{RecordKind, read_batch};
-use super::segment::Segment;
-use super::{Head, Record};
+use super::segment::LogSegment;
+use super::{LogRecord, RecordHead};
 use crate::error::LogError;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// The byte range `offset..file_end` of a segment file, which contains consecutive records. Records at `index_end` and
 /// above must be skipped: they were truncated, or this read does not take them from here.
 pub(crate) struct Region {
-    pub segment: Arc<Segment>,
+    pub segment: Arc<LogSegment>,
     pub offset: u64,
     pub file_end: u64,
     pub index_end: u64,
@@ -28,7 +28,7 @@ pub(crate) struct ReadPlan {
     /// Records below this index are read from the segment files, and later records from `tail`.
     pub disk_end: u64,
     pub regions: Vec<Region>,
-    pub tail: Vec<Record>,
+    pub tail: Vec<LogRecord>,
 }
 
 impl ReadPlan {
@@ -42,7 +42,7 @@ impl ReadPlan {
         }
     }
 
-    pub fn run(self) -> Result<Vec<Record>, LogError> {
+    pub fn run(self) -> Result<Vec<LogRecord>, LogError> {
         let Self {
             start,
             bytes_max,
@@ -53,14 +53,14 @@ impl ReadPlan {
         if regions.is_empty() && start >= disk_end {
             return Ok(tail);
         }
-        let mut reading = Reading {
+        let mut reading = RecordCollector {
             next: start,
             bytes: 0,
             bytes_max,
             records: Vec::new(),
         };
         for region in &regions {
-            reading.region(region)?;
+            reading.read_region(region)?;
             if reading.is_full() {
                 return Ok(reading.records);
             }
@@ -70,7 +70,7 @@ impl ReadPlan {
                 if reading.is_full() {
                     break;
                 }
-                reading.take(record);
+                reading.push(record);
             }
         }
         if reading.records.is_empty() {
@@ -84,27 +84,27 @@ impl ReadPlan {
 }
 
 /// Accumulates the consecutive records of one read, up to a byte limit.
-struct Reading {
+struct RecordCollector {
     /// The log index of the next record to collect.
     next: u64,
     bytes: usize,
     bytes_max: usize,
-    records: Vec<Record>,
+    records: Vec<LogRecord>,
 }
 
-impl Reading {
+impl RecordCollector {
     fn is_full(&self) -> bool {
         !self.records.is_empty() && self.bytes >= self.bytes_max
     }
 
-    fn take(&mut self, record: Record) {
+    fn push(&mut self, record: LogRecord) {
         assert_eq!(record.index, self.next, "records are read in order");
         self.bytes += record.len();
         self.next += 1;
         self.records.push(record);
     }
 
-    fn region(&mut self, region: &Region) -> Result<(), LogError> {
+    fn read_region(&mut self, region: &Region) -> Result<(), LogError> {
         let name = &region.segment.name;
         let length = usize::try_from(region.file_end - region.offset)
             .expect("a segment fits the address space");
@@ -140,9 +140,9 @@ impl Reading {
                         format!("record {} is missing", self.next),
                     ));
                 }
-                self.take(Record {
+                self.push(LogRecord {
                     index: raw.index,
-                    head: Head::EMPTY,
+                    head: RecordHead::EMPTY,
                     body: data.slice(raw.payload),
                 });
             }

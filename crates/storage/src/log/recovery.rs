@@ -10,16 +10,16 @@
 
 use super::LogOptions;
 use super::format::{
-    BLOCK, BatchHeader, FLAG_JUMP, FLAG_RESET, Position, RawBatch, RecordKind, SegmentHeader,
-    read_batch,
+    BLOCK, BatchHeader, FLAG_JUMP, FLAG_RESET, RawBatch, RecordKind, SegmentHeader,
+    SegmentPosition, read_batch,
 };
 use super::meta::{META_NAME, MetaFile};
 use super::rolling::place_segment;
 use super::segment::{
-    Segment, Spare, SpareJob, segment_name, segment_number, spare_name, spare_number,
+    LogSegment, Spare, SpareJob, segment_name, segment_number, spare_name, spare_number,
 };
-use super::shared::{IndexEntry, SharedLog, State};
-use super::writer::{LogWriter, Resume};
+use super::shared::{IndexEntry, SharedLog, SharedLogState};
+use super::writer::{LogWriter, WriterResumePoint};
 use crate::disk::Disk;
 use crate::error::LogError;
 use std::collections::VecDeque;
@@ -38,7 +38,7 @@ pub(super) fn open(
         .collect();
     numbers.drain(..obsolete.len());
 
-    let mut found = Found::read(&*disk, &meta, &numbers, options.index_step_bytes)?;
+    let mut found = RecoveredLog::read(&*disk, &meta, &numbers, options.index_step_bytes)?;
     // The writer resumes at the index that follows the last record on the disk. Save that index first, because
     // `apply_purge` may raise `found.next_index` to a purge point beyond the end of the segments.
     let written_next = found.next_index;
@@ -56,14 +56,14 @@ pub(super) fn open(
         .map_err(LogError::io("sync the directory of", "segments"))?;
     let resume = match found.segments.back() {
         Some(active) => {
-            found.write_again(active)?;
+            found.rewrite_unsynced(active)?;
             active
                 .file
                 .sync_data()
                 .map_err(LogError::io("sync", &active.name))?;
             found.resume(active, written_next)
         }
-        None => begin(
+        None => create_first_segment(
             &disk,
             &mut options,
             &mut found,
@@ -85,7 +85,7 @@ pub(super) fn open(
             .update(|meta| meta.last_segment = last_segment)?;
     }
     if !fresh {
-        cut(&mut writer, jump_to)?;
+        invalidate_stale_tail(&mut writer, jump_to)?;
     }
     adopt_leftovers(&mut writer, &names, &obsolete)?;
     Ok((shared, writer))
@@ -97,9 +97,9 @@ pub(super) fn open_to_read(disk: &dyn Disk) -> Result<Arc<SharedLog>, LogError> 
     let (_, mut numbers) = list(disk)?;
     let meta = MetaFile::read(disk)?;
     numbers.retain(|number| *number >= meta.meta.first_segment);
-    let mut found = Found::read(disk, &meta, &numbers, options.index_step_bytes)?;
+    let mut found = RecoveredLog::read(disk, &meta, &numbers, options.index_step_bytes)?;
     found.apply_purge(&meta)?;
-    Ok(Arc::new(SharedLog::new(State {
+    Ok(Arc::new(SharedLog::new(SharedLogState {
         closed: true,
         ..found.into_state(&meta, &options)
     })))
@@ -124,7 +124,7 @@ fn list(disk: &dyn Disk) -> Result<(Vec<String>, Vec<u64>), LogError> {
 ///
 /// For example, a crash tore the batch at offset 8192 but left the next one, at 12288, intact. The new batch fills the
 /// block at 8192. The next recovery reaches the batch at 12288, and rejects it because it has the old salt.
-fn cut(writer: &mut LogWriter, jump_to: Option<u64>) -> Result<(), LogError> {
+fn invalidate_stale_tail(writer: &mut LogWriter, jump_to: Option<u64>) -> Result<(), LogError> {
     match jump_to {
         Some(next_index) => writer.jump(next_index)?,
         None => writer.reset(FLAG_RESET)?,
@@ -133,13 +133,13 @@ fn cut(writer: &mut LogWriter, jump_to: Option<u64>) -> Result<(), LogError> {
 }
 
 /// Creates a new log's first segment.
-fn begin(
+fn create_first_segment(
     disk: &Arc<dyn Disk>,
     options: &mut LogOptions,
-    found: &mut Found,
+    found: &mut RecoveredLog,
     number: u64,
     spare: u64,
-) -> Result<Resume, LogError> {
+) -> Result<WriterResumePoint, LogError> {
     let job = SpareJob {
         disk: Arc::clone(disk),
         name: spare_name(spare),
@@ -200,17 +200,17 @@ fn adopt_leftovers(
             .map_err(LogError::io("read the length of", &name))?;
         writer
             .retired
-            .push(Arc::new(Segment::new(*number, file, length, length)));
+            .push(Arc::new(LogSegment::new(*number, file, length, length)));
     }
     writer.recycle()?;
-    writer.count_bytes();
+    writer.publish_disk_usage();
     Ok(())
 }
 
 /// The state of the log as reconstructed from the batches that recovery has replayed so far.
 #[derive(Default)]
-struct Found {
-    segments: VecDeque<Arc<Segment>>,
+struct RecoveredLog {
+    segments: VecDeque<Arc<LogSegment>>,
     index: VecDeque<IndexEntry>,
     first_index: u64,
     next_index: u64,
@@ -221,13 +221,13 @@ struct Found {
     salt: u64,
     /// The last valid batch's sync marker: the position up to which the log had been synced when that batch was
     /// written.
-    marker: Position,
+    marker: SegmentPosition,
     committed: Option<u64>,
     meta_generation: u64,
-    force_entry: bool,
+    force_index_entry: bool,
 }
 
-impl Found {
+impl RecoveredLog {
     fn read(
         disk: &dyn Disk,
         meta: &MetaFile,
@@ -235,7 +235,7 @@ impl Found {
         step: u64,
     ) -> Result<Self, LogError> {
         let mut found = Self {
-            force_entry: true,
+            force_index_entry: true,
             ..Self::default()
         };
         let expected_last = meta
@@ -282,7 +282,7 @@ impl Found {
     /// syncs a segment before it begins the next.
     fn read_segment(
         &mut self,
-        segment: &Arc<Segment>,
+        segment: &Arc<LogSegment>,
         header: &SegmentHeader,
         end: Option<u64>,
         first: bool,
@@ -303,7 +303,7 @@ impl Found {
         }
         self.segment_salt = header.salt;
         self.salt = header.salt;
-        self.force_entry = true;
+        self.force_index_entry = true;
         let limit = end.unwrap_or(segment.length);
         if limit > segment.length || !limit.is_multiple_of(BLOCK) {
             return Err(LogError::damage(
@@ -322,17 +322,17 @@ impl Found {
         let mut at = BLOCK as usize;
         while at < limit {
             let taken = read_batch(&data[..limit], at).and_then(|batch| {
-                self.take(&batch, segment.number, at as u64, step)
+                self.replay_batch(&batch, segment.number, at as u64, step)
                     .map(|()| batch.padded)
             });
             match taken {
                 Ok(padded) => at += padded,
                 Err(what) => {
-                    let here = Position {
+                    let here = SegmentPosition {
                         segment: segment.number,
                         offset: at as u64,
                     };
-                    if end.is_some() || self.is_marked(data, here) {
+                    if end.is_some() || self.is_known_synced(data, here) {
                         return Err(LogError::damage(name, here.offset, what));
                     }
                     break;
@@ -354,7 +354,7 @@ impl Found {
     ///
     /// The scan may also find batches that an earlier recovery cut off. Their markers are no higher than the position
     /// of that cut, so they cause no false alarm.
-    fn is_marked(&self, data: &[u8], here: Position) -> bool {
+    fn is_known_synced(&self, data: &[u8], here: SegmentPosition) -> bool {
         let blocks = data[here.offset as usize..].chunks(BLOCK as usize).skip(1);
         blocks.filter_map(BatchHeader::decode).any(|(header, _)| {
             header.segment == here.segment
@@ -383,7 +383,7 @@ impl Found {
 
     /// Replays a batch that continues the log, updating the log's bounds and the sparse index. All checks come before
     /// the first change, so a rejected batch leaves `self` unchanged.
-    fn take(
+    fn replay_batch(
         &mut self,
         batch: &RawBatch,
         segment: u64,
@@ -417,7 +417,7 @@ impl Found {
             self.index.clear();
             first = header.next_index;
         }
-        self.force_entry |= jump || cut.is_some();
+        self.force_index_entry |= jump || cut.is_some();
         while cut.is_some_and(|cut| {
             self.index
                 .back()
@@ -426,16 +426,16 @@ impl Found {
             self.index.pop_back();
         }
         if let Some(first_index) = first_append {
-            let position = Position { segment, offset };
+            let position = SegmentPosition { segment, offset };
             let far = self.index.back().is_none_or(|last| {
                 last.position.segment != segment || offset - last.position.offset >= step
             });
-            if far || self.force_entry {
+            if far || self.force_index_entry {
                 self.index.push_back(IndexEntry {
                     first_index,
                     position,
                 });
-                self.force_entry = false;
+                self.force_index_entry = false;
             }
         }
         (self.first_index, self.next_index) = (first, next);
@@ -487,7 +487,7 @@ impl Found {
     ///
     /// For example, if the last batch ends at offset 16384 and its marker is 8192, the bytes `8192..16384` are
     /// rewritten.
-    fn write_again(&self, active: &Segment) -> Result<(), LogError> {
+    fn rewrite_unsynced(&self, active: &LogSegment) -> Result<(), LogError> {
         let from = if self.marker.segment == active.number {
             self.marker.offset
         } else {
@@ -506,8 +506,8 @@ impl Found {
             .map_err(LogError::io("write", &active.name))
     }
 
-    fn resume(&self, active: &Arc<Segment>, next_index: u64) -> Resume {
-        Resume {
+    fn resume(&self, active: &Arc<LogSegment>, next_index: u64) -> WriterResumePoint {
+        WriterResumePoint {
             active: Arc::clone(active),
             active_salt: self.segment_salt,
             salt: self.salt,
@@ -517,12 +517,12 @@ impl Found {
         }
     }
 
-    fn into_state(self, meta: &MetaFile, options: &LogOptions) -> State {
-        let written_end = Position {
+    fn into_state(self, meta: &MetaFile, options: &LogOptions) -> SharedLogState {
+        let written_end = SegmentPosition {
             segment: self.segments.back().map_or(0, |last| last.number),
             offset: self.end,
         };
-        State {
+        SharedLogState {
             queue: VecDeque::new(),
             tail: VecDeque::new(),
             tail_bytes: 0,
@@ -530,7 +530,7 @@ impl Found {
             first_index: self.first_index,
             next_index: self.next_index,
             synced_next: self.next_index,
-            cuts_queued: 0,
+            pending_truncations: 0,
             vote: meta.meta.vote,
             purge: meta.meta.purge,
             committed: self
@@ -545,7 +545,10 @@ impl Found {
     }
 }
 
-fn open_segment(disk: &dyn Disk, number: u64) -> Result<(Arc<Segment>, SegmentHeader), LogError> {
+fn open_segment(
+    disk: &dyn Disk,
+    number: u64,
+) -> Result<(Arc<LogSegment>, SegmentHeader), LogError> {
     let name = segment_name(number);
     let file = disk.open(&name).map_err(LogError::io("open", &name))?;
     let length = file
@@ -562,5 +565,8 @@ fn open_segment(disk: &dyn Disk, number: u64) -> Result<(Arc<Segment>, SegmentHe
             "the header describes another file",
         ));
     }
-    Ok((Arc::new(Segment::new(number, file, length, length)), header))
+    Ok((
+        Arc::new(LogSegment::new(number, file, length, length)),
+        header,
+    ))
 }

@@ -7,9 +7,9 @@
 //! To erase old contents from the disk, the log is sealed: writing continues in a new file, and no earlier file is
 //! reused.
 
-use super::format::{BLOCK, Position, SegmentHeader};
+use super::format::{BLOCK, SegmentHeader, SegmentPosition};
 use super::meta::MetaFile;
-use super::segment::{Segment, Spare, SpareJob, SpareMade, segment_name, spare_name};
+use super::segment::{LogSegment, Spare, SpareJob, SpareJobResult, segment_name, spare_name};
 use super::writer::LogWriter;
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
@@ -21,25 +21,25 @@ impl LogWriter {
     /// a quarter full. Call this after each step. At most one job is returned per segment.
     pub fn spare_job(&mut self) -> Option<SpareJob> {
         let due = !self.failed
-            && !self.spare_is_made
+            && !self.spare_in_progress
             && self.spares.is_empty()
-            && !self.spare_asked
+            && !self.spare_requested
             && self.offset > self.active.length / 4;
         due.then(|| {
-            self.spare_asked = true;
-            self.spare_is_made = true;
+            self.spare_requested = true;
+            self.spare_in_progress = true;
             self.new_spare_job(self.options.segment_bytes)
         })
     }
 
     /// Adds the file that a [`SpareJob`] created to the spare files. A failed job is only logged, because the writer
     /// creates a file itself when necessary, and only a failure then is fatal.
-    pub fn spare_made(&mut self, made: SpareMade) {
-        self.spare_is_made = false;
+    pub fn finish_spare_job(&mut self, made: SpareJobResult) {
+        self.spare_in_progress = false;
         match made.0 {
             Ok(spare) => {
                 self.spares.push(spare);
-                self.count_bytes();
+                self.publish_disk_usage();
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot preallocate a log segment")
@@ -81,17 +81,17 @@ impl LogWriter {
         self.active_salt = header.salt;
         self.salt = header.salt;
         self.offset = BLOCK;
-        self.synced = Position {
+        self.synced = SegmentPosition {
             segment: header.number,
             offset: BLOCK,
         };
-        self.force_entry = true;
-        self.spare_asked = false;
+        self.force_index_entry = true;
+        self.spare_requested = false;
         let mut state = self.shared.lock();
         state.segments.push_back(Arc::clone(&self.active));
         state.written_end = self.synced;
         drop(state);
-        self.count_bytes();
+        self.publish_disk_usage();
         Ok(())
     }
 
@@ -161,7 +161,7 @@ impl LogWriter {
             self.disk
                 .sync_directory()
                 .map_err(LogError::io("sync the directory of", "segments"))?;
-            self.count_bytes();
+            self.publish_disk_usage();
         }
         self.close_removed(removed);
         Ok(())
@@ -179,7 +179,7 @@ impl LogWriter {
             removed.push(spare.file);
         }
         self.close_removed(removed);
-        self.count_bytes();
+        self.publish_disk_usage();
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl LogWriter {
     }
 
     /// Publishes the log's size on disk, the reclaimable part of that size, and whether any sealed segment remains.
-    pub(super) fn count_bytes(&self) {
+    pub(super) fn publish_disk_usage(&self) {
         let state = self.shared.lock();
         let segments: u64 = state.segments.iter().map(|segment| segment.length).sum();
         let mut oldest = self.retired.iter().chain(state.segments.front());
@@ -217,7 +217,7 @@ pub(super) fn place_segment(
     disk: &dyn Disk,
     spare: Spare,
     header: &SegmentHeader,
-) -> Result<Arc<Segment>, LogError> {
+) -> Result<Arc<LogSegment>, LogError> {
     assert_eq!(
         spare.length, header.length,
         "a segment's header has its file's length"
@@ -235,7 +235,7 @@ pub(super) fn place_segment(
         .map_err(LogError::io("rename", &spare.name))?;
     disk.sync_directory()
         .map_err(LogError::io("sync the directory of", &name))?;
-    Ok(Arc::new(Segment::new(
+    Ok(Arc::new(LogSegment::new(
         header.number,
         spare.file,
         header.length,

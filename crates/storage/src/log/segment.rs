@@ -18,7 +18,7 @@ const FILL_BYTES: u64 = 512 << 10;
 const FILL_PAUSE_MAX: Duration = Duration::from_millis(25);
 /// The target rate for filling a spare file, as a multiple of the log's write rate. The fill starts when three quarters
 /// of the active segment are still free.
-const FILL_LEAD: u64 = 4;
+const FILL_RATE_FACTOR: u64 = 4;
 /// The maximum number of extra pauses after each chunk of a spare file while the fill is ahead of its target rate. This
 /// ensures progress when the log is idle.
 const FILL_WAITS_MAX: u32 = 10;
@@ -45,7 +45,7 @@ pub(crate) fn spare_number(name: &str) -> Option<u64> {
 
 /// An open segment file. Reading through any `Arc` of the segment is safe, because the writer reuses the file only
 /// after all other references are dropped.
-pub(crate) struct Segment {
+pub(crate) struct LogSegment {
     pub number: u64,
     pub name: String,
     pub file: Arc<dyn DiskFile>,
@@ -54,7 +54,7 @@ pub(crate) struct Segment {
     end: AtomicU64,
 }
 
-impl Segment {
+impl LogSegment {
     pub fn new(number: u64, file: Arc<dyn DiskFile>, length: u64, end: u64) -> Self {
         Self {
             number,
@@ -89,12 +89,12 @@ pub struct SpareJob {
 }
 
 /// The result of a [`SpareJob`], to be passed to [`super::LogWriter::finish_spare_job`].
-pub struct SpareMade(pub(crate) Result<Spare, LogError>);
+pub struct SpareJobResult(pub(crate) Result<Spare, LogError>);
 
 impl SpareJob {
     /// Creates the file, fills it with zeros without pausing, and syncs once at the end.
-    pub fn run(self) -> SpareMade {
-        SpareMade(self.make(u64::MAX, |_took| ()))
+    pub fn run(self) -> SpareJobResult {
+        SpareJobResult(self.make(u64::MAX, |_took| ()))
     }
 
     /// Creates the file and fills it with zeros in small chunks, pausing so that the log gets most of the disk's time.
@@ -104,10 +104,10 @@ impl SpareJob {
         clippy::disallowed_methods,
         reason = "the thread has nothing else to do"
     )]
-    pub(crate) fn run_beside_the_log(self, written: impl Fn() -> u64) -> SpareMade {
+    pub(crate) fn run_throttled(self, written: impl Fn() -> u64) -> SpareJobResult {
         let mut next_piece_at = written();
-        SpareMade(self.make(FILL_BYTES, |took| {
-            next_piece_at += FILL_BYTES / FILL_LEAD;
+        SpareJobResult(self.make(FILL_BYTES, |took| {
+            next_piece_at += FILL_BYTES / FILL_RATE_FACTOR;
             thread::sleep((took * 3).min(FILL_PAUSE_MAX));
             for _ in 0..FILL_WAITS_MAX {
                 if written() >= next_piece_at {

@@ -5,11 +5,11 @@
 //! they are written. One lock protects the state. Async tasks take that lock, so it is held only briefly and never
 //! across a disk operation.
 
-use super::format::Position;
-use super::latency::Stopwatch;
+use super::format::SegmentPosition;
+use super::latency::WriteStopwatch;
 use super::reader::{ReadPlan, Region};
-use super::segment::Segment;
-use super::{Done, LogBounds, PurgePoint, RECORD_BYTES_MAX, Record, Vote};
+use super::segment::LogSegment;
+use super::{CompletionCallback, LogBounds, LogRecord, PurgePoint, RECORD_BYTES_MAX, StoredVote};
 use crate::error::LogError;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
@@ -17,12 +17,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// An operation for the log's writer, which executes operations in queue order.
-pub(crate) enum Op {
+pub(crate) enum WriterOp {
     Append {
-        records: Vec<Record>,
+        records: Vec<LogRecord>,
         bytes: usize,
         committed: Option<u64>,
-        done: Done,
+        done: CompletionCallback,
     },
     Truncate {
         from: u64,
@@ -34,18 +34,18 @@ pub(crate) enum Op {
         jumps: bool,
     },
     Vote {
-        vote: Vote,
-        done: Done,
+        vote: StoredVote,
+        done: CompletionCallback,
     },
     Flush {
-        done: Done,
+        done: CompletionCallback,
     },
     RemoveSpares,
     Seal,
     RemoveSealed,
 }
 
-impl Op {
+impl WriterOp {
     pub fn bytes(&self) -> usize {
         match self {
             Self::Append { bytes, .. } => *bytes,
@@ -54,7 +54,7 @@ impl Op {
     }
 
     /// Returns the operation's completion callback, if this kind of operation has one.
-    pub fn into_done(self) -> Option<Done> {
+    pub fn into_done(self) -> Option<CompletionCallback> {
         match self {
             Self::Append { done, .. } | Self::Vote { done, .. } | Self::Flush { done } => {
                 Some(done)
@@ -73,7 +73,7 @@ impl Op {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     pub first_index: u64,
-    pub position: Position,
+    pub position: SegmentPosition,
 }
 
 /// A change to the sparse index, which the writer publishes once the corresponding batch is synced.
@@ -85,10 +85,10 @@ pub(crate) enum IndexChange {
 }
 
 /// The log's mutable state, protected by the lock in [`SharedLog`].
-pub(crate) struct State {
-    pub queue: VecDeque<Op>,
+pub(crate) struct SharedLogState {
+    pub queue: VecDeque<WriterOp>,
     /// The newest records, cached in memory. They are consecutive and end at index `next_index - 1`.
-    pub tail: VecDeque<Record>,
+    pub tail: VecDeque<LogRecord>,
     pub tail_bytes: usize,
     pub tail_bytes_max: usize,
     pub first_index: u64,
@@ -102,19 +102,19 @@ pub(crate) struct State {
     /// For example, while the writer syncs records 7 to 9, consensus truncates from 8 and appends a new 8 and 9. If
     /// that sync moved `synced_next` to 10, the new records would count as durable and could be dropped from `tail`,
     /// and readers would get the old ones from the disk.
-    pub cuts_queued: u32,
-    pub vote: Option<Vote>,
+    pub pending_truncations: u32,
+    pub vote: Option<StoredVote>,
     pub purge: Option<PurgePoint>,
     pub committed: Option<u64>,
-    pub segments: VecDeque<Arc<Segment>>,
+    pub segments: VecDeque<Arc<LogSegment>>,
     pub index: VecDeque<IndexEntry>,
     /// The position at which the synced data in the last segment ends.
-    pub written_end: Position,
+    pub written_end: SegmentPosition,
     pub failed: Option<LogError>,
     pub closed: bool,
 }
 
-impl State {
+impl SharedLogState {
     pub fn bounds(&self) -> LogBounds {
         LogBounds {
             first: self.first_index,
@@ -152,7 +152,7 @@ impl State {
         }
     }
 
-    fn check_append(&self, records: &[Record]) -> Result<usize, LogError> {
+    fn check_append(&self, records: &[LogRecord]) -> Result<usize, LogError> {
         self.check()?;
         let Some(first) = records.first() else {
             return Ok(0);
@@ -213,7 +213,7 @@ impl State {
         &mut self,
         changes: &mut Vec<IndexChange>,
         written_next: u64,
-        end: Position,
+        end: SegmentPosition,
     ) {
         for change in changes.drain(..) {
             match change {
@@ -226,11 +226,11 @@ impl State {
                     {
                         self.index.pop_back();
                     }
-                    self.cuts_queued = self.cuts_queued.saturating_sub(1);
+                    self.pending_truncations = self.pending_truncations.saturating_sub(1);
                 }
                 IndexChange::Clear => {
                     self.index.clear();
-                    self.cuts_queued = self.cuts_queued.saturating_sub(1);
+                    self.pending_truncations = self.pending_truncations.saturating_sub(1);
                 }
             }
         }
@@ -240,7 +240,7 @@ impl State {
             self.written_end
         );
         self.written_end = end;
-        if self.cuts_queued == 0 {
+        if self.pending_truncations == 0 {
             assert!(
                 written_next <= self.next_index,
                 "only records of the log were written: {written_next} follows, in a log that ends before {}",
@@ -365,7 +365,7 @@ impl State {
         true
     }
 
-    fn segment(&self, number: u64) -> Option<Arc<Segment>> {
+    fn segment(&self, number: u64) -> Option<Arc<LogSegment>> {
         let first = self.segments.front()?.number;
         let at = usize::try_from(number.checked_sub(first)?).ok()?;
         self.segments.get(at).cloned()
@@ -375,18 +375,18 @@ impl State {
 /// The data that the log's handles and writer share: the locked state, the callback that wakes the writer, and
 /// statistics.
 pub(crate) struct SharedLog {
-    state: Mutex<State>,
+    state: Mutex<SharedLogState>,
     notify: OnceLock<Box<dyn Fn() + Send + Sync>>,
     bytes_on_disk: AtomicU64,
     reclaimable_bytes: AtomicU64,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
     pub has_sealed: AtomicBool,
-    pub stopwatch: Stopwatch,
+    pub stopwatch: WriteStopwatch,
 }
 
 impl SharedLog {
-    pub fn new(state: State) -> Self {
+    pub fn new(state: SharedLogState) -> Self {
         Self {
             state: Mutex::new(state),
             notify: OnceLock::new(),
@@ -395,11 +395,11 @@ impl SharedLog {
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
             has_sealed: AtomicBool::new(false),
-            stopwatch: Stopwatch::default(),
+            stopwatch: WriteStopwatch::default(),
         }
     }
 
-    pub fn lock(&self) -> MutexGuard<'_, State> {
+    pub fn lock(&self) -> MutexGuard<'_, SharedLogState> {
         // Poisoning is ignored. Only a failed invariant check can leave the state half updated, and that panic already
         // stops the node.
         self.state.lock()
@@ -440,7 +440,7 @@ impl SharedLog {
     }
 
     /// Queues an operation, and wakes the writer if it may be asleep.
-    fn push(&self, mut state: MutexGuard<'_, State>, op: Op) {
+    fn push(&self, mut state: MutexGuard<'_, SharedLogState>, op: WriterOp) {
         let was_idle = state.queue.is_empty();
         state.queue.push_back(op);
         drop(state);
@@ -455,7 +455,11 @@ impl SharedLog {
         }
     }
 
-    pub fn append(&self, records: Vec<Record>, done: Done) -> Result<(), Box<(LogError, Done)>> {
+    pub fn append(
+        &self,
+        records: Vec<LogRecord>,
+        done: CompletionCallback,
+    ) -> Result<(), Box<(LogError, CompletionCallback)>> {
         let mut state = self.lock();
         let bytes = match state.check_append(&records) {
             Ok(bytes) => bytes,
@@ -465,7 +469,7 @@ impl SharedLog {
             if state.is_empty() && state.next_index != first.index {
                 // An empty log that was never purged may begin at any index. The writer will write a jump to that
                 // index, and decrement `pending_truncations` once the jump is synced.
-                state.cuts_queued += 1;
+                state.pending_truncations += 1;
                 state.first_index = first.index;
                 state.next_index = first.index;
                 state.synced_next = first.index;
@@ -478,7 +482,7 @@ impl SharedLog {
         let committed = state.committed;
         self.push(
             state,
-            Op::Append {
+            WriterOp::Append {
                 records,
                 bytes,
                 committed,
@@ -496,8 +500,8 @@ impl SharedLog {
         }
         let from = from.max(state.purge.map_or(0, |purge| purge.index + 1));
         state.cut_tail_from(from);
-        state.cuts_queued += 1;
-        self.push(state, Op::Truncate { from });
+        state.pending_truncations += 1;
+        self.push(state, WriterOp::Truncate { from });
         Ok(())
     }
 
@@ -529,13 +533,13 @@ impl SharedLog {
         if jumps {
             state.next_index = next;
             state.synced_next = next;
-            state.cuts_queued += 1;
+            state.pending_truncations += 1;
         }
-        self.push(state, Op::Purge { point, jumps });
+        self.push(state, WriterOp::Purge { point, jumps });
         Ok(())
     }
 
-    pub fn enqueue_or_fail(&self, op: Op) {
+    pub fn enqueue_or_fail(&self, op: WriterOp) {
         let state = self.lock();
         match state.check() {
             Ok(()) => self.push(state, op),

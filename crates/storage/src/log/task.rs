@@ -4,7 +4,7 @@
 //! task, each write and each sync has a duration, during which consensus continues and a simulated crash can lose the
 //! records.
 
-use super::{LogWriter, Step};
+use super::{LogWriter, WriterStep};
 use crate::driver::pause;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,25 +20,25 @@ impl LogWriter {
         self.shared.set_notify(Box::new(move || wake.notify_one()));
         loop {
             let step = match self.begin_step() {
-                Step::Worked => self.write_group(delay()).await,
+                WriterStep::Worked => self.write_group(delay()).await,
                 step => step,
             };
             if let Some(job) = self.spare_job() {
                 let made = job.run();
-                self.spare_made(made);
+                self.finish_spare_job(made);
             }
             match step {
-                Step::Worked => {}
-                Step::Idle => {
+                WriterStep::Worked => {}
+                WriterStep::Idle => {
                     let waited = timeout(self.idle_marker_after(), work.notified()).await;
                     if waited.is_err() {
-                        if self.write_marker() == Step::Failed {
+                        if self.write_marker() == WriterStep::Failed {
                             return;
                         }
                         while let Some(after) = self.options.probe_after
                             && timeout(after, work.notified()).await.is_err()
                         {
-                            if self.probe_after(delay()).await == Step::Failed {
+                            if self.probe_after(delay()).await == WriterStep::Failed {
                                 return;
                             }
                         }
@@ -47,17 +47,17 @@ impl LogWriter {
                         }
                     }
                 }
-                Step::Closed => {
+                WriterStep::Closed => {
                     // A failure here is recorded in the log's state, and no caller is waiting for the result.
                     let _ = self.write_marker();
                     return;
                 }
-                Step::Failed => return,
+                WriterStep::Failed => return,
             }
         }
     }
 
-    async fn write_group(&mut self, duration: Duration) -> Step {
+    async fn write_group(&mut self, duration: Duration) -> WriterStep {
         let before = self.sync_counts();
         self.shared.stopwatch.start();
         let written = async {
@@ -74,9 +74,9 @@ impl LogWriter {
         self.end_step(written)
     }
 
-    async fn probe_after(&mut self, duration: Duration) -> Step {
+    async fn probe_after(&mut self, duration: Duration) -> WriterStep {
         self.shared.stopwatch.start();
         pause(duration).await;
-        self.measured(Self::probe)
+        self.run_measured(Self::probe)
     }
 }

@@ -4,9 +4,9 @@
 //! batch which records that the previous batch is synced. Without the marker, corruption of the last batch would look
 //! like a torn write.
 
-use super::segment::{SpareJob, SpareMade};
+use super::segment::{SpareJob, SpareJobResult};
 use super::shared::SharedLog;
-use super::{LogWriter, Step};
+use super::{LogWriter, WriterStep};
 use crate::error::LogError;
 use std::io;
 use std::panic::{self, AssertUnwindSafe};
@@ -58,45 +58,51 @@ impl LogWriter {
         let (made_in, made_out) = channel();
         let mut logged = None;
         loop {
-            match self.timed(Self::step, &mut logged) {
-                Step::Worked => self.look_after_spares(&made_in, &made_out),
-                Step::Idle => {
+            match self.run_timed(Self::step, &mut logged) {
+                WriterStep::Worked => self.poll_spare_jobs(&made_in, &made_out),
+                WriterStep::Idle => {
                     let idle_since = Instant::now();
                     thread::park_timeout(self.idle_marker_after());
-                    self.look_after_spares(&made_in, &made_out);
+                    self.poll_spare_jobs(&made_in, &made_out);
                     // A spurious wakeup, for work that was already done, ends the park early. So measure the actual
                     // idle time.
                     let long_idle = idle_since.elapsed() >= self.idle_marker_after();
                     if long_idle
                         && self.is_idle()
-                        && self.timed(Self::write_marker, &mut logged) == Step::Failed
+                        && self.run_timed(Self::write_marker, &mut logged) == WriterStep::Failed
                     {
                         return;
                     }
-                    if self.is_probe_due() && self.timed(Self::probe, &mut logged) == Step::Failed {
+                    if self.is_probe_due()
+                        && self.run_timed(Self::probe, &mut logged) == WriterStep::Failed
+                    {
                         return;
                     }
                 }
-                Step::Closed => {
+                WriterStep::Closed => {
                     // A failure here is logged and recorded in the log's state, and no caller is waiting for the
                     // result.
                     let _ = self.write_marker();
                     return;
                 }
-                Step::Failed => return,
+                WriterStep::Failed => return,
             }
         }
     }
 
     /// Runs `step` and logs what the step did if it was slow. A slow step with only one small sync indicates a slow
     /// disk. `logged` is the time of the last such message, for rate limiting.
-    fn timed(&mut self, step: fn(&mut Self) -> Step, logged: &mut Option<Instant>) -> Step {
+    fn run_timed(
+        &mut self,
+        step: fn(&mut Self) -> WriterStep,
+        logged: &mut Option<Instant>,
+    ) -> WriterStep {
         let syncs = self.shared.syncs();
         let bytes = self.shared.written_bytes();
         let generation = self.meta.meta.generation;
         let began = Instant::now();
         self.shared.stopwatch.start();
-        let step = self.measured(step);
+        let step = self.run_measured(step);
         let took = began.elapsed();
         if took >= SLOW && logged.is_none_or(|at| at.elapsed() >= SLOW_LOGGED_EVERY) {
             *logged = Some(Instant::now());
@@ -105,7 +111,7 @@ impl LogWriter {
                 syncs = self.shared.syncs() - syncs,
                 bytes = self.shared.written_bytes() - bytes,
                 changed_files = self.meta.meta.generation != generation,
-                preparing_segment = self.spare_is_made,
+                preparing_segment = self.spare_in_progress,
                 "a write to the log was slow"
             );
         }
@@ -128,16 +134,20 @@ impl LogWriter {
 
     /// Collects finished spare files, and starts a short-lived thread to preallocate the next segment file if one is
     /// due. Filling a file takes as long as many syncs, so the writer must not wait for that.
-    fn look_after_spares(&mut self, made_in: &Sender<SpareMade>, made_out: &Receiver<SpareMade>) {
+    fn poll_spare_jobs(
+        &mut self,
+        made_in: &Sender<SpareJobResult>,
+        made_out: &Receiver<SpareJobResult>,
+    ) {
         while let Ok(made) = made_out.try_recv() {
-            self.spare_made(made);
+            self.finish_spare_job(made);
         }
         if let Some(job) = self.spare_job() {
             let made_in = made_in.clone();
             let shared = Arc::clone(&self.shared);
             let spawned = thread::Builder::new()
                 .name("ordo-log-spare".to_owned())
-                .spawn(move || make(job, &shared, &made_in));
+                .spawn(move || run_spare_job(job, &shared, &made_in));
             if let Err(error) = spawned {
                 tracing::warn!(%error, "cannot start a thread to preallocate a log segment");
             }
@@ -145,9 +155,9 @@ impl LogWriter {
     }
 }
 
-fn make(job: SpareJob, log: &SharedLog, made: &Sender<SpareMade>) {
+fn run_spare_job(job: SpareJob, log: &SharedLog, made: &Sender<SpareJobResult>) {
     // The send fails if the writer has already exited. The next start then reuses or deletes the file.
-    let _ = made.send(job.run_beside_the_log(|| log.written_bytes()));
+    let _ = made.send(job.run_throttled(|| log.written_bytes()));
 }
 
 impl LogThread {

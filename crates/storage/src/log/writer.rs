@@ -6,13 +6,13 @@
 //! consensus issued them.
 
 use super::format::{
-    BATCH_HEADER_BYTES, BLOCK, BatchHeader, FLAG_JUMP, FLAG_RESET, Position, RECORD_HEADER_BYTES,
-    RecordKind, blocks, record_header,
+    BATCH_HEADER_BYTES, BLOCK, BatchHeader, FLAG_JUMP, FLAG_RESET, RECORD_HEADER_BYTES, RecordKind,
+    SegmentPosition, blocks, record_header,
 };
 use super::meta::MetaFile;
-use super::segment::{Segment, Spare};
-use super::shared::{IndexChange, IndexEntry, Op, SharedLog};
-use super::{Done, LogOptions, PurgePoint, Record};
+use super::segment::{LogSegment, Spare};
+use super::shared::{IndexChange, IndexEntry, SharedLog, WriterOp};
+use super::{CompletionCallback, LogOptions, LogRecord, PurgePoint};
 use crate::disk::Disk;
 use crate::error::LogError;
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ use std::time::Duration;
 /// Result of [`LogWriter::step`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
-pub enum Step {
+pub enum WriterStep {
     /// Some queued operations were executed, and more may remain.
     Worked,
     /// Nothing was queued.
@@ -49,12 +49,12 @@ pub struct LogWriter {
     pub(super) meta: MetaFile,
     pub(super) spares: Vec<Spare>,
     /// Segments whose records are all purged, but which may still have readers.
-    pub(super) retired: Vec<Arc<Segment>>,
+    pub(super) retired: Vec<Arc<LogSegment>>,
     /// Segments with numbers below this one are sealed: once purged, their files are deleted instead of reused, so that
     /// their contents are erased.
     pub(super) sealed_below: u64,
     pub(super) next_spare: u64,
-    pub(super) active: Arc<Segment>,
+    pub(super) active: Arc<LogSegment>,
     /// The random value in the active segment's header. Every batch repeats it, so that recovery can reject batches
     /// left from an earlier use of the file.
     pub(super) active_salt: u64,
@@ -69,7 +69,7 @@ pub struct LogWriter {
     /// The index that the next record written will have. Operations that are still queued are not reflected.
     pub(super) next_index: u64,
     /// The end of the synced data. Every batch stores the current value in its header, as its sync marker.
-    pub(super) synced: Position,
+    pub(super) synced: SegmentPosition,
     pub(super) committed: Option<u64>,
     /// True if no batch on disk records yet that the last write was synced, so that an idle writer should append a sync
     /// marker.
@@ -77,25 +77,25 @@ pub struct LogWriter {
     pub(super) buffer: Vec<u8>,
     batch: Option<OpenBatch>,
     changes: Vec<IndexChange>,
-    last_entry: Option<Position>,
+    last_entry: Option<SegmentPosition>,
     /// True if the next batch with an appended record must get an entry in the sparse index, however close the previous
     /// entry is.
-    pub(super) force_entry: bool,
-    group: VecDeque<Op>,
-    waiting: Vec<Done>,
+    pub(super) force_index_entry: bool,
+    group: VecDeque<WriterOp>,
+    waiting: Vec<CompletionCallback>,
     probes: u64,
     /// True if a spare file has been requested since the active segment began.
-    pub(super) spare_asked: bool,
+    pub(super) spare_requested: bool,
     /// True while a spare file is being created.
-    pub(super) spare_is_made: bool,
+    pub(super) spare_in_progress: bool,
     /// True if the writer runs on a dedicated thread. Only then may the writer spawn helper threads.
     pub(super) has_thread: bool,
     pub(super) failed: bool,
 }
 
 /// The position and checksum state from which a writer continues, after recovery or in a new log.
-pub(super) struct Resume {
-    pub active: Arc<Segment>,
+pub(super) struct WriterResumePoint {
+    pub active: Arc<LogSegment>,
     pub active_salt: u64,
     pub salt: u64,
     pub offset: u64,
@@ -109,9 +109,9 @@ impl LogWriter {
         options: LogOptions,
         shared: Arc<SharedLog>,
         meta: MetaFile,
-        resume: Resume,
+        resume: WriterResumePoint,
     ) -> Self {
-        let Resume {
+        let WriterResumePoint {
             active,
             active_salt,
             salt,
@@ -128,7 +128,7 @@ impl LogWriter {
             retired: Vec::new(),
             sealed_below: 0,
             next_spare: 0,
-            synced: Position {
+            synced: SegmentPosition {
                 segment: active.number,
                 offset,
             },
@@ -144,12 +144,12 @@ impl LogWriter {
             batch: None,
             changes: Vec::new(),
             last_entry: None,
-            force_entry: true,
+            force_index_entry: true,
             group: VecDeque::new(),
             waiting: Vec::new(),
             probes: 0,
-            spare_asked: false,
-            spare_is_made: false,
+            spare_requested: false,
+            spare_in_progress: false,
             has_thread: false,
             failed: false,
         }
@@ -165,9 +165,9 @@ impl LogWriter {
     ///
     /// For example, appends of records 7, 8 and 9 are queued during one step. The next step writes all three, syncs
     /// once, and then calls their three callbacks.
-    pub fn step(&mut self) -> Step {
+    pub fn step(&mut self) -> WriterStep {
         match self.begin_step() {
-            Step::Worked => {
+            WriterStep::Worked => {
                 let written = self.execute().and_then(|()| self.flush());
                 self.end_step(written)
             }
@@ -177,20 +177,24 @@ impl LogWriter {
 
     /// Takes the next group of operations from the queue. Returns [`WriterStep::Worked`] if there is anything to
     /// execute.
-    pub(super) fn begin_step(&mut self) -> Step {
+    pub(super) fn begin_step(&mut self) -> WriterStep {
         if self.failed {
-            return Step::Failed;
+            return WriterStep::Failed;
         }
         let closed = self.take_group();
         if self.group.is_empty() {
-            return if closed { Step::Closed } else { Step::Idle };
+            return if closed {
+                WriterStep::Closed
+            } else {
+                WriterStep::Idle
+            };
         }
-        Step::Worked
+        WriterStep::Worked
     }
 
-    pub(super) fn end_step(&mut self, written: Result<(), LogError>) -> Step {
+    pub(super) fn end_step(&mut self, written: Result<(), LogError>) -> WriterStep {
         match written {
-            Ok(()) => Step::Worked,
+            Ok(()) => WriterStep::Worked,
             Err(error) => self.fail(error),
         }
     }
@@ -201,17 +205,17 @@ impl LogWriter {
     /// A batch's marker covers only data that was synced before the batch was written. For example, a one-block batch
     /// at offset 8192 has a marker of at most 8192, so if the disk later damages it, recovery would discard it as a
     /// torn write. An empty batch at 12288 with marker 12288 makes recovery report the damage instead.
-    pub fn write_marker(&mut self) -> Step {
+    pub fn write_marker(&mut self) -> WriterStep {
         if self.failed {
-            return Step::Failed;
+            return WriterStep::Failed;
         }
         if !self.marker_due {
-            return Step::Idle;
+            return WriterStep::Idle;
         }
         {
             let state = self.shared.lock();
             if !state.queue.is_empty() {
-                return Step::Idle;
+                return WriterStep::Idle;
             }
             self.committed = state.committed;
         }
@@ -222,7 +226,7 @@ impl LogWriter {
 
     /// Tests the disk by writing and syncing a block of zeros at the position of the next batch. The log's contents do
     /// not change.
-    pub(super) fn probe(&mut self) -> Step {
+    pub(super) fn probe(&mut self) -> WriterStep {
         let file = &self.active.file;
         let name = &self.active.name;
         let zeros = vec![0; BLOCK.min(self.active.length - self.offset) as usize];
@@ -231,7 +235,7 @@ impl LogWriter {
         match written.and_then(|()| file.sync_data().map_err(LogError::io("sync", name))) {
             Ok(()) => {
                 self.probes += 1;
-                Step::Worked
+                WriterStep::Worked
             }
             Err(error) => self.fail(error),
         }
@@ -239,7 +243,7 @@ impl LogWriter {
 
     /// Runs `step` and stops the stopwatch, which the caller must have started. The duration is recorded as disk
     /// latency only if the step synced something.
-    pub(super) fn measured(&mut self, step: fn(&mut Self) -> Step) -> Step {
+    pub(super) fn run_measured(&mut self, step: fn(&mut Self) -> WriterStep) -> WriterStep {
         let before = self.sync_counts();
         let step = step(self);
         self.shared.stopwatch.stop(self.sync_counts() != before);
@@ -269,7 +273,7 @@ impl LogWriter {
     pub(super) fn execute(&mut self) -> Result<(), LogError> {
         while let Some(op) = self.group.pop_front() {
             match op {
-                Op::Append {
+                WriterOp::Append {
                     records,
                     committed,
                     done,
@@ -279,9 +283,9 @@ impl LogWriter {
                     self.committed = committed;
                     self.append(&records)?;
                 }
-                Op::Truncate { from } => self.truncate(from)?,
-                Op::Purge { point, jumps } => self.purge(point, jumps)?,
-                Op::Vote { vote, done } => {
+                WriterOp::Truncate { from } => self.truncate(from)?,
+                WriterOp::Purge { point, jumps } => self.purge(point, jumps)?,
+                WriterOp::Vote { vote, done } => {
                     self.waiting.push(done);
                     // Earlier operations must reach the disk before the vote, which is stored in the meta file.
                     self.write_out()?;
@@ -290,10 +294,10 @@ impl LogWriter {
                     self.shared.lock().vote = Some(vote);
                     self.notify_waiting();
                 }
-                Op::Flush { done } => self.waiting.push(done),
-                Op::RemoveSpares => self.remove_spares(1)?,
-                Op::Seal => self.seal()?,
-                Op::RemoveSealed => {
+                WriterOp::Flush { done } => self.waiting.push(done),
+                WriterOp::RemoveSpares => self.remove_spares(1)?,
+                WriterOp::Seal => self.seal()?,
+                WriterOp::RemoveSealed => {
                     // A purge never removes the active segment. If a seal has since started a new segment, repeating
                     // the last purge removes the formerly active segment, provided that all of its records are purged.
                     if let Some(point) = self.meta.meta.purge {
@@ -305,7 +309,7 @@ impl LogWriter {
         Ok(())
     }
 
-    fn append(&mut self, records: &[Record]) -> Result<(), LogError> {
+    fn append(&mut self, records: &[LogRecord]) -> Result<(), LogError> {
         let Some(first) = records.first() else {
             return Ok(());
         };
@@ -336,7 +340,7 @@ impl LogWriter {
         self.push_record(RecordKind::Truncate, from, [&[], &[]])?;
         self.next_index = from;
         self.changes.push(IndexChange::TruncateFrom(from));
-        self.force_entry = true;
+        self.force_index_entry = true;
         Ok(())
     }
 
@@ -356,7 +360,7 @@ impl LogWriter {
             self.shared
                 .lock()
                 .trim_index(first_needed, self.next_index, self.active.number);
-        self.force_entry |= first_needed >= self.next_index;
+        self.force_index_entry |= first_needed >= self.next_index;
         // The meta file must name the new first segment before older files are recycled. Otherwise recovery would
         // report them as missing after a crash.
         self.meta.update(|meta| {
@@ -377,7 +381,7 @@ impl LogWriter {
         self.next_index = next_index;
         self.reset(FLAG_RESET | FLAG_JUMP)?;
         self.changes.push(IndexChange::Clear);
-        self.force_entry = true;
+        self.force_index_entry = true;
         Ok(())
     }
 
@@ -455,7 +459,7 @@ impl LogWriter {
         let Some(mut batch) = self.batch.take() else {
             return;
         };
-        let position = Position {
+        let position = SegmentPosition {
             segment: self.active.number,
             offset: self.offset + batch.start as u64,
         };
@@ -478,13 +482,13 @@ impl LogWriter {
             last.segment != position.segment
                 || position.offset - last.offset >= self.options.index_step_bytes
         });
-        if far || self.force_entry {
+        if far || self.force_index_entry {
             self.changes.push(IndexChange::Add(IndexEntry {
                 first_index,
                 position,
             }));
             self.last_entry = Some(position);
-            self.force_entry = false;
+            self.force_index_entry = false;
         }
     }
 
@@ -533,7 +537,7 @@ impl LogWriter {
             self.buffer.shrink_to(2 * self.options.group_bytes_max);
             self.marker_due = true;
         }
-        let end = Position {
+        let end = SegmentPosition {
             segment: self.active.number,
             offset: self.offset,
         };
@@ -557,7 +561,7 @@ impl LogWriter {
 
     /// Marks the log as failed, so that later operations are refused, and passes the error to the callback of every
     /// pending operation.
-    pub(super) fn fail(&mut self, error: LogError) -> Step {
+    pub(super) fn fail(&mut self, error: LogError) -> WriterStep {
         tracing::error!(%error, "the log cannot be written any more; the node must stop");
         self.failed = true;
         let queue = {
@@ -570,9 +574,14 @@ impl LogWriter {
         for done in self.waiting.drain(..) {
             done(Err(error.clone()));
         }
-        for done in self.group.drain(..).chain(queue).filter_map(Op::into_done) {
+        for done in self
+            .group
+            .drain(..)
+            .chain(queue)
+            .filter_map(WriterOp::into_done)
+        {
             done(Err(error.sticky()));
         }
-        Step::Failed
+        WriterStep::Failed
     }
 }

@@ -9,12 +9,12 @@
 //! saved incrementally beforehand, while the queue is empty.
 
 use super::requested_hash::HashWaiter;
-use super::{ApplyBatch, MachineOptions, Observer, Step, View};
+use super::{ApplyBatch, MachineOptions, MachineStep, Observer, StateView};
 use crate::error::StoreError;
 use crate::store::StateStore;
 use crate::store::hash::{StateHash, Throttle, hash};
-use crate::store::meta::Applied;
-use crate::store::snapshots::{Adopted, ReplacedStore};
+use crate::store::meta::AppliedMeta;
+use crate::store::snapshots::{AdoptedSnapshot, ReplacedStore};
 use crate::types::{Entry, EntryPayload, EntryReply, StoredMembership, TypeConfig, entry_bytes};
 use openraft::storage::ApplyResponder;
 use ordo_core::{Command, Effect, Mutation, Reply, State, invariants};
@@ -34,24 +34,24 @@ const UNSAVED_BYTES_MAX: usize = 256 << 20;
 /// total.
 const UNSAVED_COMMANDS_MAX: usize = 2_000_000;
 /// The maximum capacity that the mutation buffer retains between apply batches, about 4 MiB.
-const MUTATIONS_KEPT: usize = 1 << 15;
+const MUTATIONS_CAPACITY_MAX: usize = 1 << 15;
 
 /// A committed log entry and, on the leader, the channel for replying to the proposer.
-pub(crate) type Committed = (Entry, Option<ApplyResponder<TypeConfig>>);
+pub(crate) type CommittedEntry = (Entry, Option<ApplyResponder<TypeConfig>>);
 
-pub(crate) type Query = Box<dyn FnOnce(View<'_>) + Send>;
+pub(crate) type Query = Box<dyn FnOnce(StateView<'_>) + Send>;
 
 type Answer<T> = oneshot::Sender<Result<T, StoreError>>;
 
 /// A request to the machine thread.
-pub(crate) enum Job<E> {
-    Apply(Vec<Committed>, Answer<()>),
-    Install(Box<Adopted>, Answer<ReplacedStore>),
+pub(crate) enum MachineJob<E> {
+    Apply(Vec<CommittedEntry>, Answer<()>),
+    Install(Box<AdoptedSnapshot>, Answer<ReplacedStore>),
     Event(E),
     Query(Query),
     Hash(Answer<StateHash>),
     AwaitHash(HashWaiter),
-    SaveAhead(Answer<bool>),
+    SaveIncrement(Answer<bool>),
     Save(Answer<()>),
     Stop(Answer<()>),
 }
@@ -61,8 +61,8 @@ pub struct MachineLoop<O: Observer> {
     state: State,
     store: StateStore,
     observer: O,
-    queue: UnboundedReceiver<Job<O::Event>>,
-    applied: Applied,
+    queue: UnboundedReceiver<MachineJob<O::Event>>,
+    applied: AppliedMeta,
     options: MachineOptions,
     /// The total size of the entries applied since the in-memory state was last saved to the store.
     unsaved_bytes: usize,
@@ -70,12 +70,12 @@ pub struct MachineLoop<O: Observer> {
     unsaved_commands: usize,
     /// The amount of unsaved work as a percentage of the limit. This is the highest of three measures: write buffer
     /// size, entry bytes and command count.
-    unsaved: usize,
+    unsaved_percent: usize,
     /// The value of `unsaved_percent` at which the in-memory state is next saved to the store.
-    saved_at: usize,
+    save_at_percent: usize,
     /// The number of changed interfaces that the incremental save in progress has yet to write, or `None` if no
     /// incremental save has started.
-    ahead: Option<usize>,
+    interfaces_to_save: Option<usize>,
     /// The subscriber that is waiting for the next log entry with a `HashState` command.
     hash_waiter: Option<HashWaiter>,
     /// The subscriber whose `HashState` command has just been applied. While this is set, the apply batch stops, so
@@ -100,7 +100,7 @@ impl<O: Observer> MachineLoop<O> {
     pub(crate) fn new(
         store: StateStore,
         observer: O,
-        queue: UnboundedReceiver<Job<O::Event>>,
+        queue: UnboundedReceiver<MachineJob<O::Event>>,
         options: MachineOptions,
     ) -> Result<Self, StoreError> {
         let mut machine = Self {
@@ -109,9 +109,9 @@ impl<O: Observer> MachineLoop<O> {
             store,
             observer,
             queue,
-            unsaved: 0,
-            saved_at: options.first_saved_at,
-            ahead: None,
+            unsaved_percent: 0,
+            save_at_percent: options.first_save_percent,
+            interfaces_to_save: None,
             hash_waiter: None,
             hash_due: None,
             options,
@@ -138,7 +138,7 @@ impl<O: Observer> MachineLoop<O> {
             .spawn(move || {
                 let _on_panic = OnPanic(self.store.clone());
                 while let Some(job) = self.queue.blocking_recv() {
-                    if !self.burst(job) {
+                    if !self.drain_queue(job) {
                         return;
                     }
                 }
@@ -149,7 +149,7 @@ impl<O: Observer> MachineLoop<O> {
     /// Runs the loop as an async task. Simulations use this, because thread scheduling is not deterministic.
     pub async fn run(mut self) {
         while let Some(job) = self.queue.recv().await {
-            if !self.burst(job) {
+            if !self.drain_queue(job) {
                 return;
             }
         }
@@ -157,7 +157,7 @@ impl<O: Observer> MachineLoop<O> {
     }
 
     /// Handles `job`, drains the queue, and then does the idle work. Returns false if the loop must exit.
-    fn burst(&mut self, job: Job<O::Event>) -> bool {
+    fn drain_queue(&mut self, job: MachineJob<O::Event>) -> bool {
         let mut next = Some(job);
         while let Some(job) = next {
             if !self.step(job) {
@@ -168,56 +168,56 @@ impl<O: Observer> MachineLoop<O> {
         let began = Instant::now();
         let view = view(&self.state, &self.store, &self.applied);
         self.observer.idle(view);
-        self.took(Step::Idle, began);
-        if self.unsaved * 10 >= self.saved_at * 9 {
+        self.record_duration(MachineStep::Idle, began);
+        if self.unsaved_percent * 10 >= self.save_at_percent * 9 {
             // The error can be ignored, because the store reports failures through its own callback.
             let _ = self.save_when_idle();
         }
         true
     }
 
-    fn took(&self, step: Step, began: Instant) {
+    fn record_duration(&self, step: MachineStep, began: Instant) {
         if let Some(steps) = &self.options.steps {
             (steps.0)(step, began.elapsed());
         }
     }
 
     /// Handles one job. Returns false if the loop must exit.
-    fn step(&mut self, job: Job<O::Event>) -> bool {
+    fn step(&mut self, job: MachineJob<O::Event>) -> bool {
         let began = Instant::now();
         match job {
-            Job::Apply(entries, done) => {
+            MachineJob::Apply(entries, done) => {
                 let result = self.apply(entries);
                 let _ = done.send(result);
-                self.took(Step::Apply, began);
+                self.record_duration(MachineStep::Apply, began);
             }
-            Job::Install(snapshot, done) => {
+            MachineJob::Install(snapshot, done) => {
                 let result = self.install(*snapshot);
                 let has_state = result.is_ok();
                 let _ = done.send(result);
-                self.took(Step::Install, began);
+                self.record_duration(MachineStep::Install, began);
                 return has_state;
             }
-            Job::Event(event) => {
+            MachineJob::Event(event) => {
                 let view = view(&self.state, &self.store, &self.applied);
                 self.observer.event(view, event);
-                self.took(Step::Event, began);
+                self.record_duration(MachineStep::Event, began);
             }
-            Job::Query(query) => {
+            MachineJob::Query(query) => {
                 query(view(&self.state, &self.store, &self.applied));
-                self.took(Step::Query, began);
+                self.record_duration(MachineStep::Query, began);
             }
-            Job::Hash(answer) => self.hash(answer, false),
-            Job::AwaitHash(waiter) => self.hash_waiter = Some(waiter),
-            Job::SaveAhead(answer) => {
-                let _ = answer.send(self.save_ahead());
-                self.took(Step::Save, began);
+            MachineJob::Hash(answer) => self.hash(answer, false),
+            MachineJob::AwaitHash(waiter) => self.hash_waiter = Some(waiter),
+            MachineJob::SaveIncrement(answer) => {
+                let _ = answer.send(self.save_increment());
+                self.record_duration(MachineStep::Save, began);
             }
-            Job::Save(done) => {
+            MachineJob::Save(done) => {
                 let _ = done.send(self.save());
-                self.took(Step::Save, began);
+                self.record_duration(MachineStep::Save, began);
             }
-            Job::Stop(done) => {
+            MachineJob::Stop(done) => {
                 self.queue.close();
                 let _ = done.send(self.flush());
                 return false;
@@ -235,14 +235,17 @@ impl<O: Observer> MachineLoop<O> {
 
     /// Applies `entries` as one batch. If an entry requests a state hash, the batch is split after that entry so that
     /// the hash can be started there.
-    fn apply(&mut self, entries: Vec<Committed>) -> Result<(), StoreError> {
+    fn apply(&mut self, entries: Vec<CommittedEntry>) -> Result<(), StoreError> {
         let mut entries = entries.into_iter();
         while entries.len() > 0 {
             self.apply_batch(&mut entries)?;
             if let Some(waiter) = self.hash_due.take()
                 && waiter.begun.send(()).is_ok()
             {
-                self.hash(waiter.hash, self.store.driver() == crate::Driver::Threads);
+                self.hash(
+                    waiter.hash,
+                    self.store.driver() == crate::WorkDriver::Threads,
+                );
             }
         }
         Ok(())
@@ -250,7 +253,10 @@ impl<O: Observer> MachineLoop<O> {
 
     /// Applies a batch of entries in memory, writes the changes to the store, notifies the observer, and then sends the
     /// replies. Stops after an entry that requests a state hash, leaving the rest in `entries`.
-    fn apply_batch(&mut self, entries: &mut vec::IntoIter<Committed>) -> Result<(), StoreError> {
+    fn apply_batch(
+        &mut self,
+        entries: &mut vec::IntoIter<CommittedEntry>,
+    ) -> Result<(), StoreError> {
         let left = entries.as_slice();
         let (Some((first, _)), Some((last, _))) = (left.first(), left.last()) else {
             return Ok(());
@@ -265,12 +271,12 @@ impl<O: Observer> MachineLoop<O> {
         );
         let _entered = span.enter();
         // Apply nothing if the store has already failed, because the in-memory state can't be rolled back.
-        self.store.checked(|| Ok(()))?;
+        self.store.run_checked(|| Ok(()))?;
         let store = self.store.clone();
         let mut effects = std::mem::take(&mut self.effects);
         let mut applied = self.applied.clone();
         let mut previous = self.applied.last_log_id.map(|log_id| log_id.index);
-        store.checked(|| {
+        store.run_checked(|| {
             while self.hash_due.is_none()
                 && let Some((entry, responder)) = entries.next()
             {
@@ -292,25 +298,25 @@ impl<O: Observer> MachineLoop<O> {
         let mut mutations = self.state.take_readable_mutations(empty);
         let began = Instant::now();
         let written = store.write(&mut mutations, applied.clone())?;
-        self.took(Step::Write, began);
+        self.record_duration(MachineStep::Write, began);
         self.state.evict_dead_letters();
         self.drop_deleted();
-        mutations.shrink_to(MUTATIONS_KEPT);
+        mutations.shrink_to(MUTATIONS_CAPACITY_MAX);
         self.mutations = mutations;
         self.applied = applied;
-        self.unsaved = written
+        self.unsaved_percent = written
             .max(self.unsaved_bytes * 100 / UNSAVED_BYTES_MAX)
             .max(self.unsaved_commands * 100 / UNSAVED_COMMANDS_MAX);
-        let most = match self.ahead {
+        let most = match self.interfaces_to_save {
             // An incremental save also fills the write buffer. Double the threshold, so that those rows do not trigger
             // a blocking save of everything else.
-            Some(_) => 2 * self.saved_at,
-            None => self.saved_at,
+            Some(_) => 2 * self.save_at_percent,
+            None => self.save_at_percent,
         };
-        if self.unsaved >= most {
+        if self.unsaved_percent >= most {
             let began = Instant::now();
-            self.save_full_table()?;
-            self.took(Step::Save, began);
+            self.save_at_threshold()?;
+            self.record_duration(MachineStep::Save, began);
         }
         let batch = ApplyBatch {
             last_log_id,
@@ -332,7 +338,7 @@ impl<O: Observer> MachineLoop<O> {
     /// thread.
     fn drop_deleted(&mut self) {
         let deleted = self.state.take_deleted();
-        if !deleted.is_empty() && self.store.driver() == crate::Driver::Threads {
+        if !deleted.is_empty() && self.store.driver() == crate::WorkDriver::Threads {
             // If the thread can't be started, the interfaces are dropped on this thread.
             let _ = std::thread::Builder::new()
                 .name("ordo-drop".to_owned())
@@ -368,7 +374,7 @@ impl<O: Observer> MachineLoop<O> {
                 // Any entry can expire audit rows, so an entry with only hash requests still counts as a change if the
                 // audit log's anchor moved.
                 if has_changes || self.state.audit().anchor() != anchor {
-                    self.store.changed_at(index);
+                    self.store.set_changed_index(index);
                 }
                 Ok(replies)
             }
@@ -417,7 +423,7 @@ impl<O: Observer> MachineLoop<O> {
     /// Replaces the state with a snapshot's state, and returns the old store. The old state is dropped first, so that
     /// memory never has to hold both. Other jobs wait meanwhile, and after an error the machine is left without a
     /// state.
-    fn install(&mut self, snapshot: Adopted) -> Result<ReplacedStore, StoreError> {
+    fn install(&mut self, snapshot: AdoptedSnapshot) -> Result<ReplacedStore, StoreError> {
         self.state = State::default();
         (self.options.release_memory)();
         let (state, old) = self.store.install(snapshot)?;
@@ -438,42 +444,44 @@ impl<O: Observer> MachineLoop<O> {
     /// empty and a save is almost due.
     fn save_when_idle(&mut self) -> Result<(), StoreError> {
         let began = Instant::now();
-        if !self.save_ahead()? {
-            self.save_full_table()?;
+        if !self.save_increment()? {
+            self.save_at_threshold()?;
         }
-        self.took(Step::Save, began);
+        self.record_duration(MachineStep::Save, began);
         Ok(())
     }
 
     /// Writes some of the in-memory state's unsaved changes to the store, so that the blocking [`Self::save`] only has
     /// to write rows that change again. Returns false once all interfaces that had changes at the first call have been
     /// visited.
-    fn save_ahead(&mut self) -> Result<bool, StoreError> {
-        let left = self.ahead.get_or_insert(self.state.changed());
-        self.store.save_ahead(&mut self.state, left)?;
+    fn save_increment(&mut self) -> Result<bool, StoreError> {
+        let left = self
+            .interfaces_to_save
+            .get_or_insert(self.state.dirty_interface_count());
+        self.store.save_increment(&mut self.state, left)?;
         Ok(*left > 0)
     }
 
     /// Writes all of the in-memory state's unsaved changes to the store, which can then be flushed at the current
     /// applied index.
     fn save(&mut self) -> Result<(), StoreError> {
-        self.ahead = None;
-        self.store.checked(|| Ok(()))?;
+        self.interfaces_to_save = None;
+        self.store.run_checked(|| Ok(()))?;
         if self.store.is_saved() {
             return Ok(());
         }
-        self.unsaved = 0;
+        self.unsaved_percent = 0;
         self.unsaved_bytes = 0;
         self.unsaved_commands = 0;
-        self.saved_at = self.options.first_saved_at;
+        self.save_at_percent = self.options.first_save_percent;
         self.store.save(&mut self.state)
     }
 
     /// Saves the in-memory state because the unsaved changes have reached the threshold, and resets the threshold to
     /// 100%. The lower, per-node threshold applies only to the first save after a start or a snapshot.
-    fn save_full_table(&mut self) -> Result<(), StoreError> {
+    fn save_at_threshold(&mut self) -> Result<(), StoreError> {
         self.save()?;
-        self.saved_at = 100;
+        self.save_at_percent = 100;
         Ok(())
     }
 
@@ -518,8 +526,8 @@ impl Drop for OnPanic {
     }
 }
 
-fn view<'a>(state: &'a State, store: &'a StateStore, applied: &Applied) -> View<'a> {
-    View {
+fn view<'a>(state: &'a State, store: &'a StateStore, applied: &AppliedMeta) -> StateView<'a> {
+    StateView {
         state,
         store,
         applied_index: applied.index(),

@@ -4,11 +4,11 @@
 //! batch, and the next batch is queued while one is applied, so that the thread does not wait. Snapshots are built and
 //! verified on other threads, so that the machine thread keeps answering queries.
 
-use super::job_loop::{Committed, Job};
+use super::job_loop::{CommittedEntry, MachineJob};
 use super::{Machine, MachineHandle};
 use crate::driver::pause;
 use crate::error::StoreError;
-use crate::snapshot::manifest::{Manifest, SnapshotFile};
+use crate::snapshot::manifest::{SnapshotFile, SnapshotManifest};
 use crate::store::StateStore;
 use crate::types::{
     LogId, Snapshot, SnapshotDirectory, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes,
@@ -49,7 +49,7 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
             }
             let (done, result) = oneshot::channel();
             self.jobs
-                .send(Job::Apply(batch, done))
+                .send(MachineJob::Apply(batch, done))
                 .map_err(|_| StoreError::Stopped)?;
             in_flight.push_back(result);
         }
@@ -60,7 +60,7 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder<E>> {
-        if !force && self.store.snapshots().next_waits() {
+        if !force && self.store.snapshots().is_next_deferred() {
             None
         } else {
             Some(self.get_snapshot_builder().await)
@@ -98,7 +98,7 @@ impl<E: Send + 'static> Machine<E> {
         directory: &Path,
         verified: Vec<SnapshotFile>,
     ) -> Result<(), io::Error> {
-        let meta = Manifest::read(directory)?.meta;
+        let meta = SnapshotManifest::read(directory)?.meta;
         let path = directory.to_owned();
         self.install(meta, SnapshotDirectory { path }, verified)
             .await
@@ -121,8 +121,8 @@ impl<E: Send + 'static> Machine<E> {
             .run_blocking("ordo-install", adopt)
             .await?;
         pause(self.options.install_time / 2).await;
-        let install = |done| Job::Install(Box::new(adopted), done);
-        let replaced = self.handle().ask(install).await?;
+        let install = |done| MachineJob::Install(Box::new(adopted), done);
+        let replaced = self.handle().run_job(install).await?;
         let release = move || {
             drop(replaced);
             Ok(())
@@ -137,11 +137,11 @@ impl<E: Send + 'static> Machine<E> {
     /// Collects an apply batch from `first` and the entries that the stream has ready, without waiting for more.
     fn gather<Strm>(
         &self,
-        first: Committed,
+        first: CommittedEntry,
         entries: &mut Strm,
-    ) -> Result<Vec<Committed>, io::Error>
+    ) -> Result<Vec<CommittedEntry>, io::Error>
     where
-        Strm: Stream<Item = Result<Committed, io::Error>> + Unpin,
+        Strm: Stream<Item = Result<CommittedEntry, io::Error>> + Unpin,
     {
         let mut bytes = entry_bytes(&first.0);
         let mut batch = vec![first];

@@ -5,10 +5,10 @@
 //! already present. A manifest may come from a peer or a backup, so the file names are validated before they are used
 //! as paths.
 
-use super::progress::Progress;
+use super::progress::SnapshotProgress;
 use crate::error::StoreError;
 use crate::store::directory::{is_table, sync_file};
-use crate::store::meta::{Applied, LogIdRow, MembershipRow};
+use crate::store::meta::{AppliedMeta, LogIdRow, MembershipRow};
 use crate::store::rows::{decode_fields, encode_fields};
 use crate::types::{LogId, SnapshotMeta};
 use serde::{Deserialize, Serialize};
@@ -38,7 +38,7 @@ pub struct SnapshotFile {
 /// A snapshot's manifest: the last log id and membership that the snapshot covers, and all files except the manifest
 /// itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Manifest {
+pub(crate) struct SnapshotManifest {
     pub(crate) meta: SnapshotMeta,
     pub(crate) files: Vec<SnapshotFile>,
 }
@@ -52,7 +52,7 @@ struct ManifestRow {
     files: Vec<SnapshotFile>,
 }
 
-impl Manifest {
+impl SnapshotManifest {
     /// Builds the manifest for the checkpoint in `directory`, which must contain no other files.
     ///
     /// `known` is the directory and manifest of an earlier snapshot. Files that are hard-linked with that snapshot keep
@@ -61,7 +61,7 @@ impl Manifest {
     pub(crate) fn describe(
         directory: &Path,
         names: &[String],
-        applied: &Applied,
+        applied: &AppliedMeta,
         known: Option<(&Path, &Self)>,
     ) -> Result<Self, StoreError> {
         let mut files = Vec::with_capacity(names.len());
@@ -74,7 +74,7 @@ impl Manifest {
             files.push(match shared {
                 Some(file) => file,
                 None => {
-                    let (bytes, crc32c) = checksum(&path, &Progress::default())?;
+                    let (bytes, crc32c) = checksum(&path, &SnapshotProgress::default())?;
                     SnapshotFile {
                         name: name.clone(),
                         bytes,
@@ -154,7 +154,11 @@ impl Manifest {
     }
 
     /// Verifies that every file in the manifest exists in `directory` with the listed length and checksum.
-    pub(crate) fn verify(&self, directory: &Path, progress: &Progress) -> Result<(), StoreError> {
+    pub(crate) fn verify(
+        &self,
+        directory: &Path,
+        progress: &SnapshotProgress,
+    ) -> Result<(), StoreError> {
         for file in &self.files {
             let path = directory.join(&file.name);
             if !path.is_file() {
@@ -217,7 +221,7 @@ fn same_file(a: &Path, b: &Path) -> bool {
 }
 
 /// Reads a file and returns its length and CRC-32C. The bytes read are added to `progress`.
-pub(crate) fn checksum(path: &Path, progress: &Progress) -> Result<(u64, u32), StoreError> {
+pub(crate) fn checksum(path: &Path, progress: &SnapshotProgress) -> Result<(u64, u32), StoreError> {
     let read = || -> io::Result<(u64, u32)> {
         let mut file = File::open(path)?;
         let mut buffer = vec![0; READ_BYTES];
@@ -229,7 +233,7 @@ pub(crate) fn checksum(path: &Path, progress: &Progress) -> Result<(u64, u32), S
                 n => {
                     bytes += n as u64;
                     crc = crc32c::crc32c_append(crc, &buffer[..n]);
-                    progress.made(n as u64);
+                    progress.add(n as u64);
                 }
             }
         }
@@ -243,7 +247,7 @@ mod tests {
     use crate::types::{LeaderId, Member, Membership, StoredMembership};
     use std::collections::{BTreeMap, BTreeSet};
 
-    fn manifest(name: &str) -> Manifest {
+    fn manifest(name: &str) -> SnapshotManifest {
         let nodes = BTreeMap::from([(
             3,
             Member {
@@ -265,7 +269,7 @@ mod tests {
             crc32c: 6,
         }];
         let last_membership = StoredMembership::new(Some(log_id), membership);
-        Manifest {
+        SnapshotManifest {
             meta: SnapshotMeta {
                 last_log_id: Some(log_id),
                 last_membership,
@@ -277,7 +281,10 @@ mod tests {
     #[test]
     fn a_manifest_reads_back_as_it_was_written() {
         let manifest = manifest("000007.sst");
-        assert_eq!(Manifest::decode(&manifest.encode()).unwrap(), manifest);
+        assert_eq!(
+            SnapshotManifest::decode(&manifest.encode()).unwrap(),
+            manifest
+        );
     }
 
     #[test]
@@ -286,7 +293,7 @@ mod tests {
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert!(Manifest::decode(&flipped).is_err(), "bit {bit}");
+            assert!(SnapshotManifest::decode(&flipped).is_err(), "bit {bit}");
         }
     }
 
@@ -294,7 +301,7 @@ mod tests {
     fn a_name_that_leads_out_of_the_directory_is_refused() {
         for name in ["", ".", "..", "../x", "a/b", "/etc/x", MANIFEST] {
             assert!(
-                Manifest::decode(&manifest(name).encode()).is_err(),
+                SnapshotManifest::decode(&manifest(name).encode()).is_err(),
                 "{name:?}"
             );
         }

@@ -3,7 +3,7 @@
 //! Once consensus has accepted a snapshot, the node tries to install it at every start, so a snapshot that does not fit
 //! must be refused earlier. A trial load would need the very memory that may be missing. The estimate is a lower bound.
 
-use super::progress::Progress;
+use super::progress::SnapshotProgress;
 use crate::error::StoreError;
 use crate::store::engine::Engine;
 use crate::store::load::StateRows;
@@ -24,11 +24,11 @@ const ROW_BYTES: u64 = 32;
 pub(super) fn state_bytes(
     engine: &dyn Engine,
     name: String,
-    progress: &Progress,
+    progress: &SnapshotProgress,
 ) -> Result<u64, StoreError> {
     let mut rows = StateRows::new(engine.scan(), name);
     let bytes = rows.by_ref().map(|(key, _)| {
-        progress.made(1);
+        progress.add(1);
         match key {
             Key::Slot(..) => size_of::<Slot>() as u64 + INDEX_BYTES,
             Key::Record(..) => KNOWN_BYTES + INDEX_BYTES,

@@ -5,8 +5,8 @@
 //! Raft snapshot nor a purge of the log.
 
 use super::SnapshotStore;
-use super::manifest::{MANIFEST, Manifest, SnapshotFile};
-use crate::driver::{Driver, lower_priority};
+use super::manifest::{MANIFEST, SnapshotFile, SnapshotManifest};
+use crate::driver::{WorkDriver, lower_priority};
 use crate::error::StoreError;
 use crate::store::StateStore;
 use crate::store::directory::{list, remove_directory};
@@ -40,7 +40,7 @@ pub(crate) struct Pins {
 #[derive(Debug)]
 pub struct PinnedSnapshot {
     pins: Arc<Pins>,
-    driver: Driver,
+    driver: WorkDriver,
     path: PathBuf,
     last_log_id: Option<LogId>,
     files: Vec<SnapshotFile>,
@@ -89,7 +89,7 @@ impl Drop for PinnedSnapshot {
         // runtime.
         let path = self.path.clone();
         let remover = thread::Builder::new().name("ordo-unpin".to_owned());
-        if self.driver == Driver::Tasks || remover.spawn(move || remove(&path)).is_err() {
+        if self.driver == WorkDriver::Tasks || remover.spawn(move || remove(&path)).is_err() {
             remove(&self.path);
         }
     }
@@ -109,7 +109,7 @@ impl StateStore {
     pub async fn pin_snapshot(&self) -> Result<PinnedSnapshot, StoreError> {
         let store = self.clone();
         let pin = move || {
-            let checkpoint = |path: &Path| store.checked(|| store.engine().checkpoint(path));
+            let checkpoint = |path: &Path| store.run_checked(|| store.engine().checkpoint(path));
             store.snapshots().pin(checkpoint)
         };
         self.backend().run_blocking("ordo-pin", pin).await
@@ -148,16 +148,16 @@ impl SnapshotStore {
         let engine = self.backend.open_to_read(&path)?;
         let applied = meta::read(&*engine, &path.display().to_string())?;
         drop(engine);
-        let known = self.newest_kept();
+        let known = self.newest_stored();
         let known = known
             .as_ref()
             .map(|kept| (kept.path.as_path(), &kept.manifest));
         // Lower the priority only after RocksDB is closed, because threads that RocksDB starts would inherit the
         // priority.
-        if pinned.driver == Driver::Threads {
+        if pinned.driver == WorkDriver::Threads {
             lower_priority(NICENESS);
         }
-        let manifest = Manifest::describe(&path, &names, &applied, known)?;
+        let manifest = SnapshotManifest::describe(&path, &names, &applied, known)?;
         // The manifest needs no sync, because pinned snapshots are deleted at the next start.
         let manifest_path = path.join(MANIFEST);
         let encoded = manifest.encode();

@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// A monotonic counter of the work done on incoming snapshots. It adds up both bytes and rows, so only the fact that it
 /// grows is meaningful.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Progress(Arc<AtomicU64>);
+pub(crate) struct SnapshotProgress(Arc<AtomicU64>);
 
-impl Progress {
-    pub(crate) fn made(&self, by: u64) {
+impl SnapshotProgress {
+    pub(crate) fn add(&self, by: u64) {
         self.0.fetch_add(by, Ordering::AcqRel);
     }
 
-    pub(crate) fn so_far(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
 }

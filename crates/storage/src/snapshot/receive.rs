@@ -4,9 +4,9 @@
 //! files therefore stay on the disk, even across restarts. The next sender is asked only for data that is in neither
 //! those files nor this node's newest snapshot.
 
-use super::Kept;
-use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, Manifest, SnapshotFile, checksum};
-use super::progress::Progress;
+use super::StoredSnapshot;
+use super::manifest::{MANIFEST, MANIFEST_BYTES_MAX, SnapshotFile, SnapshotManifest, checksum};
+use super::progress::SnapshotProgress;
 use super::send::SnapshotChunk;
 use crate::error::StoreError;
 use crate::store::StateStore;
@@ -29,22 +29,22 @@ use tokio::sync::OwnedMutexGuard;
 pub struct SnapshotReceiver {
     store: StateStore,
     directory: PathBuf,
-    alone: OwnedMutexGuard<()>,
+    transfer_guard: OwnedMutexGuard<()>,
     manifest_bytes: Vec<u8>,
-    manifest: Option<Manifest>,
+    manifest: Option<SnapshotManifest>,
     /// The files of the manifest that have yet to be sent, by name.
     missing: BTreeMap<String, SnapshotFile>,
     /// The files that an interrupted transfer left incomplete, by name, with the length and CRC-32C of the existing
     /// prefix.
-    begun: BTreeMap<String, (u64, u32)>,
-    current: Option<Incoming>,
+    partial: BTreeMap<String, (u64, u32)>,
+    current: Option<IncomingFile>,
     files: u64,
     bytes: u64,
 }
 
 /// The prefix of a snapshot file that the receiver already has, and that the sender can therefore skip.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SnapshotHeld {
+pub struct ExistingFilePrefix {
     /// The file's name in the snapshot's directory.
     pub file: String,
     /// The length of the existing prefix in bytes. If the prefix is the whole file, the checksum has been verified.
@@ -56,7 +56,7 @@ pub struct SnapshotHeld {
 pub struct ReceivedSnapshot {
     /// The snapshot to install.
     pub snapshot: Snapshot,
-    _alone: OwnedMutexGuard<()>,
+    _transfer_guard: OwnedMutexGuard<()>,
 }
 
 impl SnapshotReceiver {
@@ -72,11 +72,11 @@ impl SnapshotReceiver {
         Ok(Self {
             store: store.clone(),
             directory,
-            alone,
+            transfer_guard: alone,
             manifest_bytes: Vec::new(),
             manifest: None,
             missing: BTreeMap::new(),
-            begun: BTreeMap::new(),
+            partial: BTreeMap::new(),
             current: None,
             files: 0,
             bytes: 0,
@@ -101,13 +101,13 @@ impl SnapshotReceiver {
             )));
         }
         self.bytes += data.len() as u64;
-        self.store.snapshots().progress().made(data.len() as u64);
+        self.store.snapshots().progress().add(data.len() as u64);
         if file == MANIFEST {
             return self.manifest_chunk(*offset, data);
         }
         if self.manifest.is_none() {
             self.take_manifest()?;
-            self.empty()?;
+            self.clear_directory()?;
         }
         if self
             .current
@@ -131,7 +131,7 @@ impl SnapshotReceiver {
     /// # Errors
     /// If the manifest is malformed, an I/O operation fails, or the disk has no space for the remaining data. In the
     /// last case, the partial snapshot is deleted.
-    pub fn held(&mut self) -> Result<Vec<SnapshotHeld>, StoreError> {
+    pub fn find_existing(&mut self) -> Result<Vec<ExistingFilePrefix>, StoreError> {
         if self.manifest.is_some() {
             let what =
                 "the list of existing files may be requested only once, before the first file";
@@ -141,33 +141,33 @@ impl SnapshotReceiver {
         let manifest = self.manifest.clone().expect("it was taken just now");
         self.store.snapshots().check_not_refused(&manifest.meta)?;
         // Even if the interrupted transfer's manifest is missing or torn, complete files can still be reused.
-        let earlier = Manifest::read(&self.directory).ok();
+        let earlier = SnapshotManifest::read(&self.directory).ok();
         if earlier.as_ref() != Some(&manifest) {
             // Delete the old manifest before changing any file. Otherwise, after another interruption, a partial file
             // could be mistaken for a prefix of the old manifest's file of the same name.
             remove(&self.directory.join(MANIFEST))?;
             sync_directory(&self.directory)?;
         }
-        let left = Left {
+        let left = ReusableFiles {
             directory: &self.directory,
             earlier,
-            newest: self.store.snapshots().newest_kept(),
+            newest: self.store.snapshots().newest_stored(),
             progress: self.store.snapshots().progress(),
         };
-        left.drop_others(&manifest)?;
+        left.remove_unlisted(&manifest)?;
         let mut held = Vec::new();
         for file in &manifest.files {
-            let Some((bytes, crc32c)) = left.of(file)? else {
+            let Some((bytes, crc32c)) = left.find_prefix(file)? else {
                 continue;
             };
             if bytes == file.bytes {
                 self.missing.remove(&file.name);
                 self.files += 1;
             } else {
-                self.begun.insert(file.name.clone(), (bytes, crc32c));
+                self.partial.insert(file.name.clone(), (bytes, crc32c));
             }
             self.bytes += bytes;
-            held.push(SnapshotHeld {
+            held.push(ExistingFilePrefix {
                 file: file.name.clone(),
                 bytes,
             });
@@ -176,7 +176,7 @@ impl SnapshotReceiver {
         let all = all.fold(0, u64::saturating_add);
         let here: u64 = held.iter().map(|held| held.bytes).sum();
         if let Err(full) = self.store.snapshots().check_capacity(all - here) {
-            self.empty()?;
+            self.clear_directory()?;
             return Err(full);
         }
         // Store the new manifest, so that a later transfer knows which snapshot the partial files belong to.
@@ -196,7 +196,7 @@ impl SnapshotReceiver {
     pub async fn finish(mut self, files: u64, bytes: u64) -> Result<ReceivedSnapshot, StoreError> {
         if self.manifest.is_none() {
             self.take_manifest()?;
-            self.empty()?;
+            self.clear_directory()?;
         }
         self.end_file()?;
         if let Some(name) = self.missing.keys().next() {
@@ -213,7 +213,7 @@ impl SnapshotReceiver {
         let Self {
             store,
             directory,
-            alone,
+            transfer_guard: alone,
             manifest,
             ..
         } = self;
@@ -230,7 +230,7 @@ impl SnapshotReceiver {
                     meta: manifest.meta,
                     snapshot: SnapshotDirectory { path: directory },
                 },
-                _alone: alone,
+                _transfer_guard: alone,
             })
         };
         store
@@ -254,7 +254,8 @@ impl SnapshotReceiver {
     }
 
     fn take_manifest(&mut self) -> Result<(), StoreError> {
-        let manifest = Manifest::decode(&self.manifest_bytes).map_err(StoreError::Transfer)?;
+        let manifest =
+            SnapshotManifest::decode(&self.manifest_bytes).map_err(StoreError::Transfer)?;
         self.missing = manifest
             .files
             .iter()
@@ -272,7 +273,7 @@ impl SnapshotReceiver {
 
     /// Deletes all files in the receiving directory. Used when the disk is too full, and when the sender will send
     /// everything because it did not ask which files exist.
-    fn empty(&self) -> Result<(), StoreError> {
+    fn clear_directory(&self) -> Result<(), StoreError> {
         for name in list(&self.directory)? {
             remove(&self.directory.join(name))?;
         }
@@ -283,12 +284,12 @@ impl SnapshotReceiver {
         let expected = self.missing.remove(name);
         let expected =
             expected.ok_or_else(|| StoreError::Transfer(format!("{name:?} is out of order")))?;
-        let begun = self.begun.remove(name).unwrap_or((0, 0));
+        let begun = self.partial.remove(name).unwrap_or((0, 0));
         // Check the free space again for each file, because the disk may fill up during a transfer that takes hours.
         self.store
             .snapshots()
             .check_capacity(expected.bytes - begun.0)?;
-        self.current = Some(Incoming::open(&self.directory, expected, begun)?);
+        self.current = Some(IncomingFile::open(&self.directory, expected, begun)?);
         self.files += 1;
         Ok(())
     }
@@ -302,17 +303,17 @@ impl SnapshotReceiver {
 
 /// The local sources of files that a new snapshot transfer can reuse: an interrupted transfer, and this node's newest
 /// snapshot.
-struct Left<'a> {
+struct ReusableFiles<'a> {
     directory: &'a Path,
     /// The manifest of the interrupted transfer, if there is a readable one.
-    earlier: Option<Manifest>,
-    newest: Option<Kept>,
-    progress: &'a Progress,
+    earlier: Option<SnapshotManifest>,
+    newest: Option<StoredSnapshot>,
+    progress: &'a SnapshotProgress,
 }
 
-impl Left<'_> {
+impl ReusableFiles<'_> {
     /// Deletes the files in the receiving directory that the new `manifest` does not list.
-    fn drop_others(&self, manifest: &Manifest) -> Result<(), StoreError> {
+    fn remove_unlisted(&self, manifest: &SnapshotManifest) -> Result<(), StoreError> {
         let names = manifest.names();
         for name in list(self.directory)? {
             if name != MANIFEST && !names.contains(&name) {
@@ -324,7 +325,7 @@ impl Left<'_> {
 
     /// Returns the length and CRC-32C of the prefix of `file` that this node can reuse, or `None` if there is none. A
     /// leftover file that can't be reused is deleted.
-    fn of(&self, file: &SnapshotFile) -> Result<Option<(u64, u32)>, StoreError> {
+    fn find_prefix(&self, file: &SnapshotFile) -> Result<Option<(u64, u32)>, StoreError> {
         let path = self.directory.join(&file.name);
         let length = match fs::symlink_metadata(&path) {
             Ok(found) if found.is_file() => Some(found.len()),
@@ -335,12 +336,12 @@ impl Left<'_> {
             Err(_) => None,
         };
         let Some(length) = length else {
-            return self.of_newest(file, &path);
+            return self.link_from_newest(file, &path);
         };
         if length == file.bytes {
             let found = checksum(&path, self.progress)?;
             if found == (file.bytes, file.crc32c) {
-                durable(&path, sync_file(&path))?;
+                remove_if_sync_failed(&path, sync_file(&path))?;
                 return Ok(Some(found));
             }
         // A partial file is a prefix of `file` only if the interrupted transfer's manifest lists the same file.
@@ -353,12 +354,16 @@ impl Left<'_> {
             return Ok(Some(checksum(&path, self.progress)?));
         }
         remove(&path)?;
-        self.of_newest(file, &path)
+        self.link_from_newest(file, &path)
     }
 
     /// Links or copies `file` from this node's newest snapshot to `to`, and returns the verified length and CRC-32C, or
     /// `None` if the file is not available. Two snapshots can share files if they came from the same leader.
-    fn of_newest(&self, file: &SnapshotFile, to: &Path) -> Result<Option<(u64, u32)>, StoreError> {
+    fn link_from_newest(
+        &self,
+        file: &SnapshotFile,
+        to: &Path,
+    ) -> Result<Option<(u64, u32)>, StoreError> {
         let Some(newest) = self
             .newest
             .as_ref()
@@ -383,7 +388,7 @@ impl Left<'_> {
 
 /// Deletes the file at `path` if `synced` is an error, and returns `synced`. After a failed sync, the kernel may treat
 /// unwritten pages as clean, so a later transfer must not reuse the file.
-fn durable(path: &Path, synced: Result<(), StoreError>) -> Result<(), StoreError> {
+fn remove_if_sync_failed(path: &Path, synced: Result<(), StoreError>) -> Result<(), StoreError> {
     if synced.is_err() {
         remove_file(path)?;
     }
@@ -401,7 +406,7 @@ fn remove(path: &Path) -> Result<(), StoreError> {
 
 /// The snapshot file that is currently being received, with the length and CRC-32C of the data written so far.
 #[derive(Debug)]
-struct Incoming {
+struct IncomingFile {
     expected: SnapshotFile,
     path: PathBuf,
     file: File,
@@ -409,7 +414,7 @@ struct Incoming {
     crc32c: u32,
 }
 
-impl Incoming {
+impl IncomingFile {
     /// Creates the file, or opens an existing prefix of the given length and CRC-32C for appending.
     fn open(
         directory: &Path,
@@ -474,7 +479,7 @@ impl Incoming {
             )));
         }
         let synced = self.file.sync_all();
-        durable(
+        remove_if_sync_failed(
             &self.path,
             synced.map_err(StoreError::io("sync", &self.path)),
         )

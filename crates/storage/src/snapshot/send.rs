@@ -4,8 +4,8 @@
 //! mismatch here means that this node's own disk is damaged, which the receiver could not distinguish from a bad
 //! transfer.
 
-use super::manifest::{MANIFEST, Manifest};
-use super::receive::SnapshotHeld;
+use super::manifest::{MANIFEST, SnapshotManifest};
+use super::receive::ExistingFilePrefix;
 use crate::error::StoreError;
 use crate::types::{SnapshotDirectory, SnapshotMeta};
 use bytes::Bytes;
@@ -27,12 +27,12 @@ pub struct SnapshotReader {
     meta: SnapshotMeta,
     files: u64,
     bytes: u64,
-    rest: VecDeque<Outgoing>,
+    rest: VecDeque<OutgoingFile>,
 }
 
 /// An open snapshot file that has yet to be sent completely.
 #[derive(Debug)]
-struct Outgoing {
+struct OutgoingFile {
     name: String,
     path: PathBuf,
     file: File,
@@ -43,7 +43,7 @@ struct Outgoing {
     crc32c: u32,
     expected_crc32c: Option<u32>,
     /// The length of the file's prefix that the receiver already has.
-    held: u64,
+    existing_bytes: u64,
 }
 
 /// A chunk of one of a snapshot's files, as sent to a peer.
@@ -78,11 +78,11 @@ impl SnapshotReader {
     /// If the snapshot no longer exists, or a file's length does not match the manifest.
     pub fn open(snapshot: &SnapshotDirectory) -> Result<Self, StoreError> {
         let directory = &snapshot.path;
-        let manifest = Manifest::read(directory)?;
+        let manifest = SnapshotManifest::read(directory)?;
         let mut rest = VecDeque::with_capacity(manifest.files.len() + 1);
-        rest.push_back(Outgoing::open(directory, MANIFEST, None)?);
+        rest.push_back(OutgoingFile::open(directory, MANIFEST, None)?);
         for file in &manifest.files {
-            let outgoing = Outgoing::open(directory, &file.name, Some(file.crc32c))?;
+            let outgoing = OutgoingFile::open(directory, &file.name, Some(file.crc32c))?;
             if outgoing.bytes != file.bytes {
                 let what = format!(
                     "{} has {} bytes instead of {}",
@@ -125,8 +125,8 @@ impl SnapshotReader {
     ///
     /// # Errors
     /// If the receiver reports an unknown file, or more bytes than a file has.
-    pub fn leave_out(&mut self, held: &[SnapshotHeld]) -> Result<(), StoreError> {
-        for SnapshotHeld { file, bytes } in held {
+    pub fn skip_existing(&mut self, held: &[ExistingFilePrefix]) -> Result<(), StoreError> {
+        for ExistingFilePrefix { file, bytes } in held {
             let place = self.rest.iter().position(|rest| rest.name == *file);
             let place = place.filter(|place| *bytes <= self.rest[*place].bytes);
             let place = place.ok_or_else(|| {
@@ -135,7 +135,7 @@ impl SnapshotReader {
             if *bytes == self.rest[place].bytes {
                 drop(self.rest.remove(place));
             } else {
-                self.rest[place].held = *bytes;
+                self.rest[place].existing_bytes = *bytes;
             }
         }
         Ok(())
@@ -143,7 +143,7 @@ impl SnapshotReader {
 
     /// Returns true once the manifest has been read completely.
     #[must_use]
-    pub fn is_behind_manifest(&self) -> bool {
+    pub fn is_past_manifest(&self) -> bool {
         self.rest.front().is_none_or(|file| file.name != MANIFEST)
     }
 
@@ -157,7 +157,7 @@ impl SnapshotReader {
         let Some(current) = self.rest.front_mut() else {
             return Ok(None);
         };
-        current.pass_over_held()?;
+        current.checksum_existing()?;
         let left = current.bytes - current.offset;
         let length = usize::try_from(left).map_or(bytes_max, |left| left.min(bytes_max.max(1)));
         let mut data = vec![0; length];
@@ -181,16 +181,16 @@ impl SnapshotReader {
     }
 }
 
-impl Outgoing {
+impl OutgoingFile {
     /// Reads the prefix that the receiver already has without sending it, so that the whole file's checksum can still
     /// be verified.
-    fn pass_over_held(&mut self) -> Result<(), StoreError> {
-        if self.offset >= self.held {
+    fn checksum_existing(&mut self) -> Result<(), StoreError> {
+        if self.offset >= self.existing_bytes {
             return Ok(());
         }
         let mut buffer = vec![0; READ_BYTES];
-        while self.offset < self.held {
-            let left = usize::try_from(self.held - self.offset).unwrap_or(usize::MAX);
+        while self.offset < self.existing_bytes {
+            let left = usize::try_from(self.existing_bytes - self.offset).unwrap_or(usize::MAX);
             let part = &mut buffer[..left.min(READ_BYTES)];
             self.file
                 .read_exact(part)
@@ -230,7 +230,7 @@ impl Outgoing {
             offset: 0,
             crc32c: 0,
             expected_crc32c,
-            held: 0,
+            existing_bytes: 0,
         })
     }
 }

@@ -6,7 +6,7 @@
 use super::directory::StateDirectory;
 use super::engine::{Engine, EngineFactory};
 use super::write_buffer::WriteBuffer;
-use crate::driver::Driver;
+use crate::driver::WorkDriver;
 use crate::error::StoreError;
 use std::path::Path;
 use std::sync::Arc;
@@ -59,17 +59,17 @@ impl Backend {
 
     fn buffered(&self, engine: Arc<dyn Engine>) -> Arc<WriteBuffer> {
         let table_bytes_max = match self.driver() {
-            Driver::Threads => TABLE_BYTES,
-            Driver::Tasks => EXTERNAL_TABLE_BYTES,
+            WorkDriver::Threads => TABLE_BYTES,
+            WorkDriver::Tasks => EXTERNAL_TABLE_BYTES,
         };
         Arc::new(WriteBuffer::new(engine, table_bytes_max, self.driver()))
     }
 
     /// Returns how long-running work is executed: on threads for RocksDB, and as tasks for an external engine.
-    pub(crate) fn driver(&self) -> Driver {
+    pub(crate) fn driver(&self) -> WorkDriver {
         match self {
-            Self::Directory(_) => Driver::Threads,
-            Self::External(_) => Driver::Tasks,
+            Self::Directory(_) => WorkDriver::Threads,
+            Self::External(_) => WorkDriver::Tasks,
         }
     }
 

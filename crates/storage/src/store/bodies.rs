@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 
 /// The maximum size of a payload that is processed while the cache is locked. A larger payload is shared by reference
 /// count instead, because copying under the lock would delay the machine thread.
-const READ_WHILE_LOCKED: usize = 16 * 1024;
+const LOCKED_READ_BYTES_MAX: usize = 16 * 1024;
 
 /// A message's payload and headers.
 #[derive(Clone, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl StateStore {
         let large = {
             let cache = self.inner.cache.lock();
             match cache.get((interface, body), header_rows) {
-                Some((payload, headers)) if payload.payload.len() <= READ_WHILE_LOCKED => {
+                Some((payload, headers)) if payload.payload.len() <= LOCKED_READ_BYTES_MAX => {
                     return Ok(Some(read(payload, headers)));
                 }
                 found => found.map(|(payload, headers)| (payload.clone(), headers)),
@@ -190,8 +190,8 @@ impl StateStore {
 
     /// Enables or disables the cache of new message bodies. The cache starts enabled, but only a leader needs it, to
     /// send bodies to clients.
-    pub fn keep_bodies(&self, keeps: bool) {
-        self.inner.cache.lock().switch(keeps);
+    pub fn set_body_cache_enabled(&self, keeps: bool) {
+        self.inner.cache.lock().set_enabled(keeps);
     }
 
     /// Returns the cache of recent message bodies.

@@ -14,13 +14,13 @@ use std::hint::black_box;
 const ENTRY_BYTES: usize = 128;
 
 /// The number of entries for which an empty cache retains allocated capacity.
-const KEPT: usize = 1_024;
+const RETAINED_CAPACITY: usize = 1_024;
 
 /// The number of CPU cache lines that are prefetched at the start of a payload. The hardware prefetcher handles the
 /// rest.
-const LINES_READ_AHEAD: usize = 4;
+const PREFETCH_LINES: usize = 4;
 /// The maximum number of keys in the eviction queue that are examined each time a body is removed.
-const TRIMMED_AT_ONCE: usize = 8;
+const TRIM_KEYS_MAX: usize = 8;
 
 type BodyKey = (InterfaceId, BodyId);
 
@@ -28,7 +28,7 @@ type BodyKey = (InterfaceId, BodyId);
 ///
 /// The hash map is never iterated, so its random order can't affect determinism.
 pub(crate) struct BodyCache {
-    bodies: HashMap<BodyKey, Cached>,
+    bodies: HashMap<BodyKey, CachedBody>,
     /// The eviction queue: keys in insertion order, each with the entry's serial number. A removed body's key stays
     /// until it reaches the front, and the serial number distinguishes that stale key from a later body with the same
     /// key.
@@ -39,7 +39,7 @@ pub(crate) struct BodyCache {
     is_on: bool,
 }
 
-struct Cached {
+struct CachedBody {
     serial: u64,
     payload: PayloadRow,
     /// The body's header rows, sorted by row number. Row 0 has the ingested headers, and row n has the changes made by
@@ -48,7 +48,7 @@ struct Cached {
     bytes: usize,
 }
 
-impl Cached {
+impl CachedBody {
     fn has(&self, header_rows: u64) -> bool {
         let headers = self.headers.iter();
         let cached_rows = headers.fold(0, |cached_rows, (row, _)| cached_rows | bit(*row));
@@ -56,9 +56,9 @@ impl Cached {
     }
 
     /// Prefetches the start of the payload into the CPU cache.
-    fn read_ahead(&self) {
+    fn prefetch(&self) {
         let lines = self.payload.payload.iter().step_by(64);
-        black_box(lines.take(LINES_READ_AHEAD).fold(0, |all, byte| all ^ byte));
+        black_box(lines.take(PREFETCH_LINES).fold(0, |all, byte| all ^ byte));
     }
 }
 
@@ -75,7 +75,7 @@ impl BodyCache {
     }
 
     /// Enables or disables caching. Changing the setting clears the cache.
-    pub(crate) fn switch(&mut self, is_on: bool) {
+    pub(crate) fn set_enabled(&mut self, is_on: bool) {
         if self.is_on != is_on {
             self.clear();
             self.is_on = is_on;
@@ -96,7 +96,7 @@ impl BodyCache {
 
     /// Prefetches the entries that `mutations` will remove into the CPU cache. With tens of thousands of entries, each
     /// access is a cache miss, and touching them in one tight loop lets the CPU overlap the misses.
-    fn read_ahead(&self, mutations: &[Mutation]) {
+    fn prefetch_deleted(&self, mutations: &[Mutation]) {
         let gone = mutations.iter().filter_map(|mutation| match mutation {
             Mutation::Delete(Key::Payload(id, at)) => self.bodies.get(&(*id, *at)),
             _ => None,
@@ -108,27 +108,29 @@ impl BodyCache {
 
     /// Updates the cache with the mutations of an apply batch, moving the headers out of the mutations. Bodies that a
     /// range deletion removes stay cached until evicted, which is harmless because the state no longer refers to them.
-    pub(crate) fn follow(&mut self, mutations: &mut [Mutation]) {
+    pub(crate) fn apply_mutations(&mut self, mutations: &mut [Mutation]) {
         if self.is_on {
-            self.read_ahead(mutations);
+            self.prefetch_deleted(mutations);
             mutations
                 .iter_mut()
-                .for_each(|mutation| self.take(mutation));
+                .for_each(|mutation| self.apply_mutation(mutation));
         }
     }
 
-    fn take(&mut self, mutation: &mut Mutation) {
+    fn apply_mutation(&mut self, mutation: &mut Mutation) {
         match *mutation {
             Mutation::Put(Key::Payload(id, at), Row::Payload(ref payload))
                 if at.edits() <= ordo_core::limits::EDITS_MAX =>
             {
-                self.payload((id, at), payload)
+                self.put_payload((id, at), payload)
             }
             Mutation::Put(Key::Headers(id, at, row), Row::Headers(ref mut headers)) => {
-                self.headers((id, at), row, std::mem::take(headers))
+                self.put_headers((id, at), row, std::mem::take(headers))
             }
             Mutation::Delete(Key::Payload(id, at)) => self.remove((id, at)),
-            Mutation::Delete(Key::Headers(id, at, row)) => self.headers((id, at), row, Vec::new()),
+            Mutation::Delete(Key::Headers(id, at, row)) => {
+                self.put_headers((id, at), row, Vec::new())
+            }
             Mutation::Put(..)
             | Mutation::Delete(_)
             | Mutation::Forget { .. }
@@ -154,11 +156,11 @@ impl BodyCache {
     /// Returns true if the body is cached with all header rows in the bit set `header_rows`. Also prefetches the
     /// payload into the CPU cache, because the caller is about to send it.
     pub(crate) fn has(&self, key: BodyKey, header_rows: u64) -> bool {
-        let cached = self.bodies.get(&key).inspect(|cached| cached.read_ahead());
+        let cached = self.bodies.get(&key).inspect(|cached| cached.prefetch());
         cached.is_some_and(|cached| cached.has(header_rows))
     }
 
-    fn payload(&mut self, key: BodyKey, new: &PayloadRow) {
+    fn put_payload(&mut self, key: BodyKey, new: &PayloadRow) {
         let length = new.payload.len();
         // Copy the payload, because the original is a slice of the log entry and would keep the whole entry in memory.
         let new = PayloadRow {
@@ -178,7 +180,7 @@ impl BodyCache {
             self.order.push_back((key, self.serial));
             self.bodies.insert(
                 key,
-                Cached {
+                CachedBody {
                     serial: self.serial,
                     payload: new,
                     headers: Vec::new(),
@@ -191,7 +193,7 @@ impl BodyCache {
 
     /// Sets one header row of a cached body, or removes the row if `headers` is empty. Does nothing if the body is not
     /// cached.
-    fn headers(&mut self, key: BodyKey, row: u8, headers: Vec<Header>) {
+    fn put_headers(&mut self, key: BodyKey, row: u8, headers: Vec<Header>) {
         let Some(cached) = self.bodies.get_mut(&key) else {
             return;
         };
@@ -244,12 +246,12 @@ impl BodyCache {
     fn trim(&mut self) {
         if self.bodies.is_empty() {
             self.order.clear();
-            self.bodies.shrink_to(KEPT);
-            self.order.shrink_to(KEPT);
+            self.bodies.shrink_to(RETAINED_CAPACITY);
+            self.order.shrink_to(RETAINED_CAPACITY);
             return;
         }
-        let pile_up = self.order.len() > 2 * self.bodies.len() + KEPT;
-        for _ in 0..TRIMMED_AT_ONCE {
+        let pile_up = self.order.len() > 2 * self.bodies.len() + RETAINED_CAPACITY;
+        for _ in 0..TRIM_KEYS_MAX {
             let Some((key, serial)) = self.order.front().copied() else {
                 return;
             };
@@ -294,7 +296,7 @@ mod tests {
     }
 
     fn put_body(cache: &mut BodyCache, body: BodyId, payload: &'static [u8]) {
-        cache.follow(&mut [Mutation::Put(
+        cache.apply_mutations(&mut [Mutation::Put(
             Key::Payload(INTERFACE, body),
             Row::Payload(PayloadRow {
                 row: 0,
@@ -308,7 +310,7 @@ mod tests {
             name: "n".to_owned(),
             value: value.to_owned(),
         }];
-        cache.follow(&mut [Mutation::Put(
+        cache.apply_mutations(&mut [Mutation::Put(
             Key::Headers(INTERFACE, body(at), row),
             Row::Headers(headers),
         )]);
@@ -322,7 +324,7 @@ mod tests {
 
     /// The cache's size, computed afresh.
     fn counted(cache: &BodyCache) -> usize {
-        let one = |cached: &Cached| {
+        let one = |cached: &CachedBody| {
             ENTRY_BYTES
                 + cached.payload.payload.len()
                 + cached
@@ -382,7 +384,7 @@ mod tests {
             !cache.has((INTERFACE, edited), 1),
             "those are the original's"
         );
-        cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, edited))]);
+        cache.apply_mutations(&mut [Mutation::Delete(Key::Payload(INTERFACE, edited))]);
         assert!(!cache.has((INTERFACE, edited), 0));
         assert_eq!(payload(&cache, 1).unwrap(), "original");
         assert_eq!(cache.bytes(), counted(&cache));
@@ -395,7 +397,7 @@ mod tests {
         for at in 2..5_000 {
             put(&mut cache, at, b"goes");
             put_headers(&mut cache, at, 0, "v");
-            cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
+            cache.apply_mutations(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
         }
         assert_eq!(payload(&cache, 2), None);
         assert_eq!(payload(&cache, 1).unwrap(), "stays");
@@ -413,7 +415,7 @@ mod tests {
         for at in 1..20_000 {
             put(&mut cache, at, b"stays");
             if at > 2_000 {
-                cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
+                cache.apply_mutations(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
             }
             assert!(cache.order.len() < 6_000, "{at}");
         }
@@ -427,25 +429,28 @@ mod tests {
             put(&mut cache, at, b"goes");
         }
         for at in 1..=5_000 {
-            cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
+            cache.apply_mutations(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
         }
         let kept = [cache.bodies.capacity(), cache.order.capacity()];
-        assert!(kept.into_iter().all(|kept| kept < 2 * KEPT), "{kept:?}");
+        assert!(
+            kept.into_iter().all(|kept| kept < 2 * RETAINED_CAPACITY),
+            "{kept:?}"
+        );
     }
 
     #[test]
     fn a_cache_that_is_off_takes_nothing() {
         let mut cache = BodyCache::new(1 << 20);
         put(&mut cache, 1, b"before");
-        cache.switch(false);
+        cache.set_enabled(false);
         put(&mut cache, 2, b"meanwhile");
         cache.clear();
         put(&mut cache, 3, b"later");
         assert_eq!(cache.bytes(), 0);
-        cache.switch(true);
+        cache.set_enabled(true);
         put_headers(&mut cache, 2, 0, "of a body that it does not have");
         put(&mut cache, 4, b"after");
-        cache.switch(true);
+        cache.set_enabled(true);
         assert_eq!(payload(&cache, 4).unwrap(), "after");
         assert_eq!(cache.bytes(), counted(&cache));
     }

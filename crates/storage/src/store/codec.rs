@@ -4,7 +4,7 @@
 //! messages or a whole interface become range deletions, so that the number of operations does not depend on the number
 //! of rows removed.
 
-use super::engine::{Batch, READ_AHEAD};
+use super::engine::{EngineBatch, PREFETCH_ROWS};
 use super::{keys, rows};
 use ordo_core::{Key, Mutation, Row};
 
@@ -18,12 +18,12 @@ pub fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
 }
 
 /// Encodes `mutations` and adds them to the write batch, in order.
-pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
+pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn EngineBatch) {
     let mut key_bytes = Vec::with_capacity(64);
     let mut row_bytes = Vec::with_capacity(512);
     for (at, mutation) in mutations.iter().enumerate() {
-        if at.is_multiple_of(READ_AHEAD) {
-            batch.read_ahead(&mutations[at..mutations.len().min(at + READ_AHEAD)]);
+        if at.is_multiple_of(PREFETCH_ROWS) {
+            batch.prefetch(&mutations[at..mutations.len().min(at + PREFETCH_ROWS)]);
         }
         match mutation {
             Mutation::Put(key, row) => {
@@ -77,7 +77,7 @@ pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
                 }
             }
             Mutation::Drop(id) => {
-                for kind in keys::OF_INTERFACES {
+                for kind in keys::INTERFACE_KINDS {
                     let (first, end) = keys::interface_range(*kind, *id);
                     batch.delete_range(&first, &end);
                 }
@@ -100,7 +100,7 @@ mod tests {
     #[derive(Default)]
     struct Keys(BTreeSet<Vec<u8>>);
 
-    impl Batch for Keys {
+    impl EngineBatch for Keys {
         fn put(&mut self, key: &[u8], _: &[u8]) {
             self.0.insert(key.to_vec());
         }
@@ -226,7 +226,7 @@ mod tests {
             keys::WATCH,
             keys::AUDIT,
         ];
-        let known = known.iter().chain(keys::OF_INTERFACES);
+        let known = known.iter().chain(keys::INTERFACE_KINDS);
         assert_eq!(kinds, known.copied().collect());
         for dropped in ids {
             let mut store = Keys::with(&there);

@@ -38,6 +38,6 @@ impl DeadLetterStore for StateStore {
                 self.inner.backend.damage(what)
             })
         };
-        self.checked(required).ok()
+        self.run_checked(required).ok()
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// The number of rows that are prefetched into the CPU cache together. Touching many uncached rows in one loop lets the
 /// CPU overlap the cache misses.
-pub(crate) const READ_AHEAD: usize = 64;
+pub(crate) const PREFETCH_ROWS: usize = 64;
 
 /// Opens the engines of a state store that does not use RocksDB. Such a store starts no threads, and does all work on
 /// the calling task.
@@ -34,7 +34,7 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// `fill` must add at least one change, and must add each key at most once and in ascending order. Range deletions
     /// take effect before the batch's other changes.
-    fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError>;
+    fn write(&self, fill: &mut dyn FnMut(&mut dyn EngineBatch)) -> Result<(), StoreError>;
 
     /// Returns the value of `key`, or `None` if the key does not exist.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
@@ -46,17 +46,17 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Returns a cursor over a point-in-time view of the map, unaffected by later writes. The cursor has no position
     /// until the first seek.
-    fn cursor(&self) -> Box<dyn Cursor + '_>;
+    fn cursor(&self) -> Box<dyn EngineCursor + '_>;
 
     /// Returns a cursor for reading large parts of the map. Unlike [`Engine::cursor`], the cursor does not fill the
     /// engine's cache.
-    fn scan(&self) -> Box<dyn Cursor + '_> {
+    fn scan(&self) -> Box<dyn EngineCursor + '_> {
         self.cursor()
     }
 
     /// Returns a cursor for a short scan that does not fill the engine's cache. The cursor may omit the keys from `end`
     /// on, which saves skipping over any deleted rows beyond `end`.
-    fn scan_before(&self, _end: &[u8]) -> Box<dyn Cursor + '_> {
+    fn scan_before(&self, _end: &[u8]) -> Box<dyn EngineCursor + '_> {
         self.cursor()
     }
 
@@ -69,22 +69,22 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Called for each batch that enters the write buffer in front of this engine, before a later flush writes the
     /// changes here. Lets a test engine track unflushed changes.
-    fn is_buffered(&self, _fill: &mut dyn FnMut(&mut dyn Batch)) {}
+    fn on_buffered(&self, _fill: &mut dyn FnMut(&mut dyn EngineBatch)) {}
 
     /// Called when this engine replaces the previous engine, during the installation of a snapshot.
-    fn take_over(&self) {}
+    fn activate(&self) {}
 
     /// Marks the engine as replaced, so that its directory is deleted when the last handle is dropped.
     fn retire(&self);
 
     /// Returns a human-readable reason if writes are about to stall because the disk can't keep up, and `None`
     /// otherwise.
-    fn behind(&self) -> Option<String> {
+    fn backpressure_reason(&self) -> Option<String> {
         None
     }
 
     /// Returns the engine's size and write counters, for metrics.
-    fn sizes(&self) -> Sizes;
+    fn sizes(&self) -> EngineSizes;
 
     /// Splits the key space into ascending ranges, and estimates how much of each range would survive a compaction.
     /// Rows for which `is_replaced` returns true count as deleted. An engine that frees deleted rows immediately
@@ -165,16 +165,16 @@ pub struct RangeEstimate {
 }
 
 /// A callback that reads a point-in-time view of the map through a cursor, and returns an action to run afterwards.
-pub type ReadJob = Box<dyn FnOnce(&mut dyn Cursor) -> AfterRead + Send>;
+pub type ReadJob = Box<dyn FnOnce(&mut dyn EngineCursor) -> AfterRead + Send>;
 
 /// An action that runs after a background read has released the engine, so that a caller which the action notifies can
 /// safely close and reopen the store.
 pub type AfterRead = Box<dyn FnOnce() + Send>;
 
 /// A set of changes that are written to an engine atomically.
-pub trait Batch {
+pub trait EngineBatch {
     /// Prefetches into the CPU cache the memory that the upcoming `mutations` will touch. This is only an optimization.
-    fn read_ahead(&self, _mutations: &[Mutation]) {}
+    fn prefetch(&self, _mutations: &[Mutation]) {}
     /// Sets the value of `key`, overwriting any existing value.
     fn put(&mut self, key: &[u8], value: &[u8]);
     /// Sets the value of a key that the caller knows does not exist yet.
@@ -188,7 +188,7 @@ pub trait Batch {
 }
 
 /// A cursor that iterates over an engine's rows in key order.
-pub trait Cursor {
+pub trait EngineCursor {
     /// Moves to the first key at or after `key`.
     fn seek(&mut self, key: &[u8]);
     /// Moves to the next key.
@@ -201,7 +201,7 @@ pub trait Cursor {
 
 /// An engine's size on disk and write counters, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Sizes {
+pub struct EngineSizes {
     /// The total size of the table files on the disk.
     pub tables: u64,
     /// The bytes that write batches have added since the engine was opened, excluding compactions.

@@ -3,7 +3,7 @@
 //! Table files differ between nodes, which flush and compact at different times, but each row has exactly one encoding.
 //! The hash therefore covers the rows in key order. The scan can be throttled, since it shares the disk with the log.
 
-use super::engine::Cursor;
+use super::engine::EngineCursor;
 use super::keys;
 use crate::error::StoreError;
 use std::fmt;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::Xxh3;
 
 /// The time for which a throttled scan works between two pauses.
-const WORK: Duration = Duration::from_millis(5);
+const WORK_SLICE: Duration = Duration::from_millis(5);
 /// The length of a throttled scan's pause, as a multiple of the preceding work time.
 const PAUSE_FACTOR: u32 = 3;
 /// The maximum pause of a throttled scan, so that the scan notices a cancellation promptly.
@@ -79,7 +79,7 @@ impl Throttle {
     )]
     pub(crate) fn pause(&mut self) {
         let worked = self.resumed.elapsed();
-        if worked >= WORK {
+        if worked >= WORK_SLICE {
             std::thread::sleep((worked * PAUSE_FACTOR).min(PAUSE_MAX));
             self.resumed = Instant::now();
         }
@@ -89,7 +89,7 @@ impl Throttle {
 /// Hashes all rows of the state through `cursor`. `is_wanted` is called before each row; if it returns false, the scan
 /// stops and returns `None`.
 pub(crate) fn hash(
-    cursor: &mut dyn Cursor,
+    cursor: &mut dyn EngineCursor,
     mut is_wanted: impl FnMut() -> bool,
 ) -> Result<Option<u128>, StoreError> {
     let mut hasher = StateHasher::new();

@@ -1,6 +1,6 @@
 //! Reads kept headers: the header values that an interface retains with the records of finished messages.
 
-use super::engine::Cursor;
+use super::engine::EngineCursor;
 use super::{StateStore, keys};
 use crate::error::StoreError;
 use ordo_core::{BodyId, Header, InterfaceId, Key, Record, Row, Sequence, merge_headers};

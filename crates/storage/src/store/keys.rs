@@ -127,7 +127,7 @@ pub(crate) const WATCH: u8 = 0x80;
 pub(crate) const AUDIT: u8 = 0x88;
 
 /// The key kinds whose rows belong to an interface.
-pub(crate) const OF_INTERFACES: &[u8] = &[
+pub(crate) const INTERFACE_KINDS: &[u8] = &[
     CONFIG,
     RESTORED,
     REPAIRS,
@@ -164,7 +164,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
 ];
 
 /// The key kinds of an interface that contain a user-supplied name, key or id, and can therefore be long.
-pub(crate) const WITH_NAMES: &[u8] = &[
+pub(crate) const LONG_KEY_KINDS: &[u8] = &[
     PRODUCER,
     DESTINATION_HOLD,
     HELD_KEY,
@@ -175,7 +175,7 @@ pub(crate) const WITH_NAMES: &[u8] = &[
 
 /// The key kinds that mirror the in-memory state. Their rows are written only before a flush, and may be stale in
 /// between.
-pub const OF_MEMORY: &[u8] = &[
+pub const IN_MEMORY_KINDS: &[u8] = &[
     CLOCK,
     BREAKER,
     CONFIG,
@@ -718,7 +718,7 @@ pub(crate) mod tests {
                 let (first, end) = interface_range(**kind, id);
                 first <= bytes && bytes < end
             };
-            let ranges = OF_INTERFACES.iter().filter(holds).count();
+            let ranges = INTERFACE_KINDS.iter().filter(holds).count();
             prop_assert_eq!(ranges, usize::from(key.interface() == Some(id)));
         }
     }

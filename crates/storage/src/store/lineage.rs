@@ -4,7 +4,7 @@
 //! entry 95 from term 5 has then diverged rather than fallen behind, and sending that node a snapshot would destroy
 //! data that exists nowhere else.
 
-use super::meta::{Applied, LogIdRow};
+use super::meta::{AppliedMeta, LogIdRow};
 use crate::types::{Entry, EntryPayload, LeaderId, LogId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const LEADERS_MAX: usize = 4_096;
 
 /// The most recent leaders whose entries were applied, oldest first and without gaps. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lineage(pub(super) Arc<Vec<Tenure>>);
+pub struct LeaderLineage(pub(super) Arc<Vec<Tenure>>);
 
 /// The run of applied entries that one leader wrote. This is also the stored format, which must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,12 +35,12 @@ impl Tenure {
 
 /// Returns true if no valid Raft log can contain both entries, given that leader ids never decrease along a log.
 #[must_use]
-pub fn exclude_each_other(one: LogId, other: LogId) -> bool {
+pub fn log_ids_conflict(one: LogId, other: LogId) -> bool {
     (one.index <= other.index && one.leader_id > other.leader_id)
         || (one.index >= other.index && one.leader_id < other.leader_id)
 }
 
-impl Lineage {
+impl LeaderLineage {
     /// Returns the hash of `leader`'s first entry with commands, if known.
     #[must_use]
     pub fn fingerprint(&self, leader: LeaderId) -> Option<u64> {
@@ -51,7 +51,7 @@ impl Lineage {
     }
 }
 
-impl Applied {
+impl AppliedMeta {
     /// Records `entry` as the last applied entry, and updates the lineage of leaders.
     pub(crate) fn advance(&mut self, entry: &Entry) {
         let id = entry.log_id;
@@ -95,7 +95,7 @@ impl Applied {
             None => tenures.first().map_or(last, Tenure::first),
         };
         let fingerprints = self.lineage.fingerprint(id.leader_id).zip(fingerprint);
-        exclude_each_other(nearest, id) || fingerprints.is_some_and(|(own, other)| own != other)
+        log_ids_conflict(nearest, id) || fingerprints.is_some_and(|(own, other)| own != other)
     }
 }
 
@@ -108,8 +108,8 @@ mod tests {
         LogId::new(LeaderId { term, node_id: 1 }, index)
     }
 
-    fn applied(terms: impl IntoIterator<Item = u64>, data: &'static str) -> Applied {
-        let mut applied = Applied::default();
+    fn applied(terms: impl IntoIterator<Item = u64>, data: &'static str) -> AppliedMeta {
+        let mut applied = AppliedMeta::default();
         for (term, index) in terms.into_iter().zip(0..) {
             applied.advance(&Entry {
                 log_id: id(term, index),

@@ -4,7 +4,7 @@
 //! with their kind, so the cursor seeks past those rows without reading them.
 
 use super::codec;
-use super::engine::Cursor;
+use super::engine::EngineCursor;
 use super::keys;
 use crate::error::StoreError;
 use ordo_core::{InterfaceId, Key, Row, Sequence};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// The iterator skips the rows that stay on disk, which can far outnumber the rest: payloads, headers, events, the
 /// search index, and the records of messages that are too old for deduplication.
 pub(crate) struct StateRows<'a> {
-    cursor: Box<dyn Cursor + 'a>,
+    cursor: Box<dyn EngineCursor + 'a>,
     directory: String,
     /// For each interface, the sequence of the oldest finished message that is still remembered for deduplication.
     /// Older records are not loaded.
@@ -25,7 +25,7 @@ pub(crate) struct StateRows<'a> {
 }
 
 impl<'a> StateRows<'a> {
-    pub(crate) fn new(mut cursor: Box<dyn Cursor + 'a>, directory: String) -> Self {
+    pub(crate) fn new(mut cursor: Box<dyn EngineCursor + 'a>, directory: String) -> Self {
         cursor.seek(keys::STATE_FROM);
         Self {
             cursor,
@@ -48,7 +48,7 @@ impl<'a> StateRows<'a> {
     }
 
     /// Returns the key to seek to if the row at `key` is not loaded into memory, or `None` if the row must be read.
-    fn beyond(&self, key: &[u8]) -> Option<Vec<u8>> {
+    fn skip_target(&self, key: &[u8]) -> Option<Vec<u8>> {
         match *key.first()? {
             keys::PAYLOAD | keys::ORDER_PART | keys::HEADERS => Some(vec![keys::RECORD]),
             keys::RECORD => {
@@ -77,7 +77,7 @@ impl Iterator for StateRows<'_> {
             let Some((key, value)) = self.cursor.item() else {
                 break;
             };
-            if let Some(to) = self.beyond(key) {
+            if let Some(to) = self.skip_target(key) {
                 self.cursor.seek(&to);
                 continue;
             }

@@ -6,7 +6,7 @@
 
 use super::engine::Engine;
 use super::keys;
-use super::lineage::Lineage;
+use super::lineage::LeaderLineage;
 use super::rows::{decode_fields, encode_fields};
 use crate::error::StoreError;
 use crate::types::{LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership};
@@ -17,16 +17,16 @@ use std::sync::Arc;
 
 /// The Raft metadata of the applied state: the last entry, the membership, and the lineage of leaders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedMeta {
     /// The id of the last applied entry, or `None` if no entry has been applied.
     pub last_log_id: Option<LogId>,
     /// The last applied membership.
     pub membership: StoredMembership,
     /// The record of which leader wrote which applied entries.
-    pub lineage: Lineage,
+    pub lineage: LeaderLineage,
 }
 
-impl Applied {
+impl AppliedMeta {
     /// Returns the last applied index, or 0 if no entry has been applied.
     #[must_use]
     pub fn index(&self) -> u64 {
@@ -118,8 +118,8 @@ impl MembershipRow {
 
 /// Returns the Raft metadata rows, as keys and values, that must be written to update a store from `before` to `after`.
 pub(crate) fn rows(
-    before: &Applied,
-    after: &Applied,
+    before: &AppliedMeta,
+    after: &AppliedMeta,
     level: FeatureLevel,
 ) -> Vec<(&'static [u8], Vec<u8>)> {
     assert!(
@@ -155,12 +155,12 @@ pub(crate) fn rows(
 }
 
 /// Reads the last applied entry, the membership and the lineage from `engine`. `directory` names the store in errors.
-pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, StoreError> {
+pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<AppliedMeta, StoreError> {
     let damage = |what: String| StoreError::Damage {
         directory: directory.to_owned(),
         what,
     };
-    let mut applied = Applied::default();
+    let mut applied = AppliedMeta::default();
     if let Some(row) = engine.get(keys::APPLIED)? {
         let row: Option<LogIdRow> =
             decode_fields(&row).map_err(|error| damage(format!("last log id: {error}")))?;
@@ -175,7 +175,7 @@ pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, Stor
     }
     if let Some(row) = engine.get(keys::LINEAGE)? {
         let tenures = decode_fields(&row).map_err(|error| damage(format!("lineage: {error}")))?;
-        applied.lineage = Lineage(Arc::new(tenures));
+        applied.lineage = LeaderLineage(Arc::new(tenures));
     }
     let last = applied.index();
     let membership = applied.membership_index();
@@ -189,10 +189,10 @@ pub(crate) fn read(engine: &dyn Engine, directory: &str) -> Result<Applied, Stor
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::engine::Batch;
+    use crate::store::engine::EngineBatch;
     use crate::store::test_engine::TestEngine;
 
-    fn applied(index: u64, membership_set_by: u64) -> Applied {
+    fn applied(index: u64, membership_set_by: u64) -> AppliedMeta {
         let log_id = |index| {
             let leader_id = LeaderId {
                 term: 1,
@@ -200,10 +200,10 @@ mod tests {
             };
             Some(LogId::new(leader_id, index))
         };
-        Applied {
+        AppliedMeta {
             last_log_id: log_id(index),
             membership: StoredMembership::new(log_id(membership_set_by), Membership::default()),
-            lineage: Lineage::default(),
+            lineage: LeaderLineage::default(),
         }
     }
 
@@ -211,20 +211,28 @@ mod tests {
     fn a_membership_of_a_later_entry_than_the_last_one_is_damage() {
         let engine = TestEngine::default();
         let write = |rows: Vec<(&'static [u8], Vec<u8>)>| {
-            let put =
-                |(key, value): &(&[u8], Vec<u8>), batch: &mut dyn Batch| batch.put(key, value);
+            let put = |(key, value): &(&[u8], Vec<u8>), batch: &mut dyn EngineBatch| {
+                batch.put(key, value)
+            };
             engine
                 .write(&mut |batch| rows.iter().for_each(|row| put(row, batch)))
                 .unwrap();
         };
         write(rows(
-            &Applied::default(),
+            &AppliedMeta::default(),
             &applied(7, 7),
             FeatureLevel::LATEST,
         ));
         assert_eq!(read(&engine, "state").unwrap(), applied(7, 7));
         // Only the last entry's row, as of an earlier batch.
-        write(rows(&Applied::default(), &applied(6, 6), FeatureLevel::LATEST)[..1].to_vec());
+        write(
+            rows(
+                &AppliedMeta::default(),
+                &applied(6, 6),
+                FeatureLevel::LATEST,
+            )[..1]
+                .to_vec(),
+        );
         let error = read(&engine, "state").unwrap_err().to_string();
         assert!(
             error.contains("the last entry is 6, but the membership is that of 7"),

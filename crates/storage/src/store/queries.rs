@@ -3,7 +3,7 @@
 //! Apply writes these rows and never reads them back. The history therefore grows on the disk and not in memory, and a
 //! long query can run on another thread without delaying apply.
 
-use super::engine::Cursor;
+use super::engine::EngineCursor;
 use super::{StateStore, keys};
 use crate::error::StoreError;
 use bytes::Bytes;
@@ -221,7 +221,7 @@ impl StateStore {
     ///
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.
-    pub fn watched(
+    pub fn watch_rows(
         &self,
         (index, event): (u64, u32),
         limit: usize,
@@ -250,7 +250,7 @@ impl StateStore {
     ///
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.
-    pub fn watched_from(&self) -> Result<u64, StoreError> {
+    pub fn first_watch_index(&self) -> Result<u64, StoreError> {
         Ok(match self.get(&Key::WatchHours)? {
             Some(Row::Hours(hours)) => hours.first().map_or(0, |first| first.from.0),
             _ => 0,

@@ -9,9 +9,11 @@ mod estimate;
 pub(crate) mod open;
 
 use super::directory::{remove_file, rename};
-use super::engine::{Batch, CompactionPause, Cursor, Engine, RangeEstimate, ReadJob, Sizes};
+use super::engine::{
+    CompactionPause, Engine, EngineBatch, EngineCursor, EngineSizes, RangeEstimate, ReadJob,
+};
 use crate::error::StoreError;
-use open::{Open, delay_exit};
+use open::{OpenStoreGuard, delay_exit};
 use parking_lot::Mutex;
 use rocksdb::statistics::{StatsLevel, Ticker};
 use rocksdb::{
@@ -37,10 +39,10 @@ const OPEN_FILES_MAX: i32 = 512;
 /// refused, and at `LEVEL_ZERO_MAX`, flushes block. The gap between those two must be wide enough for the writes that
 /// are already in flight.
 const LEVEL_ZERO_FILES: i32 = 8;
-const LEVEL_ZERO_BEHIND: u64 = 24;
+const LEVEL_ZERO_BACKPRESSURE: u64 = 24;
 const LEVEL_ZERO_MAX: u64 = 64;
 /// The interval at which a blocked flush rechecks the number of level 0 files.
-const COUNTED_EVERY: Duration = Duration::from_millis(100);
+const LEVEL_ZERO_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BACKGROUND_JOBS: i32 = 2;
 const INFO_LOG_BYTES: usize = 1 << 20;
 const INFO_LOG_FILES: usize = 2;
@@ -53,25 +55,25 @@ pub(crate) struct RocksEngine {
     db: DB,
     /// The options for writing new table files.
     options: Options,
-    directory: Directory,
+    directory: TableDirectory,
     written: Arc<AtomicU64>,
-    counting: Options,
+    statistics_options: Options,
     /// The disk space that must remain free during an automatic compaction, in bytes.
     margin_bytes: u64,
     /// True while automatic compactions are paused, either for lack of disk space or on request.
     paused: Mutex<bool>,
     pause: CompactionPause,
-    _open: Open,
+    _open: OpenStoreGuard,
 }
 
 /// The directory of a database's table files. Dropping this value deletes the directory if the store was retired, that
 /// is, replaced by a snapshot.
-struct Directory {
+struct TableDirectory {
     path: PathBuf,
     retired: AtomicBool,
 }
 
-impl Drop for Directory {
+impl Drop for TableDirectory {
     fn drop(&mut self) {
         if *self.retired.get_mut()
             && let Err(error) = fs::remove_dir_all(&self.path)
@@ -88,10 +90,10 @@ pub(crate) struct RocksShared {
     /// The bytes that flushes have written to all of the databases, excluding compactions.
     written: Arc<AtomicU64>,
     /// The base options, which own RocksDB's statistics object. All clones of these options share the same counters.
-    counting: Options,
+    statistics_options: Options,
     /// The disk space that must remain free during an automatic compaction, in bytes.
     margin_bytes: u64,
-    _open: Open,
+    _open: OpenStoreGuard,
 }
 
 impl RocksShared {
@@ -106,14 +108,14 @@ impl RocksShared {
         Self {
             cache: Cache::new_lru_cache(BLOCK_CACHE_BYTES),
             written: Arc::default(),
-            counting,
+            statistics_options: counting,
             margin_bytes,
-            _open: Open::new(),
+            _open: OpenStoreGuard::new(),
         }
     }
 
     fn options(&self) -> Options {
-        let mut options = self.counting.clone();
+        let mut options = self.statistics_options.clone();
         options.set_paranoid_checks(true);
         options.set_level_zero_file_num_compaction_trigger(LEVEL_ZERO_FILES);
         options.set_max_background_jobs(BACKGROUND_JOBS);
@@ -161,7 +163,7 @@ impl RocksEngine {
         options.create_if_missing(true);
         options.set_error_if_exists(true);
         let db = DB::open(&options, directory)
-            .map_err(|error| failed(directory, "create its files", &error))?;
+            .map_err(|error| engine_error(directory, "create its files", &error))?;
         Ok(Self::new(shared, db, directory))
     }
 
@@ -173,7 +175,7 @@ impl RocksEngine {
         let paused = !compaction::fits(directory, needed);
         let mut options = shared.options();
         options.set_disable_auto_compactions(paused);
-        let db = DB::open(&options, directory).map_err(|error| not_opened(directory, &error))?;
+        let db = DB::open(&options, directory).map_err(|error| open_error(directory, &error))?;
         let engine = Self::new(shared, db, directory);
         *engine.paused.lock() = paused;
         Ok(engine)
@@ -182,7 +184,7 @@ impl RocksEngine {
     /// Opens a checkpoint read-only.
     pub(crate) fn open_to_read(shared: &RocksShared, directory: &Path) -> Result<Self, StoreError> {
         let db = DB::open_for_read_only(&shared.options(), directory, false)
-            .map_err(|error| not_opened(directory, &error))?;
+            .map_err(|error| open_error(directory, &error))?;
         Ok(Self::new(shared, db, directory))
     }
 
@@ -195,25 +197,25 @@ impl RocksEngine {
         Self {
             db,
             options,
-            directory: Directory {
+            directory: TableDirectory {
                 path: directory.to_owned(),
                 retired: AtomicBool::new(false),
             },
             written: Arc::clone(&shared.written),
-            counting: shared.counting.clone(),
+            statistics_options: shared.statistics_options.clone(),
             margin_bytes: shared.margin_bytes,
             paused: Mutex::new(false),
             pause: CompactionPause::default(),
-            _open: Open::new(),
+            _open: OpenStoreGuard::new(),
         }
     }
 
     fn error(&self, action: &'static str) -> impl FnOnce(rocksdb::Error) -> StoreError {
-        move |error| failed(&self.directory.path, action, &error)
+        move |error| engine_error(&self.directory.path, action, &error)
     }
 
     /// Returns the value of a numeric RocksDB property, or 0 if the property is unavailable.
-    fn number(&self, property: impl CStrLike) -> u64 {
+    fn int_property(&self, property: impl CStrLike) -> u64 {
         self.db
             .property_int_value(property)
             .ok()
@@ -229,10 +231,10 @@ impl RocksEngine {
     }
 
     /// Blocks until compactions have brought the number of level 0 files below `LEVEL_ZERO_MAX`.
-    fn wait_for_merges(&self) -> Result<(), StoreError> {
+    fn wait_for_level_zero(&self) -> Result<(), StoreError> {
         let mut options = WaitForCompactOptions::default();
         // Poll with a timeout, because `wait_for_compact` would otherwise block until no level needs compaction.
-        options.set_timeout(COUNTED_EVERY.as_micros() as u64);
+        options.set_timeout(LEVEL_ZERO_POLL_INTERVAL.as_micros() as u64);
         while self.level_zero_files() >= LEVEL_ZERO_MAX {
             match self.db.wait_for_compact(&options) {
                 Err(error) if error.kind() == ErrorKind::TimedOut => {}
@@ -242,15 +244,15 @@ impl RocksEngine {
         Ok(())
     }
 
-    fn reading_much(&self) -> RocksCursor<'_> {
+    fn bulk_cursor(&self) -> RocksCursor<'_> {
         let mut options = ReadOptions::default();
         // A full scan would evict hot data from the block cache.
         options.fill_cache(false);
         options.set_readahead_size(READ_AHEAD_BYTES);
-        self.reading(options)
+        self.cursor_with(options)
     }
 
-    fn reading(&self, options: ReadOptions) -> RocksCursor<'_> {
+    fn cursor_with(&self, options: ReadOptions) -> RocksCursor<'_> {
         RocksCursor {
             engine: self,
             // RocksDB verifies block checksums by default.
@@ -260,8 +262,8 @@ impl RocksEngine {
 }
 
 impl Engine for RocksEngine {
-    fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
-        self.wait_for_merges()?;
+    fn write(&self, fill: &mut dyn FnMut(&mut dyn EngineBatch)) -> Result<(), StoreError> {
+        self.wait_for_level_zero()?;
         let path = self.directory.path.join(NEW_TABLE);
         // Unlink any leftover file instead of overwriting it. The leftover may be a hard link to a live table file, if
         // RocksDB failed to remove the link after ingesting the file.
@@ -292,19 +294,19 @@ impl Engine for RocksEngine {
         values.map_err(self.error("read"))
     }
 
-    fn cursor(&self) -> Box<dyn Cursor + '_> {
-        Box::new(self.reading(ReadOptions::default()))
+    fn cursor(&self) -> Box<dyn EngineCursor + '_> {
+        Box::new(self.cursor_with(ReadOptions::default()))
     }
 
-    fn scan(&self) -> Box<dyn Cursor + '_> {
-        Box::new(self.reading_much())
+    fn scan(&self) -> Box<dyn EngineCursor + '_> {
+        Box::new(self.bulk_cursor())
     }
 
-    fn scan_before(&self, end: &[u8]) -> Box<dyn Cursor + '_> {
+    fn scan_before(&self, end: &[u8]) -> Box<dyn EngineCursor + '_> {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
         options.set_iterate_upper_bound(end);
-        Box::new(self.reading(options))
+        Box::new(self.cursor_with(options))
     }
 
     fn checkpoint(&self, directory: &Path) -> Result<(), StoreError> {
@@ -321,7 +323,7 @@ impl Engine for RocksEngine {
         let reader = thread::Builder::new()
             .name("ordo-state-scan".to_owned())
             .spawn(move || {
-                let mut cursor = self.reading_much();
+                let mut cursor = self.bulk_cursor();
                 // The cursor's view is now fixed. Unblock the caller, which must not write before this point.
                 let _ = standing.send(());
                 let then = done(&mut cursor);
@@ -341,20 +343,22 @@ impl Engine for RocksEngine {
         self.directory.retired.store(true, Ordering::Relaxed);
     }
 
-    fn behind(&self) -> Option<String> {
+    fn backpressure_reason(&self) -> Option<String> {
         let files = self.level_zero_files();
-        (files >= LEVEL_ZERO_BEHIND).then(|| {
+        (files >= LEVEL_ZERO_BACKPRESSURE).then(|| {
             format!(
-                "{files} new table files of the state are waiting for compaction; the limit is {LEVEL_ZERO_BEHIND}"
+                "{files} new table files of the state are waiting for compaction; the limit is {LEVEL_ZERO_BACKPRESSURE}"
             )
         })
     }
 
-    fn sizes(&self) -> Sizes {
-        Sizes {
-            tables: self.number(properties::TOTAL_SST_FILES_SIZE),
+    fn sizes(&self) -> EngineSizes {
+        EngineSizes {
+            tables: self.int_property(properties::TOTAL_SST_FILES_SIZE),
             written: self.written.load(Ordering::Relaxed),
-            compacted: self.counting.get_ticker_count(Ticker::CompactWriteBytes),
+            compacted: self
+                .statistics_options
+                .get_ticker_count(Ticker::CompactWriteBytes),
         }
     }
 
@@ -387,7 +391,7 @@ impl Engine for RocksEngine {
     }
 
     fn check_files(&self) -> Result<(), StoreError> {
-        let mut options = self.counting.clone();
+        let mut options = self.statistics_options.clone();
         options.set_max_open_files(OPEN_FILES_MAX);
         let directory = &self.directory.path;
         let listed = listed_tables(options, directory)?;
@@ -430,7 +434,7 @@ fn listed_tables(mut options: Options, directory: &Path) -> Result<Vec<LiveFile>
     // unavailable.
     options.set_paranoid_checks(false);
     let listed = DB::open_for_read_only(&options, directory, false).and_then(|db| db.live_files());
-    listed.map_err(|error| not_opened(directory, &error))
+    listed.map_err(|error| open_error(directory, &error))
 }
 
 fn has_length_of(path: &Path, file: &LiveFile) -> bool {
@@ -454,7 +458,7 @@ fn check_table(directory: &Path, file: &LiveFile) -> Result<(), StoreError> {
 fn write_table(
     options: &Options,
     path: &Path,
-    fill: &mut dyn FnMut(&mut dyn Batch),
+    fill: &mut dyn FnMut(&mut dyn EngineBatch),
 ) -> Result<u64, rocksdb::Error> {
     let mut table = NewTable {
         writer: SstFileWriter::create(options),
@@ -480,7 +484,7 @@ impl NewTable<'_> {
     }
 }
 
-impl Batch for NewTable<'_> {
+impl EngineBatch for NewTable<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) {
         let written = self.writer.put(key, value);
         self.note(written);
@@ -503,7 +507,7 @@ struct RocksCursor<'a> {
     iterator: DBRawIterator<'a>,
 }
 
-impl Cursor for RocksCursor<'_> {
+impl EngineCursor for RocksCursor<'_> {
     fn seek(&mut self, key: &[u8]) {
         self.iterator.seek(key);
     }
@@ -523,7 +527,7 @@ impl Cursor for RocksCursor<'_> {
     }
 }
 
-fn failed(directory: &Path, action: &'static str, error: &rocksdb::Error) -> StoreError {
+fn engine_error(directory: &Path, action: &'static str, error: &rocksdb::Error) -> StoreError {
     let directory = directory.display().to_string();
     let what = error.to_string();
     match error.kind() {
@@ -538,7 +542,7 @@ fn failed(directory: &Path, action: &'static str, error: &rocksdb::Error) -> Sto
 
 /// Converts an error from opening a database. A missing file counts as corruption, because the directory was complete
 /// when it was created.
-fn not_opened(directory: &Path, error: &rocksdb::Error) -> StoreError {
+fn open_error(directory: &Path, error: &rocksdb::Error) -> StoreError {
     let path = directory.display().to_string();
     let what = error.to_string();
     let missing = error.kind() == ErrorKind::IOError && what.contains("No such file");
@@ -551,7 +555,7 @@ fn not_opened(directory: &Path, error: &rocksdb::Error) -> StoreError {
             directory: path,
             what,
         },
-        _ => failed(directory, "open", error),
+        _ => engine_error(directory, "open", error),
     }
 }
 

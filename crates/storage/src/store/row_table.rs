@@ -5,7 +5,7 @@
 //! lookups are therefore kept in a hash map by interface, and are sorted only when the table is flushed or scanned. A
 //! row that is inserted and deleted in the same table never reaches the disk.
 
-use super::engine::{Batch, READ_AHEAD};
+use super::engine::{EngineBatch, PREFETCH_ROWS};
 use super::grouped_rows::GroupedRows;
 use super::keys;
 use super::sorted_map::SortedMap;
@@ -20,7 +20,7 @@ const ROW_BYTES: usize = 64;
 
 /// A buffered change to one row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum Change {
+enum RowChange {
     /// A new row that the engine does not have. Deleting such a row needs no tombstone.
     New(Vec<u8>),
     /// A value that may overwrite a row in the engine.
@@ -30,7 +30,7 @@ enum Change {
     Delete,
 }
 
-impl Change {
+impl RowChange {
     fn value(&self) -> Option<&[u8]> {
         match self {
             Self::New(value) | Self::Put(value) => Some(value),
@@ -40,7 +40,7 @@ impl Change {
 
     /// Prefetches the value into the CPU cache by reading the first and last byte. The result is meaningless, and only
     /// keeps the reads from being optimized away.
-    fn read_ahead(&self) -> u8 {
+    fn prefetch(&self) -> u8 {
         match self.value() {
             Some([first, .., last]) => first ^ last,
             _ => 0,
@@ -55,7 +55,7 @@ impl Change {
 
 /// The result of looking up a key in one table. `Nothing` means that the table has no change for the key, so older
 /// tables and the engine must be consulted.
-pub(super) enum Found<'a> {
+pub(super) enum RowLookup<'a> {
     Value(&'a [u8]),
     Deleted,
     Nothing,
@@ -73,7 +73,7 @@ const INNER_BYTES: usize = size_of::<KeyInInterface>() - 2;
 
 /// The changed rows of one interface, split by key kind into four consecutive sorted maps. The split puts slots,
 /// payloads, headers and records each at the end of a map, so that the rows of a new message are cheap appends.
-type Rows = [SortedMap<KeyInInterface, Change>; 4];
+type InterfaceRows = [SortedMap<KeyInInterface, RowChange>; 4];
 
 const fn kind_of(inner: KeyInInterface) -> u8 {
     inner.to_be_bytes()[0]
@@ -94,9 +94,9 @@ const fn part_of(inner: KeyInInterface) -> usize {
 pub(super) struct RowTable {
     /// The rows that need only point lookups, by interface. Each interface has few buffered rows, so a change touches
     /// little memory.
-    interfaces: HashMap<Interface, Rows>,
+    interfaces: HashMap<Interface, InterfaceRows>,
     /// The rows that are not in `interfaces`, ordered by their full key.
-    others: GroupedRows<Change>,
+    others: GroupedRows<RowChange>,
     /// The range deletions, as a map from start key to exclusive end key. The ranges are disjoint, and apply only to
     /// older tables and the engine, not to this table's rows.
     deleted: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -108,7 +108,7 @@ pub(super) struct RowTable {
 /// that are their prefixes.
 fn split(key: &[u8]) -> Option<(Interface, KeyInInterface)> {
     let (kind, rest) = key.split_first()?;
-    if !(keys::CONFIG..keys::EVENT).contains(kind) || keys::WITH_NAMES.contains(kind) {
+    if !(keys::CONFIG..keys::EVENT).contains(kind) || keys::LONG_KEY_KINDS.contains(kind) {
         return None;
     }
     let (interface, rest) = rest.split_first_chunk()?;
@@ -152,7 +152,7 @@ impl RowTable {
         self.bytes == 0
     }
 
-    pub(super) fn find(&self, key: &[u8]) -> Found<'_> {
+    pub(super) fn find(&self, key: &[u8]) -> RowLookup<'_> {
         let change = match split(key) {
             Some((interface, inner)) => self
                 .interfaces
@@ -160,11 +160,11 @@ impl RowTable {
                 .and_then(|rows| rows[part_of(inner)].get(&inner)),
             None => self.others.get(key),
         };
-        match change.map(Change::value) {
-            Some(Some(value)) => Found::Value(value),
-            Some(None) => Found::Deleted,
-            None if self.deletes(key) => Found::Deleted,
-            None => Found::Nothing,
+        match change.map(RowChange::value) {
+            Some(Some(value)) => RowLookup::Value(value),
+            Some(None) => RowLookup::Deleted,
+            None if self.deletes(key) => RowLookup::Deleted,
+            None => RowLookup::Nothing,
         }
     }
 
@@ -190,7 +190,7 @@ impl RowTable {
     }
 
     /// Adds the table's range deletions to `batch`, followed by all row changes in key order.
-    pub(super) fn write_to(&self, batch: &mut dyn Batch) {
+    pub(super) fn write_to(&self, batch: &mut dyn EngineBatch) {
         for (first, end) in &self.deleted {
             batch.delete_range(first, end);
         }
@@ -201,7 +201,7 @@ impl RowTable {
     }
 
     /// Returns a copy of the table in which all rows are in the ordered map, so that a cursor can iterate over them.
-    pub(super) fn in_order(&self) -> Self {
+    pub(super) fn to_ordered(&self) -> Self {
         let mut others = GroupedRows::default();
         self.each(&mut |key, change| others.change(key, |_| Some(change.clone())));
         Self {
@@ -213,7 +213,7 @@ impl RowTable {
     }
 
     /// Calls `take` with every change, in key order.
-    fn each(&self, take: &mut dyn FnMut(&[u8], &Change)) {
+    fn each(&self, take: &mut dyn FnMut(&[u8], &RowChange)) {
         let mut interfaces: Vec<_> = self
             .interfaces
             .iter()
@@ -234,10 +234,10 @@ impl RowTable {
             while let Some((key, change)) = others.next_if(|(key, _)| key[0] < kind) {
                 take(key, change);
             }
-            for rows in rows.chunks(READ_AHEAD) {
+            for rows in rows.chunks(PREFETCH_ROWS) {
                 black_box(
                     rows.iter()
-                        .fold(0, |read, (.., change)| read ^ change.read_ahead()),
+                        .fold(0, |read, (.., change)| read ^ change.prefetch()),
                 );
                 for (interface, inner, change) in rows {
                     join(**interface, **inner, &mut whole);
@@ -252,14 +252,14 @@ impl RowTable {
 
     /// Updates the buffered change for `key`. The closure receives the old change and returns the new change, where
     /// `None` means no entry.
-    fn change(&mut self, key: &[u8], change: impl FnOnce(Option<Change>) -> Option<Change>) {
+    fn change(&mut self, key: &[u8], change: impl FnOnce(Option<RowChange>) -> Option<RowChange>) {
         match split(key) {
             Some((interface, inner)) => {
-                let change = counted(&mut self.bytes, inner_bytes(inner), change);
+                let change = with_size_tracking(&mut self.bytes, inner_bytes(inner), change);
                 self.interfaces.entry(interface).or_default()[part_of(inner)].change(inner, change);
             }
             None => {
-                let change = counted(&mut self.bytes, key.len(), change);
+                let change = with_size_tracking(&mut self.bytes, key.len(), change);
                 self.others.change(key, change);
             }
         }
@@ -292,11 +292,11 @@ impl RowTable {
 }
 
 /// Wraps the closure `change` so that it also keeps the table's size, `bytes`, up to date.
-fn counted(
+fn with_size_tracking(
     bytes: &mut usize,
     key_bytes: usize,
-    change: impl FnOnce(Option<Change>) -> Option<Change>,
-) -> impl FnOnce(Option<Change>) -> Option<Change> {
+    change: impl FnOnce(Option<RowChange>) -> Option<RowChange>,
+) -> impl FnOnce(Option<RowChange>) -> Option<RowChange> {
     move |before| {
         *bytes -= before.as_ref().map_or(0, |row| row.bytes(key_bytes));
         let after = change(before);
@@ -305,8 +305,8 @@ fn counted(
     }
 }
 
-impl Batch for RowTable {
-    fn read_ahead(&self, mutations: &[Mutation]) {
+impl EngineBatch for RowTable {
+    fn prefetch(&self, mutations: &[Mutation]) {
         let found = mutations.iter().filter_map(|mutation| {
             let (Mutation::Put(key, _) | Mutation::Delete(key)) = mutation else {
                 return None;
@@ -321,15 +321,15 @@ impl Batch for RowTable {
     fn put(&mut self, key: &[u8], value: &[u8]) {
         self.change(key, |before| {
             Some(match before {
-                Some(Change::New(mut buffer)) => {
+                Some(RowChange::New(mut buffer)) => {
                     refill(&mut buffer, value);
-                    Change::New(buffer)
+                    RowChange::New(buffer)
                 }
-                Some(Change::Put(mut buffer)) => {
+                Some(RowChange::Put(mut buffer)) => {
                     refill(&mut buffer, value);
-                    Change::Put(buffer)
+                    RowChange::Put(buffer)
                 }
-                Some(Change::Delete) | None => Change::Put(value.to_vec()),
+                Some(RowChange::Delete) | None => RowChange::Put(value.to_vec()),
             })
         });
     }
@@ -337,16 +337,16 @@ impl Batch for RowTable {
     fn insert(&mut self, key: &[u8], value: &[u8]) {
         self.change(key, |before| {
             Some(match before {
-                None => Change::New(value.to_vec()),
-                Some(_) => Change::Put(value.to_vec()),
+                None => RowChange::New(value.to_vec()),
+                Some(_) => RowChange::Put(value.to_vec()),
             })
         });
     }
 
     fn delete(&mut self, key: &[u8]) {
         self.change(key, |before| match before {
-            Some(Change::New(_)) => None,
-            _ => Some(Change::Delete),
+            Some(RowChange::New(_)) => None,
+            _ => Some(RowChange::Delete),
         });
     }
 
@@ -427,6 +427,6 @@ mod tests {
         // The engine may have this one.
         table.put(&key, b"completed");
         table.delete(&key);
-        assert!(matches!(table.find(&key), Found::Deleted));
+        assert!(matches!(table.find(&key), RowLookup::Deleted));
     }
 }

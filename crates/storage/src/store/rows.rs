@@ -17,9 +17,9 @@ mod level_8;
 
 use ordo_core::{
     BlockAbsence, Breaker, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
-    DestinationExtension, DestinationReplies, DestinationSet, Details, EventRow, Key, PayloadRow,
-    Producer, Receiver, Record, Repairs, Restored, Row, Sequence, Settlement, Slot, StageState,
-    TimeOrder, Unlisted, Variant, WallTime,
+    DestinationExtension, DestinationReplies, DestinationSet, EventRow, IdVariant,
+    ImpliedSettlement, Key, MessageDetails, PayloadRow, Producer, ReceiverProgress, Record,
+    Repairs, RestoreState, Row, Sequence, Settlement, Slot, StageState, TimeOrder, WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_row};
 use ordo_wire::v1;
@@ -32,22 +32,22 @@ const VERSION: u8 = 1;
 
 /// For each row version after the first, the encoded defaults of the fields that the version added. The decoder appends
 /// these bytes to rows of older versions.
-type Grew = &'static [&'static [u8]];
+type AddedFieldDefaults = &'static [&'static [u8]];
 
 /// The defaults for older rows of an interface's counters. Version 2 added the producer sessions. Version 3 added the
 /// consecutive failures, the clock, the number of key holds, and the sequence through which kept payloads have expired.
-const COUNTERS: Grew = &[&[0], &[0, 0, 0, 0, 0]];
+const COUNTERS: AddedFieldDefaults = &[&[0], &[0, 0, 0, 0, 0]];
 /// The defaults for older slot rows, which describe unfinished messages. Version 2 added the producer session. Version
 /// 3 added the number of earlier outages and the details.
-const SLOT: Grew = &[&[0], &[0, 0]];
+const SLOT: AddedFieldDefaults = &[&[0], &[0, 0]];
 /// The defaults for older records of finished messages. Version 2 added `session` and `derived`, version 3 added
 /// `corrects`, and version 4 added `body`, `details` and `header_rows`.
-const RECORD: Grew = &[&[0, 0], &[0], &[0, 0, 0]];
+const RECORD: AddedFieldDefaults = &[&[0, 0], &[0], &[0, 0, 0]];
 /// The defaults for older destination rows. Version 2 added `repeats`, `turn` and `tries`, and version 3 added
 /// `refused`, `edited` and `since`.
-const DESTINATION: Grew = &[&[0, 0, 0], &[0, 0, 0]];
+const DESTINATION: AddedFieldDefaults = &[&[0, 0, 0], &[0, 0, 0]];
 /// The defaults for older dead letter rows. Version 2 added `outages`, `details` and `parked`.
-const DEAD_LETTER: Grew = &[&[0, 0, 0]];
+const DEAD_LETTER: AddedFieldDefaults = &[&[0, 0, 0]];
 /// The row version of an interface configuration that is stored as protobuf. Earlier row versions have the fields of
 /// Ordo 0.1.0.
 const CONFIG_AS_PROTO: u8 = 3;
@@ -213,7 +213,7 @@ fn decode_below_level_8(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     }
 }
 
-fn details_of(row: &Row) -> Option<&Details> {
+fn details_of(row: &Row) -> Option<&MessageDetails> {
     match row {
         Row::Slot(row) => row.details.as_deref(),
         Row::DeadLetter(row) => row.details.as_deref(),
@@ -222,7 +222,7 @@ fn details_of(row: &Row) -> Option<&Details> {
     }
 }
 
-fn details_mut(row: &mut Row) -> Option<&mut Details> {
+fn details_mut(row: &mut Row) -> Option<&mut MessageDetails> {
     match row {
         Row::Slot(row) => row.details.as_deref_mut(),
         Row::DeadLetter(row) => row.details.as_deref_mut(),
@@ -259,7 +259,7 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Restored(..) => Row::Restored(Box::new(decode_extended(
             bytes,
             &[],
-            |row: &mut Restored, forked| row.forked = forked,
+            |row: &mut RestoreState, forked| row.forked = forked,
         )?)),
         Key::Repairs(..) => Row::Repairs(Box::new(decode_extended(
             bytes,
@@ -299,7 +299,7 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Variant(..) => Row::Variant(Box::new(decode_extended(
             bytes,
             &[],
-            |row: &mut Variant, since| row.retained_since = since,
+            |row: &mut IdVariant, since| row.retained_since = since,
         )?)),
         Key::Edits(..) => Row::Edits(decode_fields(bytes)?),
         Key::RejectedMessage(..) => Row::RejectedMessage(decode_fields(bytes)?),
@@ -450,8 +450,8 @@ struct Level5Details {
 
 impl Level5Details {
     /// Extracts the level 5 fields from `details`, or returns `None` if they all have their defaults.
-    fn of(details: Option<&Details>) -> Option<Self> {
-        let has_any = |details: &&Details| {
+    fn of(details: Option<&MessageDetails>) -> Option<Self> {
+        let has_any = |details: &&MessageDetails| {
             details.only_for != DestinationSet::NONE
                 || details.made_at().is_some()
                 || !details.settlements.is_empty()
@@ -468,7 +468,7 @@ impl Level5Details {
     fn restore(
         given: Option<Self>,
         parked_for: DestinationSet,
-        details: &mut Option<Box<Details>>,
+        details: &mut Option<Box<MessageDetails>>,
     ) -> bool {
         let Some(details) = details else {
             return given.is_none() && parked_for == DestinationSet::NONE;
@@ -485,7 +485,7 @@ impl Level5Details {
 
 fn encode_record(row: &Record, out: &mut Vec<u8>) {
     let details = row.details.as_deref();
-    if row.unlisted == Unlisted::NotRecorded {
+    if row.unlisted == ImpliedSettlement::NotRecorded {
         return encode_extended(row, RECORD, &parked_for(details), out);
     }
     encode_fields(
@@ -507,7 +507,9 @@ fn decode_record(bytes: &[u8]) -> Result<Record, RowError> {
         });
     };
     let (mut row, set, unlisted, level_5): (Record, _, _, _) = read(fields, bytes.len())?;
-    if unlisted != Unlisted::NotRecorded && Level5Details::restore(level_5, set, &mut row.details) {
+    if unlisted != ImpliedSettlement::NotRecorded
+        && Level5Details::restore(level_5, set, &mut row.details)
+    {
         Ok(Record { unlisted, ..row })
     } else {
         Err(RowError::Unreadable(bytes.len()))
@@ -587,7 +589,7 @@ fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
         out[0] = DESTINATION_WITH_HOLD;
         return;
     }
-    if *receiver == Receiver::default() {
+    if *receiver == ReceiverProgress::default() {
         let extension = &row.extension;
         let level_3 = (
             extension.losses,
@@ -652,9 +654,9 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
     let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_RECEIVER]) else {
         return decode_extended(bytes, DESTINATION, extend);
     };
-    let (mut row, extension, receiver): (Destination, DestinationExtension, Receiver) =
+    let (mut row, extension, receiver): (Destination, DestinationExtension, ReceiverProgress) =
         read(fields, bytes.len())?;
-    if receiver == Receiver::default() {
+    if receiver == ReceiverProgress::default() {
         return Err(RowError::Unreadable(bytes.len()));
     }
     extend(
@@ -675,7 +677,7 @@ pub(crate) fn encode_fields<T: Serialize>(fields: &T, out: &mut Vec<u8>) {
 
 /// Like `encode_fields`, but for a kind that has gained fields: the version byte is raised by the number of additions
 /// in `grew`.
-fn encode_grown<T: Serialize>(fields: &T, grew: Grew, out: &mut Vec<u8>) {
+fn encode_grown<T: Serialize>(fields: &T, grew: AddedFieldDefaults, out: &mut Vec<u8>) {
     encode_fields(fields, out);
     out[0] = VERSION + grew.len() as u8;
 }
@@ -684,7 +686,7 @@ fn encode_grown<T: Serialize>(fields: &T, grew: Grew, out: &mut Vec<u8>) {
 /// by one more.
 fn encode_extended<T: Serialize, E: Serialize + Default + PartialEq>(
     fields: &T,
-    grew: Grew,
+    grew: AddedFieldDefaults,
     extension: &E,
     out: &mut Vec<u8>,
 ) {
@@ -699,7 +701,7 @@ fn encode_extended<T: Serialize, E: Serialize + Default + PartialEq>(
 /// extension in the row.
 fn decode_extended<T: DeserializeOwned, E: DeserializeOwned + Default + PartialEq>(
     bytes: &[u8],
-    grew: Grew,
+    grew: AddedFieldDefaults,
     extend: fn(&mut T, E),
 ) -> Result<T, RowError> {
     let Some(fields) = bytes.strip_prefix(&[VERSION + grew.len() as u8 + 1]) else {
@@ -713,13 +715,16 @@ fn decode_extended<T: DeserializeOwned, E: DeserializeOwned + Default + PartialE
     Ok(row)
 }
 
-fn parked_for(details: Option<&Details>) -> DestinationSet {
+fn parked_for(details: Option<&MessageDetails>) -> DestinationSet {
     details.map_or(DestinationSet::NONE, |details| details.parked_for)
 }
 
 /// Decodes the output of [`encode_grown`]. A row of an older version gets the defaults in `grew` for the missing
 /// fields.
-fn decode_grown<T: DeserializeOwned>(bytes: &[u8], grew: Grew) -> Result<T, RowError> {
+fn decode_grown<T: DeserializeOwned>(
+    bytes: &[u8],
+    grew: AddedFieldDefaults,
+) -> Result<T, RowError> {
     let (version, fields) = bytes.split_first().ok_or(RowError::Unreadable(0))?;
     let at = usize::from(version.wrapping_sub(VERSION));
     match grew.get(at..) {

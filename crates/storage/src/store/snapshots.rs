@@ -8,14 +8,14 @@ use super::write_buffer::WriteBuffer;
 use super::{StateStore, meta};
 use crate::error::StoreError;
 use crate::snapshot::manifest::SnapshotFile;
-use crate::snapshot::{Sending, SnapshotStore};
+use crate::snapshot::{SnapshotSendGuard, SnapshotStore};
 use crate::types::{Snapshot, SnapshotDirectory, SnapshotMeta};
 use ordo_core::State;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// A snapshot that has been verified and made this node's newest, and is ready to replace the store.
-pub(crate) struct Adopted {
+pub(crate) struct AdoptedSnapshot {
     meta: SnapshotMeta,
     directory: PathBuf,
     files: Vec<String>,
@@ -31,8 +31,8 @@ impl StateStore {
     /// Defers new snapshots until the returned guard is dropped. Call this while sending a snapshot: a newer snapshot
     /// would let the log be purged of entries that the receiving node needs next.
     #[must_use]
-    pub fn sending(&self) -> Sending {
-        self.inner.snapshots.send_one()
+    pub fn begin_sending_snapshot(&self) -> SnapshotSendGuard {
+        self.inner.snapshots.begin_send()
     }
 
     /// Sets whether the log is so long that new snapshots must no longer wait for outgoing transfers. Otherwise a
@@ -43,8 +43,8 @@ impl StateStore {
 
     /// Returns true while taking a new snapshot is deferred because a snapshot is being sent.
     #[must_use]
-    pub fn next_snapshot_waits(&self) -> bool {
-        self.inner.snapshots.next_waits()
+    pub fn is_snapshot_deferred(&self) -> bool {
+        self.inner.snapshots.is_next_deferred()
     }
 
     /// Returns true while a snapshot is being received or installed.
@@ -62,7 +62,7 @@ impl StateStore {
     /// received, verified or loaded, so an unchanged value means that the transfer is idle or stalled.
     #[must_use]
     pub fn snapshot_progress(&self) -> u64 {
-        self.inner.snapshots.progress().so_far()
+        self.inner.snapshots.progress().total()
     }
 
     /// Takes a snapshot of the state as last saved to the store, while apply continues. Blocks the calling thread.
@@ -78,11 +78,11 @@ impl StateStore {
         let (snapshot, covered) = self.snapshots().build(|directory| {
             let saved = self.inner.saved.lock().index();
             // Avoid `self.read`, whose lock would block the installation of a snapshot for as long as the flush takes.
-            self.checked(|| self.engine().checkpoint(directory))?;
+            self.run_checked(|| self.engine().checkpoint(directory))?;
             Ok(saved)
         })?;
         // The snapshot shares the store's table files, so the store is durable up to the same index.
-        self.flushed_through(covered);
+        self.advance_flushed_index(covered);
         Ok(snapshot)
     }
 
@@ -93,9 +93,9 @@ impl StateStore {
         meta: SnapshotMeta,
         snapshot: &SnapshotDirectory,
         verified: &[SnapshotFile],
-    ) -> Result<Adopted, StoreError> {
+    ) -> Result<AdoptedSnapshot, StoreError> {
         let (directory, files) = self.snapshots().adopt(&meta, &snapshot.path, verified)?;
-        Ok(Adopted {
+        Ok(AdoptedSnapshot {
             meta,
             directory,
             files,
@@ -104,14 +104,17 @@ impl StateStore {
 
     /// Replaces the whole store with a snapshot, and returns the loaded state and the old store. A snapshot that cannot
     /// be loaded does not replace the store. The old engine closes when its last handle is dropped.
-    pub(crate) fn install(&self, snapshot: Adopted) -> Result<(State, ReplacedStore), StoreError> {
-        let Adopted {
+    pub(crate) fn install(
+        &self,
+        snapshot: AdoptedSnapshot,
+    ) -> Result<(State, ReplacedStore), StoreError> {
+        let AdoptedSnapshot {
             meta,
             directory,
             files,
         } = snapshot;
         let before = self.applied().index();
-        self.checked(|| {
+        self.run_checked(|| {
             let backend = &self.inner.backend;
             let (engine, (applied, state)) = backend.install(&directory, &files, |engine| {
                 let applied = meta::read(engine, &backend.name())?;
@@ -126,12 +129,12 @@ impl StateStore {
                 );
                 Ok((applied, self.load_from(engine)?))
             })?;
-            engine.take_over();
+            engine.activate();
             let old = std::mem::replace(&mut *self.inner.engine.write(), engine);
             old.retire();
             self.inner.cache.lock().clear();
-            self.flushed_through(applied.index());
-            self.changed_at(applied.index());
+            self.advance_flushed_index(applied.index());
+            self.set_changed_index(applied.index());
             *self.inner.saved.lock() = applied.clone();
             *self.inner.applied.lock() = applied;
             Ok((state, ReplacedStore { _engine: old }))
@@ -141,7 +144,7 @@ impl StateStore {
     /// Handles an error from reading one of this node's snapshots. Corruption of the newest snapshot fails the store
     /// and so stops the node. Other errors are ignored, since a newer snapshot may have replaced the files.
     pub fn snapshot_unreadable(&self, error: &StoreError) {
-        let newest = self.snapshots().newest_kept();
+        let newest = self.snapshots().newest_stored();
         let newest = newest.map(|newest| newest.path.display().to_string());
         if matches!(error, StoreError::SnapshotDamage { directory, .. } if Some(directory) == newest.as_ref())
         {

@@ -58,7 +58,7 @@ pub struct TableFile {
 
 /// The totals over all key ranges of an estimate of the store's live data, in bytes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Estimated {
+pub(super) struct LiveDataEstimate {
     live: u64,
     /// The uncompressed size of the live rows, with each key range capped at its current size on disk.
     live_raw: u64,
@@ -73,18 +73,18 @@ impl StateStore {
     pub fn usage(&self) -> StoreUsage {
         let buffer = self.engine();
         let sizes = buffer.engine().sizes();
-        let mut files = Files::default();
+        let mut files = FileSizeCounter::default();
         let state_tables = match self.backend() {
             Backend::Directory(directory) => files.add_directories(directory.path()),
             Backend::External(_) => sizes.tables,
         };
-        let newest = self.snapshots().newest_kept();
+        let newest = self.snapshots().newest_stored();
         let pinned_bytes = newest.map_or(0, |newest| files.add(&newest.path));
         let backups = self.snapshots().pinned_paths();
         let backup_bytes = backups.iter().map(|path| files.add(path)).sum();
         files.add_directories(self.snapshots().path());
         let estimated = buffer.estimated();
-        let now = |estimated: Estimated, bytes: u64| {
+        let now = |estimated: LiveDataEstimate, bytes: u64| {
             (bytes + sizes.written.saturating_sub(estimated.written)).min(sizes.tables)
         };
         // Bound a compaction's output by the uncompressed live data, plus 1/16 for estimation error.
@@ -143,12 +143,12 @@ impl StateStore {
         let estimate = move || {
             let buffer = store.engine();
             let written = buffer.engine().sizes().written;
-            let is_replaced = |key: &[u8]| buffer.changes(key);
-            let ranges = store.checked(|| buffer.engine().estimate(&is_replaced))?;
+            let is_replaced = |key: &[u8]| buffer.has_change(key);
+            let ranges = store.run_checked(|| buffer.engine().estimate(&is_replaced))?;
             let raw = ranges
                 .iter()
                 .map(|range| range.live_raw_bytes.min(range.bytes));
-            buffer.set_estimated(Estimated {
+            buffer.set_estimated(LiveDataEstimate {
                 live: ranges.iter().map(|range| range.live_bytes).sum(),
                 live_raw: raw.sum(),
                 written,
@@ -202,7 +202,7 @@ impl StateStore {
     pub async fn renew_snapshot(&self) -> Result<(), StoreError> {
         let store = self.clone();
         let renew = move || match store.snapshots().newest() {
-            Some(_) => store.checked(|| store.checkpoint().map(drop)),
+            Some(_) => store.run_checked(|| store.checkpoint().map(drop)),
             None => store.flush(),
         };
         self.backend().run_blocking("ordo-snapshot", renew).await
@@ -214,19 +214,19 @@ impl WriteBuffer {
     /// [`StateStore::changes_sample`].
     pub(super) fn changes_sample(&self, ranges: &[RangeEstimate]) -> bool {
         let mut keys = ranges.iter().flat_map(|range| &range.sampled_keys);
-        keys.any(|key| self.changes(key))
+        keys.any(|key| self.has_change(key))
     }
 }
 
 /// Sums file sizes, counting each inode once. Unreadable files are skipped, because files are created and deleted
 /// concurrently.
 #[derive(Default)]
-struct Files {
+struct FileSizeCounter {
     seen: BTreeSet<u64>,
     bytes: u64,
 }
 
-impl Files {
+impl FileSizeCounter {
     /// Counts the files in `directory`, and returns the size of those table files that had not been counted before.
     fn add(&mut self, directory: &Path) -> u64 {
         let mut tables = 0;

@@ -1,6 +1,6 @@
 //! Reads the message ids that are stored on disk for deduplication.
 
-use super::engine::Cursor;
+use super::engine::EngineCursor;
 use super::{StateStore, keys};
 use crate::error::StoreError;
 use ordo_core::{InterfaceId, Key, MessageId, Row, Sequence, StoredId};

@@ -3,7 +3,7 @@
 //! The unit tests cannot use the engine of `ordo-test-support`, which implements the traits of a different build of
 //! this crate.
 
-use super::engine::{Batch, Cursor, Engine, ReadJob, Sizes};
+use super::engine::{Engine, EngineBatch, EngineCursor, EngineSizes, ReadJob};
 use crate::error::StoreError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 pub(super) struct TestEngine(Mutex<Rows>);
 
 impl Engine for TestEngine {
-    fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
+    fn write(&self, fill: &mut dyn FnMut(&mut dyn EngineBatch)) -> Result<(), StoreError> {
         fill(&mut RowsBatch(&mut self.0.lock()));
         Ok(())
     }
@@ -25,7 +25,7 @@ impl Engine for TestEngine {
         Ok(self.0.lock().get(key).cloned())
     }
 
-    fn cursor(&self) -> Box<dyn Cursor + '_> {
+    fn cursor(&self) -> Box<dyn EngineCursor + '_> {
         let rows: Vec<_> = self.0.lock().clone().into_iter().collect();
         let at = rows.len();
         Box::new(RowsCursor { rows, at })
@@ -42,14 +42,14 @@ impl Engine for TestEngine {
 
     fn retire(&self) {}
 
-    fn sizes(&self) -> Sizes {
-        Sizes::default()
+    fn sizes(&self) -> EngineSizes {
+        EngineSizes::default()
     }
 }
 
 struct RowsBatch<'a>(&'a mut Rows);
 
-impl Batch for RowsBatch<'_> {
+impl EngineBatch for RowsBatch<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) {
         self.0.insert(key.to_vec(), value.to_vec());
     }
@@ -69,7 +69,7 @@ struct RowsCursor {
     at: usize,
 }
 
-impl Cursor for RowsCursor {
+impl EngineCursor for RowsCursor {
     fn seek(&mut self, key: &[u8]) {
         self.at = self.rows.partition_point(|(row, _)| row.as_slice() < key);
     }

@@ -5,7 +5,7 @@
 
 use super::StateStore;
 use super::cache::BodyCache;
-use crate::driver::Driver;
+use crate::driver::WorkDriver;
 use ordo_core::{BodyId, InterfaceId, Key};
 use std::time::{Duration, Instant};
 
@@ -27,8 +27,12 @@ impl StateStore {
     /// RocksDB and the operating system. Adding it to the body cache could make a stale body visible.
     ///
     /// Returns the elapsed time, or `None` if there was nothing to read. Errors are left to the read that follows.
-    pub async fn warm(&self, wanted: &[BodyLocation], bytes_max: usize) -> Option<Duration> {
-        if self.driver() == Driver::Tasks {
+    pub async fn prefetch_bodies(
+        &self,
+        wanted: &[BodyLocation],
+        bytes_max: usize,
+    ) -> Option<Duration> {
+        if self.driver() == WorkDriver::Tasks {
             return None;
         }
         let wanted = missing(&self.cache().lock(), wanted);

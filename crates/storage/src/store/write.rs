@@ -4,17 +4,17 @@
 //! the in-memory state are written only by a *save*, before a flush. A message that is delivered before the next save
 //! never gets such a row, however often the message changed.
 
-use super::engine::Batch;
-use super::meta::{self, Applied};
+use super::engine::EngineBatch;
+use super::meta::{self, AppliedMeta};
 use super::{StateStore, codec};
 use crate::error::StoreError;
 use ordo_core::{Mutation, State};
 
 /// The number of rows that a save writes per acquisition of the write buffer's lock.
-const SAVED_AT_ONCE: usize = 1_000;
+const SAVE_CHUNK_ROWS: usize = 1_000;
 
 /// The number of mutations that are applied to the body cache per acquisition of the cache's lock.
-const CACHED_AT_ONCE: usize = 16;
+const CACHE_CHUNK_MUTATIONS: usize = 16;
 
 impl StateStore {
     /// Writes an apply batch's `mutations` to the write buffer and the body cache, and clears the list. The mutations
@@ -23,16 +23,16 @@ impl StateStore {
     pub(crate) fn write(
         &self,
         mutations: &mut Vec<Mutation>,
-        applied: Applied,
+        applied: AppliedMeta,
     ) -> Result<usize, StoreError> {
-        let percent = self.checked(|| {
-            let put = &mut |batch: &mut dyn Batch| codec::put_mutations(mutations, batch);
+        let percent = self.run_checked(|| {
+            let put = &mut |batch: &mut dyn EngineBatch| codec::put_mutations(mutations, batch);
             self.engine().write(put)
         })?;
-        for some in mutations.chunks_mut(CACHED_AT_ONCE) {
+        for some in mutations.chunks_mut(CACHE_CHUNK_MUTATIONS) {
             // Release the lock between chunks, because streams read bodies constantly and must not wait for a whole
             // batch.
-            self.inner.cache.lock().follow(some);
+            self.inner.cache.lock().apply_mutations(some);
         }
         mutations.clear();
         *self.inner.applied.lock() = applied;
@@ -46,10 +46,14 @@ impl StateStore {
 
     /// Writes some of the changes that the next [`save`](Self::save) would write, to shorten that save. `left` is the
     /// number of changed interfaces still to visit, and is counted down; see [`State::take_ahead`].
-    pub(crate) fn save_ahead(&self, state: &mut State, left: &mut usize) -> Result<(), StoreError> {
+    pub(crate) fn save_increment(
+        &self,
+        state: &mut State,
+        left: &mut usize,
+    ) -> Result<(), StoreError> {
         let some = state.take_ahead(left);
-        self.checked(|| {
-            let put = &mut |batch: &mut dyn Batch| codec::put_mutations(&some, batch);
+        self.run_checked(|| {
+            let put = &mut |batch: &mut dyn EngineBatch| codec::put_mutations(&some, batch);
             self.engine().write(put).map(|_percent| ())
         })
     }
@@ -60,19 +64,19 @@ impl StateStore {
         let applied = self.applied();
         let mut saved = self.inner.saved.lock();
         let meta = meta::rows(&saved, &applied, state.level());
-        self.checked(|| {
+        self.run_checked(|| {
             let engine = self.engine();
             // Write in chunks, because readers are blocked during each write. Atomicity is preserved, because nothing
             // is flushed before the last chunk.
             state.save(&mut |rows| {
-                let mut parts = rows.chunks(SAVED_AT_ONCE);
+                let mut parts = rows.chunks(SAVE_CHUNK_ROWS);
                 parts.try_for_each(|part| {
                     let written = engine.write(&mut |batch| codec::put_mutations(part, batch));
                     written.map(|_percent| ())
                 })
             })?;
             engine.write(&mut |batch| meta.iter().for_each(|(key, row)| batch.put(key, row)))?;
-            engine.end_table()
+            engine.freeze_and_flush()
         })?;
         *saved = applied;
         Ok(())
@@ -84,22 +88,22 @@ impl StateStore {
     /// If an I/O operation fails.
     pub fn flush(&self) -> Result<(), StoreError> {
         let index = self.inner.saved.lock().index();
-        self.checked(|| self.engine().flush())?;
-        self.flushed_through(index);
+        self.run_checked(|| self.engine().flush())?;
+        self.advance_flushed_index(index);
         Ok(())
     }
 
     /// Returns a human-readable reason if writes are about to stall because the disk can't keep up. The caller must
     /// then refuse ingest.
     #[must_use]
-    pub fn behind(&self) -> Option<String> {
+    pub fn backpressure_reason(&self) -> Option<String> {
         let engine = self.engine();
         // Check for a failed background flush here. A flush can fail long after the last applied entry, and no write
         // would then notice the error.
         if let Err(error) = engine.check() {
             self.fail(&error);
         }
-        engine.behind()
+        engine.backpressure_reason()
     }
 
     /// Returns the total bytes that flushes have written, and whether any buffered table is waiting to be flushed.

@@ -6,11 +6,11 @@
 //! durable batch. A crash therefore leaves the engine at a boundary between apply batches, from which the log is
 //! replayed.
 
-use super::engine::{AfterRead, Batch, Cursor, Engine, ReadJob};
+use super::engine::{AfterRead, Engine, EngineBatch, EngineCursor, ReadJob};
 use super::keys;
-use super::row_table::{Found, RowTable};
-use super::space::Estimated;
-use crate::driver::Driver;
+use super::row_table::{RowLookup, RowTable};
+use super::space::LiveDataEstimate;
+use crate::driver::WorkDriver;
 use crate::error::StoreError;
 use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard};
 use std::ops::{Bound, DerefMut};
@@ -20,7 +20,7 @@ use std::thread::{self, JoinHandle};
 
 /// The number of in-memory tables awaiting a flush at which ingest is refused. Other writes continue, and use more
 /// memory.
-const TABLES_BEHIND: usize = 3;
+const TABLES_BACKPRESSURE: usize = 3;
 /// The number of in-memory tables awaiting a flush at which the machine thread blocks until a flush completes. A leader
 /// refuses ingest long before that, but a follower with a slow disk would otherwise use unbounded memory.
 const TABLES_MAX: usize = 6;
@@ -30,17 +30,17 @@ const STEPS_PER_SEEK: usize = 8;
 /// A write-back buffer in front of an engine. Changes collect in in-memory tables, which are flushed to the engine in
 /// the background.
 pub(crate) struct WriteBuffer {
-    shared: Arc<Shared>,
+    shared: Arc<SharedWriteBuffer>,
     writers: Mutex<Vec<JoinHandle<()>>>,
-    driver: Driver,
+    driver: WorkDriver,
     /// The size in bytes at which the current table counts as full and should be flushed.
     table_bytes_max: usize,
     /// The latest estimate of how much of this engine's data is live.
-    estimated: Mutex<Option<Estimated>>,
+    estimated: Mutex<Option<LiveDataEstimate>>,
 }
 
 /// The part of a write buffer that is shared with the flush threads.
-struct Shared {
+struct SharedWriteBuffer {
     engine: Arc<dyn Engine>,
     /// The in-memory tables, oldest first. The last table receives new changes; the others are frozen and await a flush
     /// to the engine.
@@ -48,20 +48,20 @@ struct Shared {
     /// Held while a table is flushed, so that tables reach the engine in order.
     writing: Mutex<()>,
     /// The mutex and condition variable that are signaled whenever the flush of a table completes or fails.
-    wrote: (Mutex<()>, Condvar),
+    flush_finished: (Mutex<()>, Condvar),
     failure: OnceLock<StoreError>,
 }
 
 type Table = Arc<RwLock<RowTable>>;
 
 impl WriteBuffer {
-    pub(crate) fn new(engine: Arc<dyn Engine>, table_bytes_max: usize, driver: Driver) -> Self {
+    pub(crate) fn new(engine: Arc<dyn Engine>, table_bytes_max: usize, driver: WorkDriver) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedWriteBuffer {
                 engine,
                 tables: RwLock::new(vec![Table::default()]),
                 writing: Mutex::new(()),
-                wrote: <(Mutex<()>, Condvar)>::default(),
+                flush_finished: <(Mutex<()>, Condvar)>::default(),
                 failure: OnceLock::new(),
             }),
             writers: Mutex::default(),
@@ -73,20 +73,20 @@ impl WriteBuffer {
 
     /// Freezes the current table and flushes it to the engine: on a background thread in production, and synchronously
     /// in a simulation. Blocks while too many tables await a flush.
-    pub(crate) fn end_table(&self) -> Result<(), StoreError> {
-        self.shared.end_table();
-        if self.driver == Driver::Tasks {
-            return self.shared.write_full_tables();
+    pub(crate) fn freeze_and_flush(&self) -> Result<(), StoreError> {
+        self.shared.freeze_table();
+        if self.driver == WorkDriver::Tasks {
+            return self.shared.flush_frozen_tables();
         }
         let shared = Arc::clone(&self.shared);
         let writer = thread::Builder::new()
             .name("ordo-state-flush".to_owned())
             .spawn(move || {
                 // The error is stored, and is reported by the next write, flush or backpressure check.
-                let _ = shared.write_full_tables();
+                let _ = shared.flush_frozen_tables();
             });
         let Ok(writer) = writer else {
-            return self.shared.write_full_tables();
+            return self.shared.flush_frozen_tables();
         };
         let mut writers = self.writers.lock();
         writers.retain(|writer| !writer.is_finished());
@@ -107,13 +107,13 @@ impl Drop for WriteBuffer {
     }
 }
 
-impl Shared {
+impl SharedWriteBuffer {
     fn tables(&self) -> RwLockReadGuard<'_, Vec<Table>> {
         self.tables.read()
     }
 
     /// Freezes the current table and starts a new one, unless the current table is empty.
-    fn end_table(&self) {
+    fn freeze_table(&self) {
         let mut tables = self.tables.write();
         if tables.last().is_some_and(|last| !read(last).is_empty()) {
             tables.push(Table::default());
@@ -122,7 +122,7 @@ impl Shared {
 
     /// Blocks until the flush threads have reduced the number of frozen tables to fewer than [`TABLES_MAX`].
     fn wait_for_capacity(&self) -> Result<(), StoreError> {
-        let (lock_of, wrote) = &self.wrote;
+        let (lock_of, wrote) = &self.flush_finished;
         let mut seen = lock_of.lock();
         while self.tables().len() > TABLES_MAX {
             self.check()?;
@@ -132,7 +132,7 @@ impl Shared {
     }
 
     /// Flushes all frozen tables to the engine, oldest first.
-    fn write_full_tables(&self) -> Result<(), StoreError> {
+    fn flush_frozen_tables(&self) -> Result<(), StoreError> {
         loop {
             let _writing = self.writing.lock();
             self.check()?;
@@ -149,7 +149,7 @@ impl Shared {
                 Ok(()) => drop(self.tables.write().remove(0)),
                 Err(error) => drop(self.failure.set(error.clone())),
             }
-            let (lock_of, wrote) = &self.wrote;
+            let (lock_of, wrote) = &self.flush_finished;
             drop(lock_of.lock());
             wrote.notify_all();
             written?;
@@ -171,9 +171,12 @@ fn read(table: &Table) -> RwLockReadGuard<'_, RowTable> {
 impl WriteBuffer {
     /// Adds a batch to the current table. Returns how full the table is, in percent; at 100 the table should be
     /// flushed.
-    pub(crate) fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<usize, StoreError> {
+    pub(crate) fn write(
+        &self,
+        fill: &mut dyn FnMut(&mut dyn EngineBatch),
+    ) -> Result<usize, StoreError> {
         self.shared.check()?;
-        self.shared.engine.is_buffered(fill);
+        self.shared.engine.on_buffered(fill);
         let tables = self.shared.tables();
         let last = tables.last().expect("there is always a table");
         let mut table = last.write();
@@ -185,9 +188,9 @@ impl WriteBuffer {
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         for table in self.shared.tables().iter().rev() {
             match read(table).find(key) {
-                Found::Value(value) => return Ok(Some(value.to_vec())),
-                Found::Deleted => return Ok(None),
-                Found::Nothing => {}
+                RowLookup::Value(value) => return Ok(Some(value.to_vec())),
+                RowLookup::Deleted => return Ok(None),
+                RowLookup::Nothing => {}
             }
         }
         self.shared.engine.get(key)
@@ -204,10 +207,10 @@ impl WriteBuffer {
             let table = read(table);
             missing.retain(|index| {
                 let found = table.find(&keys[*index]);
-                if let Found::Value(value) = found {
+                if let RowLookup::Value(value) = found {
                     values[*index] = Some(value.to_vec());
                 }
-                matches!(found, Found::Nothing)
+                matches!(found, RowLookup::Nothing)
             });
         }
         let missing_keys: Vec<&[u8]> = missing.iter().map(|index| &keys[*index][..]).collect();
@@ -239,9 +242,9 @@ impl WriteBuffer {
         move |key: &[u8]| {
             for table in tables.iter().rev() {
                 match read(table).find(key) {
-                    Found::Value(value) => return Ok(Some(value.to_vec())),
-                    Found::Deleted => return Ok(None),
-                    Found::Nothing => {}
+                    RowLookup::Value(value) => return Ok(Some(value.to_vec())),
+                    RowLookup::Deleted => return Ok(None),
+                    RowLookup::Nothing => {}
                 }
             }
             for steps in 0.. {
@@ -263,16 +266,16 @@ impl WriteBuffer {
     }
 
     /// Returns true if a buffered change will overwrite or delete the engine's row for `key` at the next flush.
-    pub(crate) fn changes(&self, key: &[u8]) -> bool {
-        let changes = |table: &Table| !matches!(read(table).find(key), Found::Nothing);
+    pub(crate) fn has_change(&self, key: &[u8]) -> bool {
+        let changes = |table: &Table| !matches!(read(table).find(key), RowLookup::Nothing);
         self.shared.tables().iter().any(changes)
     }
 
-    pub(super) fn estimated(&self) -> Option<Estimated> {
+    pub(super) fn estimated(&self) -> Option<LiveDataEstimate> {
         *self.estimated.lock()
     }
 
-    pub(super) fn set_estimated(&self, estimated: Estimated) {
+    pub(super) fn set_estimated(&self, estimated: LiveDataEstimate) {
         *self.estimated.lock() = Some(estimated);
     }
 
@@ -283,7 +286,7 @@ impl WriteBuffer {
 
     /// Returns a cursor that merges the buffered tables with the engine. Only key kinds from `keys::EVENT` up are
     /// supported, because the tables keep most other rows unordered. The cursor may see some later writes.
-    pub(crate) fn cursor(&self) -> MergedCursor<Box<dyn Cursor + '_>> {
+    pub(crate) fn cursor(&self) -> MergedCursor<Box<dyn EngineCursor + '_>> {
         // Capture the tables before opening the engine's cursor. A table that is flushed in between is then seen twice,
         // which is harmless, instead of being missed.
         let tables = self.shared.tables().clone();
@@ -291,7 +294,7 @@ impl WriteBuffer {
     }
 
     /// Like [`Self::cursor`], but stops before the key `end` and does not fill the engine's cache.
-    pub(crate) fn scan_before(&self, end: &[u8]) -> MergedCursor<Box<dyn Cursor + '_>> {
+    pub(crate) fn scan_before(&self, end: &[u8]) -> MergedCursor<Box<dyn EngineCursor + '_>> {
         let tables = self.shared.tables().clone();
         let mut cursor = MergedCursor::new(tables, self.shared.engine.scan_before(end));
         cursor.end_before(end.to_vec());
@@ -305,7 +308,7 @@ impl WriteBuffer {
 
     /// Flushes all frozen tables to the engine, which makes them durable. The current table is not flushed.
     pub(crate) fn flush(&self) -> Result<(), StoreError> {
-        self.shared.write_full_tables()
+        self.shared.flush_frozen_tables()
     }
 
     /// Flushes the frozen tables, and writes a copy of the engine to `directory`, which must not exist yet.
@@ -319,8 +322,8 @@ impl WriteBuffer {
     pub(crate) fn read_in_background(&self, done: ReadJob) {
         let mut tables = self.shared.tables().clone();
         tables.pop();
-        let read_all = move |engine: &mut dyn Cursor| -> AfterRead {
-            let in_order = |table: &Table| Arc::new(RwLock::new(read(table).in_order()));
+        let read_all = move |engine: &mut dyn EngineCursor| -> AfterRead {
+            let in_order = |table: &Table| Arc::new(RwLock::new(read(table).to_ordered()));
             let tables = tables.iter().map(in_order).collect();
             done(&mut MergedCursor::new(tables, engine))
         };
@@ -328,8 +331,8 @@ impl WriteBuffer {
     }
 
     /// Tells the engine that it replaces the previous engine, during the installation of a snapshot.
-    pub(crate) fn take_over(&self) {
-        self.shared.engine.take_over();
+    pub(crate) fn activate(&self) {
+        self.shared.engine.activate();
     }
 
     /// Marks the engine as replaced, so that its directory is deleted when the last handle is dropped.
@@ -344,14 +347,14 @@ impl WriteBuffer {
 
     /// Returns a human-readable reason if the disk can't keep up with writes, so that unflushed tables or uncompacted
     /// files are accumulating.
-    pub(crate) fn behind(&self) -> Option<String> {
+    pub(crate) fn backpressure_reason(&self) -> Option<String> {
         let waiting = self.waiting_tables();
-        if waiting >= TABLES_BEHIND {
+        if waiting >= TABLES_BACKPRESSURE {
             return Some(format!(
-                "{waiting} write buffers are waiting to be written to the disk; the limit is {TABLES_BEHIND}"
+                "{waiting} write buffers are waiting to be written to the disk; the limit is {TABLES_BACKPRESSURE}"
             ));
         }
-        self.shared.engine.behind()
+        self.shared.engine.backpressure_reason()
     }
 
     /// Returns the number of frozen tables that await a flush.
@@ -378,7 +381,7 @@ pub(crate) struct MergedCursor<C> {
 /// A changed row's key and new value. The value is `None` if the row is deleted.
 type NextChange = (Vec<u8>, Option<Vec<u8>>);
 
-impl<C: DerefMut<Target: Cursor>> MergedCursor<C> {
+impl<C: DerefMut<Target: EngineCursor>> MergedCursor<C> {
     fn new(tables: Vec<Table>, engine: C) -> Self {
         Self {
             tables: tables.into_iter().map(|table| (table, None)).collect(),
@@ -449,7 +452,7 @@ fn owned(change: Option<(&[u8], Option<&[u8]>)>) -> Option<NextChange> {
     change.map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec)))
 }
 
-impl<C: DerefMut<Target: Cursor>> Cursor for MergedCursor<C> {
+impl<C: DerefMut<Target: EngineCursor>> EngineCursor for MergedCursor<C> {
     /// Moves to the first live row at or after `key`.
     ///
     /// # Panics

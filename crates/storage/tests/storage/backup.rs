@@ -50,7 +50,7 @@ async fn a_pinned_snapshot_outlives_compactions_until_it_is_released() {
     assert_eq!(running.store.usage().backup_bytes, 0);
 
     running.apply(script.take(100)).await.unwrap();
-    assert!(!running.store.next_snapshot_waits());
+    assert!(!running.store.is_snapshot_deferred());
     build(&mut running).await;
     compact(&running.store).await;
     assert!(running.store.usage().backup_bytes > 0);

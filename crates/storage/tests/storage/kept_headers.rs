@@ -3,7 +3,7 @@
 use crate::state_support::{Running, log_id};
 use ordo_core::{
     BodyId, ClusterTime, Entry, FeatureLevel, IndexKey, InterfaceId, RunPosition, Sequence,
-    Undelivered, WallTime,
+    UndeliveredCause, WallTime,
 };
 use ordo_storage::EntryPayload;
 use ordo_test_support::state_machine::scenario::{Scenario, Words, id_of, play_on};
@@ -70,7 +70,7 @@ async fn kept_headers_are_merged_for_the_body_that_a_message_has_also_after_a_re
         );
         let failed = store.messages_with(
             id,
-            IndexKey::outcome(Undelivered::Failed),
+            IndexKey::outcome(UndeliveredCause::Failed),
             Sequence::ZERO,
             9,
         );

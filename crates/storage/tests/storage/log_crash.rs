@@ -8,7 +8,7 @@ use crate::log_support::{
     Outcome, Random, append, drain, flat, open, point, read_all, record, vote,
 };
 use ordo_storage::LogError;
-use ordo_storage::log::{Log, LogWriter, PurgePoint, Vote};
+use ordo_storage::log::{Log, LogWriter, PurgePoint, StoredVote};
 use ordo_test_support::MemDisk;
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 struct Model {
     records: BTreeMap<u64, (u64, usize)>,
     purge: Option<PurgePoint>,
-    vote: Option<Vote>,
+    vote: Option<StoredVote>,
 }
 
 impl Model {
@@ -122,7 +122,7 @@ impl Run {
                 self.term += 1;
                 let outcome = vote(log, self.term);
                 let term = self.term;
-                let saved = Vote {
+                let saved = StoredVote {
                     term,
                     node_id: term % 3,
                     committed: term.is_multiple_of(2),
@@ -139,7 +139,7 @@ impl Run {
             13 => drop(writer.write_marker()),
             14 => {
                 if let Some(job) = writer.spare_job() {
-                    writer.spare_made(job.run());
+                    writer.finish_spare_job(job.run());
                 }
             }
             15 => {
@@ -306,7 +306,7 @@ fn run(seed: u64) {
             );
         }
         disk = if random.one_in(4) {
-            disk.process_ends()
+            disk.after_process_exit()
         } else {
             let persists_in_8 = [0, 1, 4, 7, 8][random.below(5) as usize];
             disk.crash(|| random.below(8) < persists_in_8)

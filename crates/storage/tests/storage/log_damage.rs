@@ -4,7 +4,7 @@
 use crate::log_support::{
     append, drain, fill, flat, open, point, read_all, record, segments, vote,
 };
-use ordo_storage::log::Step;
+use ordo_storage::log::WriterStep;
 use ordo_storage::{Disk, LogError};
 use ordo_test_support::MemDisk;
 
@@ -28,7 +28,7 @@ fn written() -> (MemDisk, usize) {
             .unwrap()
             * 4096
     };
-    assert_eq!(writer.write_marker(), Step::Worked);
+    assert_eq!(writer.write_marker(), WriterStep::Worked);
     assert_eq!(
         segments(&disk).last(),
         Some(&last),
@@ -135,7 +135,7 @@ fn an_old_meta_file_is_refused_because_a_vote_may_be_lost() {
     let old = disk.bytes("META").unwrap();
     vote(&log, 5);
     assert!(drain(&mut writer));
-    assert_eq!(writer.write_marker(), Step::Worked);
+    assert_eq!(writer.write_marker(), WriterStep::Worked);
     let image = image(&disk);
     image.open("META").unwrap().write_at(&old, 0).unwrap();
     let error = refused(&image);
@@ -181,7 +181,7 @@ fn a_torn_last_batch_is_cut_and_what_lay_behind_it_never_comes_back() {
     // Two batches, written but not synced.
     disk.fail_after(1);
     append(&log, (5..9).map(|index| record(index, 0, 1500)).collect());
-    assert_eq!(writer.step(), Step::Failed);
+    assert_eq!(writer.step(), WriterStep::Failed);
     let after = disk.bytes(&segment).unwrap();
     let batches: Vec<usize> = (0..after.len() / 4096)
         .map(|block| block * 4096)
@@ -223,7 +223,7 @@ fn a_payload_that_looks_like_a_batch_with_a_marker_does_not_turn_a_torn_tail_int
     body[aligned..aligned + 96].copy_from_slice(&fake);
     payload.body = body.into();
     append(&log, vec![payload]);
-    assert_eq!(writer.step(), Step::Failed);
+    assert_eq!(writer.step(), WriterStep::Failed);
     let image = disk.crash(|| true);
     let written = image.bytes(&segment).unwrap();
     let batch = (0..16)

@@ -4,7 +4,7 @@ use crate::log_support::{
     Counter, Outcome, append, drain, fill, flat, open, point, read_all, record, segments, spares,
     tiny, vote,
 };
-use ordo_storage::log::{Log, LogOptions, Record, Step};
+use ordo_storage::log::{Log, LogOptions, LogRecord, WriterStep};
 use ordo_storage::{FileDisk, LogError};
 use ordo_test_support::MemDisk;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn what_was_appended_is_readable_before_and_after_it_is_written_and_after_reopen
     assert_eq!(log.last_synced_index(), Some(24));
     assert!(log.bytes_in_memory() <= 2000, "the tail is bounded");
     assert_eq!(read_all(&log), expected(5..25, 700));
-    let (log, _writer) = open(&disk.process_ends(), 2).unwrap();
+    let (log, _writer) = open(&disk.after_process_exit(), 2).unwrap();
     assert_eq!(read_all(&log), expected(5..25, 700));
     assert_eq!(log.last_synced_index(), Some(24));
     assert_eq!(log.bounds().first, 5);
@@ -43,7 +43,7 @@ fn everything_queued_costs_one_sync() {
         .collect();
     let before = disk.syncs();
     let counted = log.syncs();
-    assert_eq!(writer.step(), Step::Worked);
+    assert_eq!(writer.step(), WriterStep::Worked);
     assert_eq!((disk.syncs() - before, log.syncs() - counted), (1, 1));
     assert!(outcomes.iter().all(Outcome::is_ok));
 }
@@ -58,7 +58,7 @@ fn a_bounded_read_returns_at_least_one_record_and_little_more_than_asked() {
             let records = log.read(start, 60, bytes_max).unwrap();
             let got: Vec<_> = records.iter().map(flat).collect();
             assert_eq!(got, expected(start..start + got.len() as u64, 500));
-            let without_last: usize = records.iter().rev().skip(1).map(Record::len).sum();
+            let without_last: usize = records.iter().rev().skip(1).map(LogRecord::len).sum();
             assert!(!got.is_empty() && (without_last == 0 || without_last < bytes_max));
         }
     }
@@ -84,7 +84,7 @@ fn purged_segments_are_used_again_and_the_directory_stops_growing() {
     assert!(largest <= 6, "{largest} files");
     let files = (segments(&disk).len() + spares(&disk).len()) as u64;
     assert_eq!(log.bytes_on_disk(), files * 16 * 4096 + 8192);
-    let (log, _writer) = open(&disk.process_ends(), 2).unwrap();
+    let (log, _writer) = open(&disk.after_process_exit(), 2).unwrap();
     assert_eq!(read_all(&log), expected(29 * 20 + 15..600, 900));
     assert_eq!(log.bounds().purge, Some(point(29 * 20 + 14)));
 }
@@ -103,7 +103,7 @@ fn a_purged_log_shrinks_to_one_segment_and_one_spare() {
     assert_eq!(log.reclaimable_bytes(), 0);
     assert_eq!(log.bytes_on_disk(), before - reclaimable);
     fill(&log, &mut writer, 400..600, 900);
-    let (log, _writer) = open(&disk.process_ends(), 2).unwrap();
+    let (log, _writer) = open(&disk.after_process_exit(), 2).unwrap();
     assert_eq!(read_all(&log), expected(400..600, 900));
 }
 
@@ -119,7 +119,7 @@ fn no_byte_of_a_sealed_log_stays_after_its_purge() {
     for purged in [100, 199] {
         let disk = MemDisk::new();
         let (log, mut writer) = open(&disk, 1).unwrap();
-        let marked = |index| Record {
+        let marked = |index| LogRecord {
             body: MARKER.repeat(60).into(),
             ..record(index, 0, 0)
         };
@@ -135,7 +135,7 @@ fn no_byte_of_a_sealed_log_stays_after_its_purge() {
         log.remove_sealed();
         assert!(drain(&mut writer));
         assert!(!log.has_sealed() && !has_marker(&disk));
-        let (log, _writer) = open(&disk.process_ends(), 2).unwrap();
+        let (log, _writer) = open(&disk.after_process_exit(), 2).unwrap();
         assert_eq!(read_all(&log), expected(200..220, 900));
     }
 }
@@ -186,7 +186,7 @@ fn a_truncation_is_followed_by_other_records_and_survives_reopening() {
     assert!(drain(&mut writer));
     assert_eq!(read_all(&log), want);
     assert_eq!(log.last_synced_index(), Some(19));
-    let (log, mut writer) = open(&disk.process_ends(), 2).unwrap();
+    let (log, mut writer) = open(&disk.after_process_exit(), 2).unwrap();
     assert_eq!(read_all(&log), want);
     log.truncate(3).unwrap();
     assert_eq!(log.last_synced_index(), Some(2));
@@ -207,7 +207,7 @@ fn records_taken_back_before_they_were_written_leave_the_new_ones_readable() {
     want.push(flat(&record(5, 1, 900)));
     want.extend((6..16).map(|index| flat(&record(index, 2, 900))));
     assert_eq!(read_all(&log), want);
-    while writer.step() == Step::Worked {
+    while writer.step() == WriterStep::Worked {
         assert_eq!(read_all(&log), want);
     }
     assert_eq!(read_all(&log), want);
@@ -235,7 +235,7 @@ fn a_purge_past_the_end_empties_the_log_and_goes_on_behind_it() {
     append(&log, vec![record(100, 0, 50)]);
     assert!(drain(&mut writer));
     fill(&log, &mut writer, 101..110, 900);
-    let (log, mut writer) = open(&disk.process_ends(), 2).unwrap();
+    let (log, mut writer) = open(&disk.after_process_exit(), 2).unwrap();
     assert_eq!(log.bounds().purge, Some(point(99)));
     assert_eq!(read_all(&log)[0], flat(&record(100, 0, 50)));
     assert_eq!(read_all(&log).len(), 10);
@@ -249,7 +249,7 @@ fn a_record_larger_than_a_segment_gets_one_of_its_own_length() {
     fill(&log, &mut writer, 0..3, 100);
     fill(&log, &mut writer, 3..4, 200_000);
     fill(&log, &mut writer, 4..6, 100);
-    let (log, mut writer) = open(&disk.process_ends(), 2).unwrap();
+    let (log, mut writer) = open(&disk.after_process_exit(), 2).unwrap();
     assert_eq!(
         log.read(3, 4, 0)
             .unwrap()
@@ -287,11 +287,11 @@ fn committed_rides_along_without_a_sync() {
     let before = disk.syncs();
     log.set_committed(7);
     log.set_committed(99);
-    assert_eq!(writer.step(), Step::Idle);
+    assert_eq!(writer.step(), WriterStep::Idle);
     assert_eq!(disk.syncs(), before);
     assert_eq!(log.committed(), Some(7));
-    assert_eq!(writer.write_marker(), Step::Worked);
-    assert_eq!(writer.write_marker(), Step::Idle);
+    assert_eq!(writer.write_marker(), WriterStep::Worked);
+    assert_eq!(writer.write_marker(), WriterStep::Idle);
     let (log, _writer) = open(&disk.crash(|| false), 2).unwrap();
     assert_eq!(log.committed(), Some(7));
 }
@@ -304,7 +304,7 @@ fn a_failed_write_is_reported_once_and_the_log_takes_nothing_more() {
     disk.fail_after(1);
     let first = append(&log, vec![record(3, 0, 10)]);
     let second = vote(&log, 9);
-    assert_eq!(writer.step(), Step::Failed);
+    assert_eq!(writer.step(), WriterStep::Failed);
     assert!(matches!(
         first.get(),
         Some(Err(LogError::Io { action: "sync", .. }))
@@ -315,8 +315,8 @@ fn a_failed_write_is_reported_once_and_the_log_takes_nothing_more() {
     let later = append(&log, vec![record(4, 0, 10)]);
     assert!(matches!(later.get(), Some(Err(LogError::Failed(_)))));
     assert!(log.truncate(0).is_err() && log.purge(point(1)).is_err());
-    assert_eq!(writer.step(), Step::Failed);
-    assert_eq!(writer.write_marker(), Step::Failed);
+    assert_eq!(writer.step(), WriterStep::Failed);
+    assert_eq!(writer.write_marker(), WriterStep::Failed);
 }
 
 #[test]
@@ -374,9 +374,9 @@ fn a_closed_log_writes_what_is_queued_and_takes_nothing_more() {
         append(&log, vec![record(1, 0, 1)]).get(),
         Some(Err(LogError::Closed))
     ));
-    assert_eq!(writer.step(), Step::Worked);
+    assert_eq!(writer.step(), WriterStep::Worked);
     assert!(outcome.is_ok());
-    assert_eq!(writer.step(), Step::Closed);
+    assert_eq!(writer.step(), WriterStep::Closed);
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Helpers for tests of the log: a small log on a disk in memory, driven by hand.
 
 use bytes::Bytes;
-use ordo_storage::log::{Done, Head, Log, LogOptions, LogWriter, PurgePoint, Record, Step, Vote};
+use ordo_storage::log::{
+    CompletionCallback, Log, LogOptions, LogRecord, LogWriter, PurgePoint, RecordHead, StoredVote,
+    WriterStep,
+};
 use ordo_storage::{Disk, LogError};
 use ordo_test_support::MemDisk;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,7 +58,7 @@ pub fn open(disk: &MemDisk, seed: u64) -> Result<(Log, LogWriter), LogError> {
 }
 
 /// A record whose contents follow from its index and `tag`.
-pub fn record(index: u64, tag: u64, length: usize) -> Record {
+pub fn record(index: u64, tag: u64, length: usize) -> LogRecord {
     let mut random = Random::new(index.wrapping_mul(31).wrapping_add(tag));
     // Eight bytes at a time, since test code is not optimized.
     let mut body = Vec::with_capacity(length + 8);
@@ -66,15 +69,15 @@ pub fn record(index: u64, tag: u64, length: usize) -> Record {
     let mut head = [0; 16];
     head[..8].copy_from_slice(&index.to_le_bytes());
     head[8..].copy_from_slice(&tag.to_le_bytes());
-    Record {
+    LogRecord {
         index,
-        head: Head::new(head),
+        head: RecordHead::new(head),
         body: Bytes::from(body),
     }
 }
 
 /// Head and body in one, like a record that was read from the disk.
-pub fn flat(record: &Record) -> (u64, Vec<u8>) {
+pub fn flat(record: &LogRecord) -> (u64, Vec<u8>) {
     (
         record.index,
         [record.head.as_slice(), &record.body].concat(),
@@ -94,7 +97,7 @@ pub fn read_all(log: &Log) -> Vec<(u64, Vec<u8>)> {
 pub struct Outcome(Arc<Mutex<Option<Result<(), LogError>>>>);
 
 impl Outcome {
-    pub fn done(&self) -> Done {
+    pub fn done(&self) -> CompletionCallback {
         let slot = Arc::clone(&self.0);
         Box::new(move |result| {
             let before = slot.lock().unwrap().replace(result);
@@ -111,7 +114,7 @@ impl Outcome {
     }
 }
 
-pub fn append(log: &Log, records: Vec<Record>) -> Outcome {
+pub fn append(log: &Log, records: Vec<LogRecord>) -> Outcome {
     let outcome = Outcome::default();
     // The outcome says the same.
     let _ = log.append(records, outcome.done());
@@ -121,7 +124,7 @@ pub fn append(log: &Log, records: Vec<Record>) -> Outcome {
 pub fn vote(log: &Log, term: u64) -> Outcome {
     let outcome = Outcome::default();
     log.save_vote(
-        Vote {
+        StoredVote {
             term,
             node_id: term % 3,
             committed: term.is_multiple_of(2),
@@ -143,9 +146,9 @@ pub fn point(index: u64) -> PurgePoint {
 pub fn drain(writer: &mut LogWriter) -> bool {
     loop {
         match writer.step() {
-            Step::Worked => {}
-            Step::Idle | Step::Closed => return true,
-            Step::Failed => return false,
+            WriterStep::Worked => {}
+            WriterStep::Idle | WriterStep::Closed => return true,
+            WriterStep::Failed => return false,
         }
     }
 }

@@ -15,8 +15,8 @@ use ordo_core::{BodyId, Command, Reply, Sequence};
 use ordo_storage::log::LogThread;
 use ordo_storage::{
     ApplyBatch, Entry, EntryData, EntryPayload, LeaderId, LogId, Machine, MachineHandle,
-    MachineOptions, Member, Observer, RaftLog, Snapshot, SnapshotDirectory, StateStore,
-    StoreOptions, TypeConfig, View, Vote,
+    MachineOptions, Member, Observer, RaftLog, Snapshot, SnapshotDirectory, StateStore, StateView,
+    StoreOptions, TypeConfig, Vote,
 };
 use ordo_test_support::MemoryState;
 use std::collections::BTreeMap;
@@ -156,16 +156,16 @@ struct LastApplied(Arc<AtomicU64>);
 impl Observer for LastApplied {
     type Event = ();
 
-    fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
+    fn applied(&mut self, view: StateView<'_>, batch: &ApplyBatch) {
         assert_eq!(view.applied_index, batch.last_log_id.index);
         self.0.store(view.applied_index, Ordering::Release);
     }
 
-    fn event(&mut self, _: View<'_>, (): ()) {}
+    fn event(&mut self, _: StateView<'_>, (): ()) {}
 
-    fn installed(&mut self, _: View<'_>) {}
+    fn installed(&mut self, _: StateView<'_>) {}
 
-    fn idle(&mut self, _: View<'_>) {}
+    fn idle(&mut self, _: StateView<'_>) {}
 }
 
 struct Node {

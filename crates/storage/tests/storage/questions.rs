@@ -188,7 +188,7 @@ async fn ask(messages: u64) -> [(&'static str, Duration); 6] {
             "watch, a thousand events",
             median(messages, |n| {
                 let index = 2 + (n - 1) / AT_ONCE;
-                let rows = store.watched((index, 0), 1).unwrap();
+                let rows = store.watch_rows((index, 0), 1).unwrap();
                 let [(found, 0, row)] = rows.as_slice() else {
                     panic!("{} rows", rows.len());
                 };

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use ordo_core::InterfaceConfig;
 use ordo_storage::{
-    Machine, MachineOptions, Snapshot, SnapshotChunk, SnapshotHeld, SnapshotReader,
+    ExistingFilePrefix, Machine, MachineOptions, Snapshot, SnapshotChunk, SnapshotReader,
     SnapshotReceiver, StateStore, StoreError, StoreOptions,
 };
 use ordo_test_support::MemoryState;
@@ -76,14 +76,14 @@ async fn resume(
     snapshot: &Snapshot,
     to: &StateStore,
     chunks_max: usize,
-) -> Result<(Vec<SnapshotHeld>, u64, Option<Snapshot>), StoreError> {
+) -> Result<(Vec<ExistingFilePrefix>, u64, Option<Snapshot>), StoreError> {
     let mut reader = SnapshotReader::open(&snapshot.snapshot)?;
     let mut receiver = SnapshotReceiver::begin(to)?;
-    while !reader.is_behind_manifest() {
+    while !reader.is_past_manifest() {
         receiver.chunk(&reader.next_chunk(CHUNK)?.unwrap())?;
     }
-    let held = receiver.held()?;
-    reader.leave_out(&held)?;
+    let held = receiver.find_existing()?;
+    reader.skip_existing(&held)?;
     let mut sent = 0;
     for _ in 0..chunks_max {
         let Some(chunk) = reader.next_chunk(CHUNK)? else {

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
 use ordo_core::{BodyId, Command, Entry, PayloadRow, Sequence, State};
 use ordo_storage::{
-    ApplyBatch, BodyLocation, EntryPayload, Machine, MachineHandle, MachineOptions, Observer,
-    StateStore, Step, StepWatch, StoreError, StoreOptions, View,
+    ApplyBatch, BodyLocation, EntryPayload, Machine, MachineHandle, MachineOptions, MachineStep,
+    Observer, StateStore, StateView, StepWatch, StoreError, StoreOptions,
 };
 use ordo_test_support::MemoryState;
 use ordo_test_support::waiting::until;
@@ -105,7 +105,7 @@ fn everything(state: &State, store: &StateStore) -> Vec<String> {
 }
 
 async fn read_everything(running: &Running<()>) -> Vec<String> {
-    let read = |view: View<'_>| everything(view.state, view.store);
+    let read = |view: StateView<'_>| everything(view.state, view.store);
     running.handle.query(read).await.unwrap()
 }
 
@@ -158,7 +158,7 @@ impl RecordingObserver {
 impl Observer for RecordingObserver {
     type Event = u64;
 
-    fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
+    fn applied(&mut self, view: StateView<'_>, batch: &ApplyBatch) {
         assert_eq!(view.applied_index, batch.last_log_id.index);
         assert_eq!(
             view.store.applied().index(),
@@ -172,15 +172,15 @@ impl Observer for RecordingObserver {
         ));
     }
 
-    fn event(&mut self, view: View<'_>, event: u64) {
+    fn event(&mut self, view: StateView<'_>, event: u64) {
         self.say(format!("event {event} at {}", view.applied_index));
     }
 
-    fn installed(&mut self, view: View<'_>) {
+    fn installed(&mut self, view: StateView<'_>) {
         self.say(format!("installed {}", view.applied_index));
     }
 
-    fn idle(&mut self, _: View<'_>) {
+    fn idle(&mut self, _: StateView<'_>) {
         self.say("idle".to_owned());
     }
 }
@@ -366,7 +366,7 @@ async fn a_flipped_bit_in_a_payload_is_found_when_it_is_read_and_stops_the_store
         Ok(running) => {
             let reports = reported(&running.store);
             let store = running.store.clone();
-            let read = move |view: View<'_>| {
+            let read = move |view: StateView<'_>| {
                 (0..INTERFACES).find_map(|n| {
                     let interface = view.state.interface(interface_id(n))?;
                     let bodies = interface
@@ -521,14 +521,14 @@ async fn many_waiting_messages_are_handed_over_in_parts_to_the_end() {
         StateStore::open_with(Arc::new(MemoryState::default()), directory.path(), options).unwrap();
     let saved = Arc::new(Mutex::new(0));
     let count = Arc::clone(&saved);
-    let watch = move |step: Step, _| {
-        if step == Step::Save {
+    let watch = move |step: MachineStep, _| {
+        if step == MachineStep::Save {
             *count.lock().unwrap() += 1;
         }
     };
     let options = MachineOptions {
         // Percent of 64 KiB: a part alone has more than those.
-        first_saved_at: 2_000,
+        first_save_percent: 2_000,
         steps: Some(StepWatch(Arc::new(watch))),
         ..MachineOptions::default()
     };
@@ -624,13 +624,19 @@ async fn only_what_is_not_in_memory_any_more_is_read_ahead() {
     };
     let places: Vec<_> = interface.slots().map(place).collect();
     assert!(places.len() > 1);
-    assert_eq!(running.store.warm(&places, 1 << 20).await, None);
+    assert_eq!(running.store.prefetch_bodies(&places, 1 << 20).await, None);
     running.stop().await;
     // The cache is empty after a start.
     let running = Running::open(directory.path()).unwrap();
-    assert!(running.store.warm(&places, 1 << 20).await.is_some());
-    assert!(running.store.warm(&[], 1 << 20).await.is_none());
-    assert_eq!(running.store.behind(), None);
+    assert!(
+        running
+            .store
+            .prefetch_bodies(&places, 1 << 20)
+            .await
+            .is_some()
+    );
+    assert!(running.store.prefetch_bodies(&[], 1 << 20).await.is_none());
+    assert_eq!(running.store.backpressure_reason(), None);
     running.stop().await;
 }
 
@@ -639,7 +645,7 @@ async fn every_kind_of_step_is_reported_with_how_long_it_took() {
     let directory = tempfile::tempdir().unwrap();
     let store = StateStore::open(directory.path(), StoreOptions::default()).unwrap();
     let recorded = Arc::new(Mutex::new(Vec::new()));
-    let steps: Arc<Mutex<Vec<(Step, Duration)>>> = Arc::clone(&recorded);
+    let steps: Arc<Mutex<Vec<(MachineStep, Duration)>>> = Arc::clone(&recorded);
     let watch = move |step, took| steps.lock().unwrap().push((step, took));
     let options = MachineOptions {
         steps: Some(StepWatch(Arc::new(watch))),
@@ -664,7 +670,7 @@ async fn every_kind_of_step_is_reported_with_how_long_it_took() {
     // What comes before the thread has looked at its queue again is part of the same burst.
     let is_idle = || {
         let steps = recorded.lock().unwrap();
-        steps.iter().any(|(step, _)| *step == Step::Idle)
+        steps.iter().any(|(step, _)| *step == MachineStep::Idle)
     };
     until("a burst ends when the queue is empty", is_idle).await;
     handle.stop().await.unwrap();
@@ -675,7 +681,10 @@ async fn every_kind_of_step_is_reported_with_how_long_it_took() {
         let of_kind = recorded.iter().filter(|(step, _)| *step == wanted);
         of_kind.map(|(_, took)| *took).max()
     };
-    assert!(longest(Step::Query) >= Some(pause), "{recorded:?}");
-    assert!(longest(Step::Write) <= longest(Step::Apply), "{recorded:?}");
-    assert!(longest(Step::Idle).is_some() && longest(Step::Install).is_none());
+    assert!(longest(MachineStep::Query) >= Some(pause), "{recorded:?}");
+    assert!(
+        longest(MachineStep::Write) <= longest(MachineStep::Apply),
+        "{recorded:?}"
+    );
+    assert!(longest(MachineStep::Idle).is_some() && longest(MachineStep::Install).is_none());
 }

@@ -3,10 +3,10 @@
 
 use super::compare;
 use super::compare_store;
-use super::compare_watch::Account;
+use super::compare_watch::WatchAccount;
 use super::model::Model;
-use super::store::Store;
-use super::watched::Watched;
+use super::store::MapStore;
+use super::watched::LeaderVisibleState;
 use ordo_core::{
     Entry, FeatureLevel, InterfaceId, MessageId, Reply, Rules, RunPosition, Sequence, State,
     Status, invariants,
@@ -14,11 +14,12 @@ use ordo_core::{
 use std::collections::BTreeMap;
 
 /// The message id, status and destinations of each released sequence, which must never change.
-type Outcomes = BTreeMap<(InterfaceId, Sequence), (MessageId, Status, ordo_core::DestinationSet)>;
+type ReleasedOutcomes =
+    BTreeMap<(InterfaceId, Sequence), (MessageId, Status, ordo_core::DestinationSet)>;
 
 /// The action that the second replica takes after applying an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Replica {
+pub enum ReplicaAction {
     /// Writes nothing, and lets the mutations accumulate.
     #[default]
     Gathers,
@@ -77,12 +78,12 @@ fn rules_of(steps: &FewSteps, models_every_level: bool) -> &dyn Rules {
 #[derive(Default)]
 pub struct Bench {
     pub state: State,
-    pub store: Store,
+    pub store: MapStore,
     pub model: Model,
     replica: State,
-    replica_store: Store,
-    released: Outcomes,
-    account: Account,
+    replica_store: MapStore,
+    released: ReleasedOutcomes,
+    account: WatchAccount,
     /// Log index of the last entry.
     pub index: u64,
     pub steps: FewSteps,
@@ -104,9 +105,9 @@ impl Bench {
 
     /// Applies an entry to the state, the model and the second replica, and asserts that all observable results agree.
     /// Returns the replies.
-    pub fn apply(&mut self, entry: &Entry, replica: Replica) -> Vec<Reply> {
+    pub fn apply(&mut self, entry: &Entry, replica: ReplicaAction) -> Vec<Reply> {
         self.index += 1;
-        let before = Watched::of(&self.state);
+        let before = LeaderVisibleState::of(&self.state);
         let mut effects = Vec::new();
         let rules = rules_of(&self.steps, self.models_every_level);
         let replies = self
@@ -119,9 +120,9 @@ impl Bench {
         if let Err(violation) = invariants::check(&self.state) {
             panic!("after {entry:?}: {violation}");
         }
-        let now = Watched::of(&self.state);
-        now.explained_since(&before, &effects);
-        now.resumed_by(&self.state.resume());
+        let now = LeaderVisibleState::of(&self.state);
+        now.assert_changes_have_effects(&before, &effects);
+        now.assert_resumed_by(&self.state.resume());
         self.store.take(&mut self.state);
         if is_modelled {
             compare::follow_closed_rejections(&self.state, &mut self.model);
@@ -130,14 +131,14 @@ impl Bench {
             self.account
                 .add(self.index, &self.store, &self.state, &self.model);
         }
-        self.outcomes_stay();
+        self.assert_outcomes_unchanged();
         self.replicate(entry, &replies, replica);
         replies
     }
 
     /// Asserts guarantees 2 and 5: a released sequence keeps the same message and outcome, both while in memory and in
     /// the record that is stored afterwards.
-    fn outcomes_stay(&mut self) {
+    fn assert_outcomes_unchanged(&mut self) {
         for interface in self.state.interfaces() {
             for sequence in (interface.first_sequence.0..=interface.watermark.0).map(Sequence) {
                 let outcome = match interface.slot(sequence) {
@@ -170,7 +171,7 @@ impl Bench {
 
     /// Applies the entry to the second replica, which writes in different batches and restarts in between. Asserts that
     /// the replica gives the same replies and stores the same rows.
-    fn replicate(&mut self, entry: &Entry, expected: &[Reply], replica: Replica) {
+    fn replicate(&mut self, entry: &Entry, expected: &[Reply], replica: ReplicaAction) {
         let replies = self.replica.apply_with(
             &self.replica_store,
             rules_of(&self.steps, self.models_every_level),
@@ -183,12 +184,12 @@ impl Bench {
             "the other replica's replies to {entry:?}"
         );
         match replica {
-            Replica::Gathers => return,
-            Replica::WritesAhead => {
+            ReplicaAction::Gathers => return,
+            ReplicaAction::WritesAhead => {
                 let some = self.replica.take_ahead(&mut 1);
                 return self.replica_store.write(some);
             }
-            Replica::Writes | Replica::Restarts => {}
+            ReplicaAction::Writes | ReplicaAction::Restarts => {}
         }
         self.replica_store.take(&mut self.replica);
         self.replica.evict_dead_letters();
@@ -197,9 +198,9 @@ impl Bench {
             self.store.texts(),
             "the replicas' stores"
         );
-        if replica == Replica::Restarts {
+        if replica == ReplicaAction::Restarts {
             self.replica = self.replica_store.load_evicted();
-            let suspects = self.replica.suspects();
+            let suspects = self.replica.broken_at_load();
             let suspects: Vec<_> = suspects.map(|(_, invariant)| invariant).collect();
             assert!(suspects.is_empty(), "loaded: {suspects:?} do not hold");
         }

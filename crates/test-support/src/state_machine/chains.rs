@@ -1,10 +1,10 @@
 //! A differential test of chained stages. A report with a chain of outcomes must leave the same state as one report per
 //! outcome, up to the first outcome that is not allowed to follow.
 
-use super::bench::Replica;
-use super::driver::Driver;
+use super::bench::ReplicaAction;
+use super::driver::OpDriver;
 use super::driver_reports::report_command;
-use super::ops::{Off, Op, Shape, Step, What};
+use super::ops::{Op, ReportChoice, ReportMistake, Shape, Step};
 use super::store::pairs;
 use ordo_core::{
     ChainedOutcome, Command, FeatureLevel, Interface, RaiseLevel, Reply, Report, UpdateInterface,
@@ -13,8 +13,8 @@ use ordo_core::{
 /// Two state machines that receive the same commands, except that one gets chained reports and the other one report per
 /// stage.
 pub struct Chains {
-    chained: Driver,
-    separate: Driver,
+    chained: OpDriver,
+    separate: OpDriver,
 }
 
 impl Chains {
@@ -23,8 +23,8 @@ impl Chains {
     pub fn new(shape: Shape, to_the_end: bool) -> Self {
         let shapes = [Shape { stages: 3, ..shape }; 2];
         let mut this = Self {
-            chained: Driver::new(shapes),
-            separate: Driver::new(shapes),
+            chained: OpDriver::new(shapes),
+            separate: OpDriver::new(shapes),
         };
         let there = interface(&this.chained);
         let mut config = (*there.config).clone();
@@ -39,15 +39,18 @@ impl Chains {
             live: false,
         }));
         let level = FeatureLevel::LATEST;
-        this.apply(Command::RaiseLevel(RaiseLevel { level }), Replica::Writes);
-        this.apply(update, Replica::Writes);
+        this.apply(
+            Command::RaiseLevel(RaiseLevel { level }),
+            ReplicaAction::Writes,
+        );
+        this.apply(update, ReplicaAction::Writes);
         assert!(interface(&this.chained).config.stages[1].chained);
         this
     }
 
     /// Runs a step against the first interface. Each report gets the outcomes in `then` as its chain, and each loss is
     /// marked as chained unless `then` is empty.
-    pub fn step(&mut self, step: &Step, then: &[What]) {
+    pub fn step(&mut self, step: &Step, then: &[ReportChoice]) {
         self.chained.time += step.passed_ms;
         self.separate.time += step.passed_ms;
         for (_, op) in &step.ops {
@@ -57,8 +60,8 @@ impl Chains {
             match (&mut command, op) {
                 (Command::Report(report), Op::Report { which, .. }) => {
                     let there = interface(&self.chained);
-                    let chained = |(what, stage): (&What, u8)| {
-                        match report_command(there, *which, Off::Stage(stage), *what) {
+                    let chained = |(what, stage): (&ReportChoice, u8)| {
+                        match report_command(there, *which, ReportMistake::Stage(stage), *what) {
                             Command::Report(next) => Some(ChainedOutcome {
                                 stage: next.stage,
                                 took_ms: 0,
@@ -81,16 +84,16 @@ impl Chains {
         }
     }
 
-    fn apply(&mut self, command: Command, replica: Replica) {
+    fn apply(&mut self, command: Command, replica: ReplicaAction) {
         let reply = apply(&mut self.chained, command.clone(), replica);
         let expected = match command.clone() {
             Command::Report(report) if !report.chain.is_empty() => self.one_by_one(report),
-            other => apply(&mut self.separate, other, Replica::Gathers),
+            other => apply(&mut self.separate, other, ReplicaAction::Gathers),
         };
         assert_eq!(reply, expected, "reply to {command:?}");
         assert_eq!(
-            seen(&self.chained),
-            seen(&self.separate),
+            observable_state(&self.chained),
+            observable_state(&self.separate),
             "after {command:?}"
         );
     }
@@ -98,7 +101,11 @@ impl Chains {
     fn one_by_one(&mut self, mut report: Report) -> Reply {
         let driver = &mut self.separate;
         let chain = std::mem::take(&mut report.chain);
-        let first = apply(driver, Command::Report(report.clone()), Replica::Gathers);
+        let first = apply(
+            driver,
+            Command::Report(report.clone()),
+            ReplicaAction::Gathers,
+        );
         if first != Reply::Done {
             return first;
         }
@@ -115,7 +122,12 @@ impl Chains {
                 break;
             }
             (report.stage, report.turn, report.outcome) = (next.stage, slot.turn, next.outcome);
-            if apply(driver, Command::Report(report.clone()), Replica::Gathers) != Reply::Done {
+            if apply(
+                driver,
+                Command::Report(report.clone()),
+                ReplicaAction::Gathers,
+            ) != Reply::Done
+            {
                 break;
             }
             recorded += 1;
@@ -124,12 +136,12 @@ impl Chains {
     }
 }
 
-fn interface(driver: &Driver) -> &Interface {
+fn interface(driver: &OpDriver) -> &Interface {
     let there = driver.bench.state.interface(driver.id(0));
     there.expect("it is never deleted")
 }
 
-fn apply(driver: &mut Driver, command: Command, replica: Replica) -> Reply {
+fn apply(driver: &mut OpDriver, command: Command, replica: ReplicaAction) -> Reply {
     let position = driver.bench.next_position();
     let time = driver.time;
     driver
@@ -139,7 +151,7 @@ fn apply(driver: &mut Driver, command: Command, replica: Replica) -> Reply {
 
 /// Renders the observable state for comparison: the interface, and the payloads, headers and events of its unfinished
 /// messages.
-fn seen(driver: &Driver) -> Vec<String> {
+fn observable_state(driver: &OpDriver) -> Vec<String> {
     let there = interface(driver);
     let store = &driver.bench.store;
     let messages = there.slots().map(|(sequence, slot)| {

@@ -1,10 +1,10 @@
 //! Compares everything that is observable in the real state with the reference model.
 
-use super::model::{self, InterfaceModel, Model, Waits};
+use super::model::{self, InterfaceModel, Model, ModelWait};
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
-    BodyId, ClusterTime, Contents, DeadLetterKey, DestinationNumber, Details, Interface, Sequence,
-    StageNumber, State, Status, Wait,
+    BodyId, BodyRef, ClusterTime, DeadLetterKey, DestinationNumber, Interface, MessageDetails,
+    ReleaseWait, Sequence, StageNumber, State, Status,
 };
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ pub fn state(state: &State, model: &Model) {
         destinations(interface, modelled);
         dead_letters(state, interface, modelled);
         known(interface, modelled);
-        sights(interface, modelled);
+        deliverable_contents(interface, modelled);
     }
 }
 
@@ -143,12 +143,14 @@ fn waits(interface: &Interface, modelled: &InterfaceModel) {
     let waits = interface
         .slot(next)
         .and_then(|slot| interface.wait_of(slot));
-    let expected = modelled.message(next.0).and_then(|m| modelled.waits(m));
+    let expected = modelled
+        .message(next.0)
+        .and_then(|m| modelled.wait_reason(m));
     let expected = expected.map(|expected| match expected {
-        Waits::Stage => Wait::Stage,
-        Waits::Operator => Wait::Operator,
-        Waits::Until(ms) => Wait::Until(ms),
-        Waits::Capacity => Wait::DeadLetters,
+        ModelWait::Stage => ReleaseWait::Stage,
+        ModelWait::Operator => ReleaseWait::Operator,
+        ModelWait::Until(ms) => ReleaseWait::Until(ms),
+        ModelWait::Capacity => ReleaseWait::DeadLetters,
     });
     assert_eq!(waits, expected, "what {next} waits for");
 }
@@ -235,7 +237,7 @@ fn held_keys(interface: &Interface, modelled: &InterfaceModel) {
 }
 
 /// Compares the storage id and the sizes of a message's payload and headers.
-fn contents(contents: Contents, message: &model::Message, at: &str) {
+fn contents(contents: BodyRef, message: &model::Message, at: &str) {
     let body = BodyId::of(Sequence(message.root)).edited(message.edit);
     assert_eq!(contents.body, body, "body {at}");
     let set = (contents.header_count.into(), contents.header_bytes.into());
@@ -248,8 +250,8 @@ fn contents(contents: Contents, message: &model::Message, at: &str) {
 }
 
 /// Compares the rarely used fields of a message, which are boxed in `Details`.
-fn details(details: Option<&Details>, message: &model::Message, at: &str) {
-    let none = Details::default();
+fn details(details: Option<&MessageDetails>, message: &model::Message, at: &str) {
+    let none = MessageDetails::default();
     let details = details.unwrap_or(&none);
     assert_eq!(details.key, message.key, "key {at}");
     let resend_of = details.resend_of.map(|s| s.0);
@@ -329,7 +331,7 @@ fn slots(interface: &Interface, modelled: &InterfaceModel) {
             if modelled.is_removed(number) {
                 continue;
             }
-            let rejected = message.ends[number] == Some(model::End::Rejected);
+            let rejected = message.ends[number] == Some(model::DeliveryEnd::Rejected);
             assert_eq!(
                 slot.rejected.contains(destination),
                 rejected,
@@ -477,7 +479,11 @@ fn dead_letters(state: &State, interface: &Interface, modelled: &InterfaceModel)
 
 /// Asserts that the state remembers exactly the same message ids for deduplication as the model.
 fn known(interface: &Interface, modelled: &InterfaceModel) {
-    assert_eq!(interface.known_from().0, modelled.let_go + 1, "known from");
+    assert_eq!(
+        interface.known_from().0,
+        modelled.dedup_evicted_through + 1,
+        "known from"
+    );
     assert_eq!(
         interface.unreceived_messages(),
         modelled.unreceived.len() as u64,
@@ -490,19 +496,19 @@ fn known(interface: &Interface, modelled: &InterfaceModel) {
 }
 
 /// Compares what each destination's consumer would receive for the sequences from checkpoint + 1 to the watermark.
-fn sights(interface: &Interface, modelled: &InterfaceModel) {
+fn deliverable_contents(interface: &Interface, modelled: &InterfaceModel) {
     for (number, destination) in interface.destinations.iter().enumerate() {
         let at = DestinationNumber(u8::try_from(number).expect("small"));
         for sequence in destination.checkpoint.0 + 1..=interface.watermark.0 {
             let slot = interface
                 .slot(Sequence(sequence))
                 .expect("it is not finished");
-            let expected = modelled.sight(sequence, number);
+            let expected = modelled.content_for(sequence, number);
             let same = match (slot.destinations.contains(at), slot.status_for(at)) {
-                (false, _) => expected == model::Sight::Nothing,
-                (true, Status::Ready) => expected == model::Sight::Message,
+                (false, _) => expected == model::DeliveredContent::Nothing,
+                (true, Status::Ready) => expected == model::DeliveredContent::Message,
                 (true, status) => {
-                    matches!(expected, model::Sight::Skip(skipped) if same_status(status, skipped))
+                    matches!(expected, model::DeliveredContent::Skip(skipped) if same_status(status, skipped))
                 }
             };
             assert!(

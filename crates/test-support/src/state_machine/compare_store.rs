@@ -2,15 +2,15 @@
 
 use super::compare::{corrects, key, same_status};
 use super::model::{Body, InterfaceModel, Model};
-use super::store::Store;
+use super::store::MapStore;
 use ordo_core::{
-    BodyId, Contents, Header, IndexKey, Key, Production, Rules, Sequence, State, Status,
+    BodyId, BodyRef, Header, IndexKey, Key, Production, Rules, Sequence, State, Status,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Asserts that the store agrees with the model: every body that is still needed exists, no other body is leaked, and
 /// records and events are retained for exactly the right time.
-pub fn store(store: &Store, state: &State, model: &Model) {
+pub fn store(store: &MapStore, state: &State, model: &Model) {
     let mut expected: BTreeSet<Key> = BTreeSet::new();
     for modelled in &model.interfaces {
         let interface = state.interface(modelled.id).expect("the model has it");
@@ -36,7 +36,7 @@ pub fn store(store: &Store, state: &State, model: &Model) {
             let row = store.payload_row(modelled.id, slot.body);
             assert!(
                 row.is_some_and(|row| slot.status == Status::Ready
-                    || Production.entered(row, slot.stages_passed())),
+                    || Production.is_stage_input(row, slot.stages_passed())),
                 "the payload of {sequence} is of row {row:?}, and it is in stage {}",
                 slot.stage.0
             );
@@ -90,7 +90,7 @@ fn bodies(modelled: &InterfaceModel) -> Vec<Key> {
 }
 
 /// Asserts that the index finds every retained message by key, and every copy by origin.
-fn terms(store: &Store, modelled: &InterfaceModel) {
+fn terms(store: &MapStore, modelled: &InterfaceModel) {
     let there = store.terms(modelled.id);
     if modelled.forgotten == modelled.last() {
         assert!(there.is_empty(), "terms of what is forgotten: {there:?}");
@@ -107,7 +107,7 @@ fn terms(store: &Store, modelled: &InterfaceModel) {
     }
 }
 
-fn is_stored(store: &Store, modelled: &InterfaceModel, contents: Contents, expected: &Body) {
+fn is_stored(store: &MapStore, modelled: &InterfaceModel, contents: BodyRef, expected: &Body) {
     let of = contents.body;
     let body = store.body(modelled.id, of, contents.header_rows);
     let (payload, headers) = body.unwrap_or_else(|| panic!("the body of {of} is missing"));
@@ -119,7 +119,7 @@ fn is_stored(store: &Store, modelled: &InterfaceModel, contents: Contents, expec
     assert_eq!(pairs(&headers), pairs(&expected.headers), "headers of {of}");
 }
 
-fn history(store: &Store, modelled: &InterfaceModel) {
+fn history(store: &MapStore, modelled: &InterfaceModel) {
     for sequence in 1..=modelled.last() {
         let message = modelled.message(sequence).expect("in range");
         let forgotten = !modelled.has_history(sequence);

@@ -2,15 +2,15 @@
 
 use super::model::Model;
 use super::model_watch::ExpectedEvent;
-use super::store::Store;
+use super::store::MapStore;
 use ordo_core::{AuditHash, FeatureLevel, InterfaceId, Sequence, State, WatchKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A summary of the watch events and audit rows so far.
 #[derive(Default)]
-pub struct Account {
+pub struct WatchAccount {
     /// Delivery counts, keyed by interface and destination name.
-    destinations: BTreeMap<(InterfaceId, String), Ends>,
+    destinations: BTreeMap<(InterfaceId, String), DeliveryTally>,
     /// Origins that were reported as ended and must not be delivered any more, as (interface, destination name,
     /// origin). An empty name stands for all destinations.
     over: BTreeSet<(InterfaceId, String, Sequence)>,
@@ -21,16 +21,16 @@ pub struct Account {
 }
 
 #[derive(Default)]
-struct Ends {
+struct DeliveryTally {
     last: Sequence,
     delivered: u64,
     skipped: u64,
 }
 
-impl Account {
+impl WatchAccount {
     /// Records the watch events of `entry`, the entry applied last. Asserts that they are exactly those that the model
     /// expects, and that they do not contradict earlier events.
-    pub fn add(&mut self, entry: u64, store: &Store, state: &State, model: &Model) {
+    pub fn add(&mut self, entry: u64, store: &MapStore, state: &State, model: &Model) {
         let mut stored = store.watch_events(entry);
         for (interface, destination, event) in &stored {
             let message = (interface.clone(), event.sequence);
@@ -63,7 +63,7 @@ impl Account {
             "reported by entry {entry}"
         );
         for reported in &model.watch_events {
-            self.stays_over(reported, state.level());
+            self.assert_no_delivery_after_end(reported, state.level());
             self.end(reported);
         }
         self.counts(state);
@@ -71,7 +71,7 @@ impl Account {
     }
 
     /// Asserts that a message is never delivered after an event has reported it as lost or done.
-    fn stays_over(&mut self, reported: &ExpectedEvent, level: FeatureLevel) {
+    fn assert_no_delivery_after_end(&mut self, reported: &ExpectedEvent, level: FeatureLevel) {
         if reported.is_resend {
             return;
         }
@@ -129,7 +129,7 @@ impl Account {
 
     /// Asserts that every operator action has an audit row, and that the hash chain is intact from the last expired row
     /// on.
-    fn actions(&mut self, store: &Store, state: &State, model: &Model) {
+    fn actions(&mut self, store: &MapStore, state: &State, model: &Model) {
         let chain = state.audit();
         assert_eq!(chain.last, model.actions, "operators' actions");
         if self.actions.len() as u64 == chain.last {

@@ -1,8 +1,8 @@
 //! Turns small random choices into log entries, most of which are valid in the current state. The caller makes the
 //! choices: proptest in `tests/model.rs`, or a fuzzer in `tests/fuzz`.
 
-use super::bench::{Bench, Replica};
-use super::ops::{Op, Place, Shape, Step};
+use super::bench::{Bench, ReplicaAction};
+use super::ops::{EntryPlacement, Op, Shape, Step};
 use super::scenario::id_of;
 use ordo_core::{
     ClusterTime, Command, ConsumerId, CreateInterface, DestinationConfig, DestinationNumber, Entry,
@@ -85,14 +85,14 @@ fn granted(interface: InterfaceId, destination: u8) -> Command {
 }
 
 /// Turns random steps into log entries that fit the current state, and applies them to the bench.
-pub struct Driver {
+pub struct OpDriver {
     pub bench: Bench,
     pub time: u64,
     /// Number of entries so far.
     entries: u64,
 }
 
-impl Driver {
+impl OpDriver {
     /// Creates a driver with two interfaces, and grants each destination of the first to a consumer.
     pub fn new(shapes: [Shape; 2]) -> Self {
         let mut driver = Self {
@@ -111,7 +111,12 @@ impl Driver {
         let grant = |number| granted(driver.id(0), number);
         let mut commands: Vec<_> = (0u8..).zip(shapes).map(create).collect();
         commands.extend((0..shapes[0].destinations).map(grant));
-        driver.entry(driver.bench.next_position(), 0, commands, Replica::Writes);
+        driver.entry(
+            driver.bench.next_position(),
+            0,
+            commands,
+            ReplicaAction::Writes,
+        );
         driver
     }
 
@@ -120,7 +125,7 @@ impl Driver {
         self.bench.models_every_level = true;
         let raise = vec![Command::RaiseLevel(RaiseLevel { level })];
         let position = self.bench.next_position();
-        self.entry(position, self.time, raise, Replica::Writes);
+        self.entry(position, self.time, raise, ReplicaAction::Writes);
     }
 
     /// Returns the id of the interface `lane/{index}`, or a fresh id if no such interface exists.
@@ -135,7 +140,7 @@ impl Driver {
         position: RunPosition,
         time: u64,
         commands: Vec<Command>,
-        replica: Replica,
+        replica: ReplicaAction,
     ) -> Vec<ordo_core::Reply> {
         let entry = Entry {
             cluster_time: ClusterTime(time),
@@ -192,31 +197,31 @@ impl Driver {
         let last = self.bench.state.position();
         let next = self.bench.next_position();
         let position = match step.place {
-            Place::Next => next,
-            Place::Gap => RunPosition {
+            EntryPlacement::Next => next,
+            EntryPlacement::Gap => RunPosition {
                 n: next.n + 1,
                 ..next
             },
-            Place::NewRun => RunPosition {
+            EntryPlacement::NewRun => RunPosition {
                 run: last.run + 1,
                 n: 1,
                 ..last
             },
-            Place::NewRunGap => RunPosition {
+            EntryPlacement::NewRunGap => RunPosition {
                 run: last.run + 1,
                 n: 2,
                 ..last
             },
-            Place::NewTerm => RunPosition {
+            EntryPlacement::NewTerm => RunPosition {
                 term: last.term + 1,
                 run: 1,
                 n: 1,
             },
-            Place::Old if last.run > 1 => RunPosition {
+            EntryPlacement::Old if last.run > 1 => RunPosition {
                 run: last.run - 1,
                 ..next
             },
-            Place::Old => RunPosition {
+            EntryPlacement::Old => RunPosition {
                 n: last.n.max(1),
                 ..last
             },
@@ -266,6 +271,6 @@ impl Driver {
     /// Ends the run by restarting the second replica from its store.
     pub fn finish(mut self) {
         let position = self.bench.next_position();
-        self.entry(position, self.time, Vec::new(), Replica::Restarts);
+        self.entry(position, self.time, Vec::new(), ReplicaAction::Restarts);
     }
 }

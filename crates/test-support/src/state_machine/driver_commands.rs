@@ -1,9 +1,11 @@
 //! Translates the driver's random choices into commands for the current state.
 
-use super::driver::{Driver, config, set_rules};
+use super::driver::{OpDriver, config, set_rules};
 use super::driver_repairs::{of_level_5, original};
 use super::driver_reports::{complete_headers, pick_slot, report_command};
-use super::ops::{Change, Choice, DERIVED, How, Named, Op, Part, Shape};
+use super::ops::{
+    AnswerChoice, Choice, ConfigChangeChoice, DERIVED, Op, OrderStep, Shape, TurnChoice,
+};
 use super::scenario::{digest_of, id_of};
 use ordo_core::limits::HOLD_MS;
 use ordo_core::{
@@ -20,7 +22,7 @@ use ordo_core::{
 };
 use std::num::NonZeroU64;
 
-impl Driver {
+impl OpDriver {
     /// Translates `op` into a command for the interface `lane/{index}`. Returns `None` if the state offers no target
     /// for `op`.
     pub fn command(&self, index: u8, op: &Op) -> Option<Command> {
@@ -232,7 +234,7 @@ impl Driver {
                 config: there.map_or_else(InterfaceConfig::default, |i| changed(i, *change)),
                 release_held: *release_held,
                 discard: *release_held,
-                live: matches!(change, Change::LiveStages(_))
+                live: matches!(change, ConfigChangeChoice::LiveStages(_))
                     && self.bench.state.level() >= ordo_core::FeatureLevel::LIVE_STAGE_CHANGES,
             })),
             // This command is refused if an interface of that name exists.
@@ -494,14 +496,14 @@ fn order(
     interface: InterfaceId,
     there: Option<&Interface>,
     id: u8,
-    what: Part,
+    what: OrderStep,
     by_hand: bool,
 ) -> Command {
     let order = message_id(there, id);
     let items = there.and_then(|there| there.orders.get(&order));
     let items = items.map_or(0, |there| there.items.len() as u64);
     match what {
-        Part::Begin => Command::BeginOrder(BeginOrder {
+        OrderStep::Begin => Command::BeginOrder(BeginOrder {
             interface,
             order,
             ttl_ms: 40,
@@ -512,7 +514,7 @@ fn order(
             },
             reopens: id.is_multiple_of(3),
         }),
-        Part::Add(item, other) => {
+        OrderStep::Add(item, other) => {
             let payload = "x".repeat(usize::from(item % 4) + usize::from(other));
             let new = NewItem {
                 key: format!("item {item}"),
@@ -525,23 +527,23 @@ fn order(
                 items: vec![new; 1 + usize::from(item % 3 == 0)],
             })
         }
-        Part::Finish(right) => Command::FinishOrder(FinishOrder {
+        OrderStep::Finish(right) => Command::FinishOrder(FinishOrder {
             interface,
             order,
             items: items + u64::from(!right),
             digest: digest_of(&[id]),
             payload: vec![id; 3].into(),
             headers: Vec::new(),
-            by_hand,
+            by_operator: by_hand,
             fingerprint: Default::default(),
             lookup: ordo_core::Lookup::Skipped,
         }),
-        Part::Abandon => Command::AbandonOrder(AbandonOrder {
+        OrderStep::Abandon => Command::AbandonOrder(AbandonOrder {
             interface,
             order,
-            by_hand,
+            by_operator: by_hand,
         }),
-        Part::Expire => Command::ExpireOrder(ExpireOrder { interface, order }),
+        OrderStep::Expire => Command::ExpireOrder(ExpireOrder { interface, order }),
     }
 }
 
@@ -571,11 +573,11 @@ pub fn key_of(number: u8) -> Option<MessageKey> {
     MessageKey::new(&[b'k', number])
 }
 
-fn named_turn(current: Turn, named: Named) -> Option<Turn> {
+fn named_turn(current: Turn, named: TurnChoice) -> Option<Turn> {
     match named {
-        Named::Current => Some(current),
-        Named::Old => Some(Turn(current.0.saturating_sub(1))),
-        Named::Nothing => None,
+        TurnChoice::Current => Some(current),
+        TurnChoice::Old => Some(Turn(current.0.saturating_sub(1))),
+        TurnChoice::Nothing => None,
     }
 }
 
@@ -606,7 +608,7 @@ fn message_id(there: Option<&Interface>, id: u8) -> MessageId {
     let slots = there.slots().map(|(_, slot)| slot.message_id);
     let olds: Vec<_> = dead_letters.chain(slots).take(3).collect();
     let old = pick(&olds, u16::from(derived / 4)).unwrap_or(own);
-    old.derived(there.redrives + u64::from(derived % 4))
+    old.derived(there.derived_ids + u64::from(derived % 4))
 }
 
 fn numbered_by(there: Option<&Interface>, producer: bool, off: i8) -> (String, u64) {
@@ -624,16 +626,16 @@ fn epoch(there: Option<&Interface>, destination: DestinationNumber, old: bool) -
     Epoch(epoch.saturating_sub(old.into()))
 }
 
-fn answer_kind(how: How) -> AnswerKind {
+fn answer_kind(how: AnswerChoice) -> AnswerKind {
     let reason = "no".to_owned();
     match how {
-        How::Ack => AnswerKind::Ack,
-        How::Retry(ms) => AnswerKind::Retry {
+        AnswerChoice::Ack => AnswerKind::Ack,
+        AnswerChoice::Retry(ms) => AnswerKind::Retry {
             after_ms: ms.into(),
             reason,
         },
-        How::Reject => AnswerKind::Reject { reason },
-        How::Unavailable(ms) => AnswerKind::Unavailable {
+        AnswerChoice::Reject => AnswerKind::Reject { reason },
+        AnswerChoice::Unavailable(ms) => AnswerKind::Unavailable {
             after_ms: match ms % 25 {
                 0 => HOLD_MS,
                 _ => ms.into(),
@@ -669,9 +671,9 @@ fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option
     }
     let slot = slot?;
     let named = match which % 4 {
-        0 => Named::Old,
-        1 => Named::Current,
-        _ => Named::Nothing,
+        0 => TurnChoice::Old,
+        1 => TurnChoice::Current,
+        _ => TurnChoice::Nothing,
     };
     named_turn(slot.turn, named)
 }
@@ -689,22 +691,22 @@ fn set_on_reject(config: &mut InterfaceConfig, bits: u8) {
     }
 }
 
-fn changed(there: &Interface, change: Change) -> InterfaceConfig {
+fn changed(there: &Interface, change: ConfigChangeChoice) -> InterfaceConfig {
     let mut config = (*there.config).clone();
     config.numbered_stages.clear();
     config.destinations.retain(|it| !it.is_removed());
     match change {
-        Change::Same => {}
-        Change::Caps(count, bytes) => {
+        ConfigChangeChoice::Same => {}
+        ConfigChangeChoice::Caps(count, bytes) => {
             config.dead_letters_max = count.into();
             config.dead_letter_bytes_max = bytes.into();
         }
-        Change::AddDestination => {
+        ConfigChangeChoice::AddDestination => {
             let name = format!("new{}", there.config_version);
             config.destinations.push(DestinationConfig::named(&name));
             config.destinations.truncate(4);
         }
-        Change::DropDestination => {
+        ConfigChangeChoice::DropDestination => {
             let varying = (there.config_version + there.last_sequence.0) as usize;
             config
                 .destinations
@@ -721,8 +723,9 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             }
         }
         // Stop changing stages after 16 versions, because the model never drops an old list of stages.
-        Change::Stages(_) | Change::LiveStages(_) if there.config_version >= 16 => {}
-        Change::LiveStages(bits) => {
+        ConfigChangeChoice::Stages(_) | ConfigChangeChoice::LiveStages(_)
+            if there.config_version >= 16 => {}
+        ConfigChangeChoice::LiveStages(bits) => {
             let mut left = self::config(Shape {
                 stages: 3,
                 destinations: 1,
@@ -741,7 +744,7 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
                 .skip(1)
                 .for_each(|it| it.chained = has_chains);
         }
-        Change::Stages(count) => {
+        ConfigChangeChoice::Stages(count) => {
             let shape = Shape {
                 stages: count,
                 destinations: 1,
@@ -749,8 +752,8 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             };
             config.stages = self::config(shape).stages;
         }
-        Change::Rules(rules) => set_rules(&mut config, rules),
-        Change::LaterRules(rules) => {
+        ConfigChangeChoice::Rules(rules) => set_rules(&mut config, rules),
+        ConfigChangeChoice::LaterRules(rules) => {
             for (number, destination) in config.destinations.iter_mut().enumerate() {
                 if rules & (1 << number.min(1)) != 0 {
                     destination.on_failure = OnFailure::HoldKey;
@@ -763,13 +766,13 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             config.dead_letters_max = 6;
             config.dead_letter_bytes_max = 60;
         }
-        Change::FinalRejections(bits) => {
+        ConfigChangeChoice::FinalRejections(bits) => {
             config.keep_original = true;
             config.keep_payload_hours = 24;
             set_on_reject(&mut config, bits);
         }
-        Change::Draining(draining) => config.draining = draining,
-        Change::Paused(paused) => config.paused = paused,
+        ConfigChangeChoice::Draining(draining) => config.draining = draining,
+        ConfigChangeChoice::Paused(paused) => config.paused = paused,
     }
     if config.keep_payload_hours == 0 || !config.keep_original {
         set_on_reject(&mut config, 0);

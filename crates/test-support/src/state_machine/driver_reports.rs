@@ -1,7 +1,7 @@
 //! Builds workers' reports from the driver's random choices.
 
 use super::driver_commands::{key_of, pick};
-use super::ops::{Off, What};
+use super::ops::{ReportChoice, ReportMistake};
 use bytes::Bytes;
 use ordo_core::{
     Command, DestinationNumber, Header, Interface, Loss, Outcome, Report, Sequence, Slot,
@@ -18,7 +18,12 @@ pub fn pick_slot(
     pick(&some.take(4).collect::<Vec<_>>(), which)
 }
 
-pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Command {
+pub fn report_command(
+    there: &Interface,
+    which: u16,
+    off: ReportMistake,
+    what: ReportChoice,
+) -> Command {
     // Target a pending message near the head, if there is one.
     let pending = pick_slot(there, which, |slot| slot.status == Status::Pending);
     let (mut sequence, mut stage, mut turn) = match pending {
@@ -26,16 +31,16 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
         Some((sequence, slot)) => (sequence, slot.stage, slot.turn),
     };
     match off {
-        Off::Right => {}
-        Off::Turn(by) => turn = Turn(turn.0.saturating_sub(by.into())),
-        Off::Future => turn = turn.next(),
-        Off::Stage(number) => stage = StageNumber(number),
-        Off::Sequence(number) => sequence = Sequence(number.into()),
+        ReportMistake::Right => {}
+        ReportMistake::Turn(by) => turn = Turn(turn.0.saturating_sub(by.into())),
+        ReportMistake::Future => turn = turn.next(),
+        ReportMistake::Stage(number) => stage = StageNumber(number),
+        ReportMistake::Sequence(number) => sequence = Sequence(number.into()),
     }
     let interface = there.id;
     let reason = "no".to_owned();
     let outcome = match what {
-        What::Complete {
+        ReportChoice::Complete {
             payload,
             header,
             named,
@@ -49,14 +54,14 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
                 .collect(),
             key: key.and_then(key_of),
         },
-        What::Retry(jitter) => Outcome::Retry { reason, jitter },
-        What::Reject => Outcome::Reject { reason },
-        What::Filter => Outcome::Filter { reason },
-        What::Defer(after_ms, state) => Outcome::Defer {
+        ReportChoice::Retry(jitter) => Outcome::Retry { reason, jitter },
+        ReportChoice::Reject => Outcome::Reject { reason },
+        ReportChoice::Filter => Outcome::Filter { reason },
+        ReportChoice::Defer(after_ms, state) => Outcome::Defer {
             after_ms: after_ms.into(),
             state: if state { "booked".into() } else { Bytes::new() },
         },
-        What::Unavailable { after_ms, late } => {
+        ReportChoice::Unavailable { after_ms, late } => {
             let generation = there.stages.get(&stage).map_or(0, |s| s.generation);
             Outcome::Unavailable {
                 after_ms: after_ms.into(),
@@ -64,7 +69,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
                 reason,
             }
         }
-        What::Lose { timed_out, excused } => {
+        ReportChoice::Lose { timed_out, excused } => {
             return Command::Loss(Loss {
                 interface,
                 sequence,

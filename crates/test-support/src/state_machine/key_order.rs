@@ -2,8 +2,8 @@
 //! work budget is: within a key, each destination receives origins in order; nothing that is still needed is deleted;
 //! and nothing is leaked in the end.
 
-use super::bench::Replica;
-use super::driver::Driver;
+use super::bench::ReplicaAction;
+use super::driver::OpDriver;
 use super::driver_repairs::of_level_5;
 use super::ops::{Shape, Step};
 use super::store::dead_letters;
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Drives the first interface at the latest feature level, with key holds enabled for all stages and destinations, and
 /// checks the order within each key.
 pub struct KeyOrder {
-    driver: Driver,
+    driver: OpDriver,
     /// The highest acknowledged origin for each (interface, destination name, key).
     latest: BTreeMap<(InterfaceId, String, MessageKey), Sequence>,
     /// Origins that may arrive out of order: those that an operator knowingly appended at the tail, those whose key a
@@ -29,7 +29,7 @@ pub struct KeyOrder {
 impl KeyOrder {
     /// Runs the steps in `before` at feature level 2, and then raises the level to the latest.
     pub fn new(shapes: [Shape; 2], before: &[Step], steps_per_command: u64) -> Self {
-        let mut driver = Driver::new(shapes);
+        let mut driver = OpDriver::new(shapes);
         before.iter().for_each(|step| driver.step(step));
         driver.bench.steps.0 = steps_per_command;
         let mut this = Self {
@@ -42,7 +42,10 @@ impl KeyOrder {
                 .extend((1..=there.last_sequence.0).map(|origin| (there.id, Sequence(origin))));
         }
         let level = FeatureLevel::LATEST;
-        this.apply(Command::RaiseLevel(RaiseLevel { level }), Replica::Writes);
+        this.apply(
+            Command::RaiseLevel(RaiseLevel { level }),
+            ReplicaAction::Writes,
+        );
         this
     }
 
@@ -54,7 +57,7 @@ impl KeyOrder {
                 interface,
                 first_sequence,
             };
-            let reply = self.apply(Command::SetFirstSequence(set), Replica::Restarts);
+            let reply = self.apply(Command::SetFirstSequence(set), ReplicaAction::Restarts);
             assert!(matches!(reply, Reply::Changed { .. }), "{reply:?}");
         }
     }
@@ -68,14 +71,14 @@ impl KeyOrder {
         for (index, op) in &step.ops {
             let unheld = self
                 .interface()
-                .filter(|there| holding(&there.config) != *there.config);
-            if let Some(update) = unheld.map(|there| update(there, holding(&there.config))) {
+                .filter(|there| with_key_holds(&there.config) != *there.config);
+            if let Some(update) = unheld.map(|there| update(there, with_key_holds(&there.config))) {
                 self.apply(update, step.replica);
             }
             if let Some(command) = self
                 .driver
                 .command(*index, op)
-                .and_then(|it| self.lawful(it))
+                .and_then(|it| self.filter_realistic(it))
                 .map(|it| self.of_level_5(it))
             {
                 self.apply(command, step.replica);
@@ -90,17 +93,17 @@ impl KeyOrder {
 
     /// Drops a command that no leader would propose, because it claims that a receiver has a message that was not sent.
     /// Also keeps key holds enabled in configuration updates.
-    fn lawful(&self, mut command: Command) -> Option<Command> {
+    fn filter_realistic(&self, mut command: Command) -> Option<Command> {
         let there = self.driver.bench.state.interface(command.interface());
         let (number, sequence) = match &mut command {
             Command::Answer(answer) => (answer.destination, answer.sequence),
             Command::Grant(grant) => (grant.destination, grant.position.unwrap_or_default().1),
             Command::GrantEnd(end) => (end.destination, end.lost.unwrap_or_default()),
             Command::UpdateInterface(update) => {
-                update.config = holding(&update.config);
+                update.config = with_key_holds(&update.config);
                 return Some(command);
             }
-            Command::Operate(operate) => return self.lawful(*operate.command.clone()),
+            Command::Operate(operate) => return self.filter_realistic(*operate.command.clone()),
             _ => return Some(command),
         };
         there
@@ -126,7 +129,7 @@ impl KeyOrder {
         }
     }
 
-    fn apply(&mut self, command: Command, replica: Replica) -> Reply {
+    fn apply(&mut self, command: Command, replica: ReplicaAction) -> Reply {
         let id = command.interface();
         let before = self.driver.bench.state.interface(id).cloned();
         let position = self.driver.bench.next_position();
@@ -299,15 +302,15 @@ impl KeyOrder {
             backlog: 1_000,
             dead_letters_max: 1_000,
             dead_letter_bytes_max: 1_000_000,
-            ..holding(&there.config)
+            ..with_key_holds(&there.config)
         };
-        self.apply(update(there, config), Replica::Restarts);
+        self.apply(update(there, config), ReplicaAction::Restarts);
         for round in 0.. {
-            let Some(command) = self.interface().and_then(next_to_do) else {
+            let Some(command) = self.interface().and_then(next_draining_command) else {
                 break;
             };
             assert!(round < 5_000, "it never ends: {command:?}");
-            let reply = self.apply(command.clone(), Replica::Gathers);
+            let reply = self.apply(command.clone(), ReplicaAction::Gathers);
             assert!(
                 !matches!(reply, Reply::Refused(_)),
                 "{command:?}: {reply:?}"
@@ -318,7 +321,7 @@ impl KeyOrder {
         let through = self.interface().expect("it is there").last_sequence;
         self.apply(
             Command::ForgetFinished(ForgetFinished { interface, through }),
-            Replica::Restarts,
+            ReplicaAction::Restarts,
         );
         let destinations = self.interface().expect("it is there").all_destinations();
         for destination in destinations.numbers() {
@@ -327,7 +330,7 @@ impl KeyOrder {
                 destination,
                 sequences: Vec::new(),
             };
-            self.apply(Command::DismissRejections(dismiss), Replica::Restarts);
+            self.apply(Command::DismissRejections(dismiss), ReplicaAction::Restarts);
         }
         let there = self.interface().expect("it is there");
         assert_eq!(
@@ -363,7 +366,7 @@ impl KeyOrder {
 
 /// Returns a copy of `config` that holds keys after failures in stages and at every destination, and that keeps
 /// originals and one header.
-fn holding(config: &InterfaceConfig) -> InterfaceConfig {
+fn with_key_holds(config: &InterfaceConfig) -> InterfaceConfig {
     let mut config = config.clone();
     config.hold_key = true;
     config.keep_original = true;
@@ -391,7 +394,7 @@ fn update(there: &Interface, mut config: InterfaceConfig) -> Command {
 }
 
 /// Returns the next command that helps to drain the interface, or `None` if the interface is empty.
-fn next_to_do(there: &Interface) -> Option<Command> {
+fn next_draining_command(there: &Interface) -> Option<Command> {
     let interface = there.id;
     if there.has_work_left {
         return Some(Command::Continue(Continue { interface }));

@@ -35,7 +35,7 @@ use super::model_orders::OrderModel;
 use super::model_watch::ExpectedEvent;
 use bytes::Bytes;
 use ordo_core::{
-    ConsumerId, Digest, EventKind, FailCause, FeatureLevel, GivenUp, Header, InterfaceConfig,
+    ConsumerId, Digest, EventKind, FailCause, FeatureLevel, GiveUpCause, Header, InterfaceConfig,
     InterfaceId, MessageId, MessageKey, OnFailure, RunPosition, TryKind,
 };
 use std::collections::BTreeSet;
@@ -78,7 +78,7 @@ pub struct InterfaceModel {
     /// too).
     pub kept_rejected: Vec<(u64, Option<u64>)>,
     /// The last finished sequence that has left the deduplication window.
-    pub let_go: u64,
+    pub dedup_evicted_through: u64,
     /// The producer sessions, ordered from least to most recently active.
     pub sessions: Vec<Session>,
     /// Finished sequences that deduplication still remembers because their producer session has not received the
@@ -97,7 +97,7 @@ pub struct InterfaceModel {
     /// The number of consecutive messages released as FAILED. Any other outcome or an operator's decision resets the
     /// count.
     pub failures: u32,
-    pub held: Vec<Held>,
+    pub held: Vec<KeyHoldModel>,
     /// The number of key holds begun so far, which is the generation of the latest one.
     pub holds: u64,
     /// The body rows that were ever stored, as (origin, edit number, part). The part is `None` for the payload, or the
@@ -138,7 +138,7 @@ pub struct Outage {
 
 /// A hold on one key.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct KeyHoldModel {
     /// The destination for which the key is held, or `None` if a failure in a stage holds the key for all destinations.
     pub scope: Option<u8>,
     pub key: MessageKey,
@@ -148,7 +148,7 @@ pub struct Held {
 
 /// The reason for which the first unreleased message cannot be released yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waits {
+pub enum ModelWait {
     Stage,
     Operator,
     Until(u64),
@@ -196,7 +196,7 @@ pub enum Status {
 
 /// The final outcome of a message at one destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum DeliveryEnd {
     Delivered,
     Skipped,
     Rejected,
@@ -234,7 +234,7 @@ pub struct Message {
     pub not_before: u64,
     /// The time at which the message failed, on the interface's clock.
     pub failed_at: u64,
-    pub given_up: Option<GivenUp>,
+    pub given_up: Option<GiveUpCause>,
     pub key: Option<MessageKey>,
     /// The key that the producer set, saved when a stage first changes the key (from feature level 7 on). `None` if no
     /// stage has changed the key.
@@ -255,7 +255,7 @@ pub struct Message {
     pub retained_since: Option<u64>,
     /// The outcome at each destination, indexed by destination number. `None` until the destination is done with the
     /// message.
-    pub ends: Vec<Option<End>>,
+    pub ends: Vec<Option<DeliveryEnd>>,
     pub released: bool,
     pub finished_at: Option<u64>,
     pub redrive_of: Option<(u64, Option<u8>)>,
@@ -279,7 +279,10 @@ pub struct Message {
 impl Message {
     /// True if the message failed in a stage, and was then discarded or finally rejected.
     pub fn is_without_dead_letter(&self) -> bool {
-        matches!(self.given_up, Some(GivenUp::Discarded | GivenUp::Rejected))
+        matches!(
+            self.given_up,
+            Some(GiveUpCause::Discarded | GiveUpCause::Rejected)
+        )
     }
 }
 
@@ -331,7 +334,7 @@ pub struct DeadLetter {
 
 /// The kind of content that a destination's consumer receives for one sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum DeliveredContent {
     Message,
     Skip(Status),
     Nothing,
@@ -341,9 +344,10 @@ impl Message {
     /// Returns true if the message was routed only to destinations that were removed before they received it.
     pub fn is_dropped(&self) -> bool {
         self.status == Status::Ready
-            && self.ends.contains(&Some(End::Dropped))
+            && self.ends.contains(&Some(DeliveryEnd::Dropped))
             && self.ends.iter().enumerate().all(|(number, end)| {
-                !self.is_for(number) || matches!(end, Some(End::Passed | End::Dropped))
+                !self.is_for(number)
+                    || matches!(end, Some(DeliveryEnd::Passed | DeliveryEnd::Dropped))
             })
     }
 
@@ -457,15 +461,15 @@ impl InterfaceModel {
 
     /// Evicts the oldest finished messages from the deduplication window, until at most `dedup_messages` messages from
     /// producers remain.
-    pub fn let_go(&mut self) {
+    pub fn trim_dedup_window(&mut self) {
         let counts = |m: &&Message| m.finished_at.is_some() && !m.derived;
         let last = |modelled: &Self| {
-            let from = usize::try_from(modelled.let_go).expect("small");
+            let from = usize::try_from(modelled.dedup_evicted_through).expect("small");
             modelled.messages[from..].iter().filter(counts).count()
         };
         while last(self) > self.config.dedup_messages as usize {
-            self.let_go += 1;
-            self.keep_unreceived(self.let_go);
+            self.dedup_evicted_through += 1;
+            self.keep_unreceived(self.dedup_evicted_through);
         }
     }
 
@@ -520,8 +524,10 @@ impl InterfaceModel {
                 .retained_since
                 .take_if(|since| is_over(*since, 24, now));
         }
-        while self.let_go < self.finished() && self.is_old(self.let_go + 1, 24, now) {
-            self.let_go += 1;
+        while self.dedup_evicted_through < self.finished()
+            && self.is_old(self.dedup_evicted_through + 1, 24, now)
+        {
+            self.dedup_evicted_through += 1;
         }
         let hours = self.config.keep_payload_hours.into();
         // A payload also expires with its record, without which it cannot be used.
@@ -535,10 +541,10 @@ impl InterfaceModel {
             .filter(|s| self.is_old(*s, 24, now))
             .collect();
         self.unreceived.retain(|s| !old.contains(s));
-        if self.let_go == self.last() && self.unreceived.is_empty() {
+        if self.dedup_evicted_through == self.last() && self.unreceived.is_empty() {
             self.sessions.clear();
         }
-        self.forgotten = self.forgotten.max(through.min(self.let_go));
+        self.forgotten = self.forgotten.max(through.min(self.dedup_evicted_through));
     }
 
     /// Returns the sequence of the message with this id, if deduplication still knows the id (guarantee 4).
@@ -554,7 +560,7 @@ impl InterfaceModel {
                 .dead_letters
                 .iter()
                 .any(|dead_letter| dead_letter.key.0 == sequence)
-            || sequence > self.let_go
+            || sequence > self.dedup_evicted_through
             || self.unreceived.contains(&sequence)
     }
 
@@ -569,7 +575,7 @@ impl InterfaceModel {
 
     /// Looks up an incoming message for deduplication. Returns the known sequence that the message duplicates or
     /// conflicts with, and the discarded sequence that the message corrects. At most one of the two is `Some`.
-    pub fn sent(&self, id: MessageId, digest: Digest) -> (Option<u64>, Option<u64>) {
+    pub fn look_up_incoming(&self, id: MessageId, digest: Digest) -> (Option<u64>, Option<u64>) {
         let variants = self.variants(id);
         let Some(newest) = variants.last().copied() else {
             return (self.known(id), None);
@@ -584,8 +590,8 @@ impl InterfaceModel {
 
     /// Returns true if the message must remain tracked as a variant: its id is still remembered, or a copy can still be
     /// delivered.
-    pub fn keeps(&self, sequence: u64) -> bool {
-        sequence > self.let_go
+    pub fn keeps_variant(&self, sequence: u64) -> bool {
+        sequence > self.dedup_evicted_through
             || self.unreceived.contains(&sequence)
             || self.is_in_use(sequence)
             || self
@@ -614,12 +620,12 @@ impl InterfaceModel {
     }
 
     /// Returns what the consumer of `destination` receives for a released sequence.
-    pub fn sight(&self, sequence: u64, destination: usize) -> Sight {
+    pub fn content_for(&self, sequence: u64, destination: usize) -> DeliveredContent {
         let message = self.message(sequence).expect("in range");
         match (message.is_for(destination), message.status_for(destination)) {
-            (false, _) => Sight::Nothing,
-            (true, Status::Ready) => Sight::Message,
-            (true, status) => Sight::Skip(status),
+            (false, _) => DeliveredContent::Nothing,
+            (true, Status::Ready) => DeliveredContent::Message,
+            (true, status) => DeliveredContent::Skip(status),
         }
     }
 }

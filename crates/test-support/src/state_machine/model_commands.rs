@@ -1,7 +1,8 @@
 //! Applies entries and commands to the reference model.
 
 use super::model::{
-    Body, Destination, End, InterfaceModel, Message, Model, Producer, Stage, Status, Waits, size_of,
+    Body, DeliveryEnd, Destination, InterfaceModel, Message, Model, ModelWait, Producer, Stage,
+    Status, size_of,
 };
 use bytes::Bytes;
 use ordo_core::limits::{CLOCK_TOLERANCE_MS, DESTINATIONS_MAX};
@@ -19,7 +20,7 @@ impl Model {
         let passed = entry.cluster_time.0.saturating_sub(self.time);
         self.time += passed;
         for modelled in &mut self.interfaces {
-            modelled.pass(passed);
+            modelled.advance_clocks(passed);
         }
         self.wall = self.wall.max(entry.wall_time.0);
         let is_set_back = self.level >= FeatureLevel::CLOCK_SET_BACK
@@ -293,7 +294,7 @@ impl Model {
             orders: Vec::new(),
             forgotten: 0,
             kept_rejected: Vec::new(),
-            let_go: 0,
+            dedup_evicted_through: 0,
             sessions: Vec::new(),
             unreceived: Vec::new(),
             redrives: 0,
@@ -334,7 +335,7 @@ impl Stage {
 
 impl InterfaceModel {
     /// Advances the clocks by `ms`. A paused interface stops all of its clocks, and a suspended stage stops its own.
-    fn pass(&mut self, ms: u64) {
+    fn advance_clocks(&mut self, ms: u64) {
         if self.config.paused {
             return;
         }
@@ -349,7 +350,7 @@ impl InterfaceModel {
     pub fn ingest(&mut self, c: &Ingest) -> Result<Reply, Refusal> {
         let (known, corrects) = match c.lookup {
             Lookup::Found(sequence) => (Some(sequence.0), None),
-            _ => self.sent(c.message_id, c.digest),
+            _ => self.look_up_incoming(c.message_id, c.digest),
         };
         let own_id = match (known, corrects) {
             (Some(known), _)
@@ -570,7 +571,7 @@ impl InterfaceModel {
             }
             if sequence.0 > self.checkpoint(number) {
                 self.note_repeats(number);
-                self.done(number, sequence.0, now);
+                self.acknowledge_through(number, sequence.0, now);
             }
         }
         let destination = &mut self.destinations[number];
@@ -737,14 +738,14 @@ impl InterfaceModel {
         }
         for message in &mut self.messages {
             // A new destination starts at the watermark, so it passes over all released messages.
-            let start = message.released.then_some(End::Passed);
+            let start = message.released.then_some(DeliveryEnd::Passed);
             let end = |at: &Option<usize>| at.map_or(start, |at| message.ends[at]);
             let mut ends: Vec<_> = places.iter().map(end).collect();
             for number in (0..new.len()).filter(|number| new[*number].is_empty()) {
                 let rest = if message.is_for(number) {
-                    End::Dropped
+                    DeliveryEnd::Dropped
                 } else {
-                    End::Passed
+                    DeliveryEnd::Passed
                 };
                 ends[number] = message.ends[number].or(message.released.then_some(rest));
             }
@@ -796,7 +797,7 @@ impl InterfaceModel {
     fn check_held(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
         let next = self.watermark() + 1;
         let still = |waits| match waits {
-            Some(Waits::Until(until)) => until > self.clock,
+            Some(ModelWait::Until(until)) => until > self.clock,
             waits => waits.is_some(),
         };
         if let Some(message) = self.message(next)

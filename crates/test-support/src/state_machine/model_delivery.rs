@@ -1,6 +1,8 @@
 //! The reference model of delivery: consumers' answers, and operators' decisions about a destination's head.
 
-use super::model::{DeadLetter, End, InterfaceModel, Sight, held_until, size_of};
+use super::model::{
+    DeadLetter, DeliveredContent, DeliveryEnd, InterfaceModel, held_until, size_of,
+};
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
     Answer, AnswerKind, Decision, DestinationNumber, DismissRejections, Epoch, EventKind,
@@ -34,7 +36,7 @@ impl InterfaceModel {
         if matches!(c.kind, AnswerKind::Ack) {
             if c.sequence.0 > checkpoint {
                 self.note_repeats(number);
-                self.done(number, c.sequence.0, now);
+                self.acknowledge_through(number, c.sequence.0, now);
             }
             return reply;
         }
@@ -44,7 +46,7 @@ impl InterfaceModel {
                 head: Sequence(checkpoint + 1),
             });
         }
-        let is_message = self.sight(c.sequence.0, number) == Sight::Message;
+        let is_message = self.content_for(c.sequence.0, number) == DeliveredContent::Message;
         let attempts = destination.attempts + 1;
         let rejected = match &c.kind {
             AnswerKind::Unavailable { .. } => None,
@@ -61,7 +63,7 @@ impl InterfaceModel {
             && self.is_final(self.config.destinations[number].on_reject, c.sequence.0)
         {
             let failed = WatchKind::Skipped(Status::Failed(FailCause::DeliveryRejected));
-            self.tell(c.sequence.0, Some(number), failed);
+            self.emit_watch_event(c.sequence.0, Some(number), failed);
             self.destinations[number].failures = 0;
             let events = [EventKind::DeliveryRejected, EventKind::RejectionFinal];
             self.pass_rejected((number, c.sequence.0), &events, now);
@@ -69,7 +71,7 @@ impl InterfaceModel {
         }
         if let Some((cause, reason)) = rejected {
             let at = (number, c.sequence.0);
-            self.refused(at, (cause, reason), attempts, (now, wall))?;
+            self.handle_refusal(at, (cause, reason), attempts, (now, wall))?;
             return reply;
         }
         if let AnswerKind::Retry { .. } = c.kind {
@@ -95,7 +97,7 @@ impl InterfaceModel {
 
     /// Handles a receiver's refusal of the head. Depending on the destination's configuration, the message becomes a
     /// dead letter or is held for an operator.
-    fn refused(
+    fn handle_refusal(
         &mut self,
         (number, sequence): (usize, u64),
         (cause, reason): (FailCause, &String),
@@ -155,7 +157,7 @@ impl InterfaceModel {
             let attempts = there.attempts;
             let failure = (FailCause::DeliveryLosses, &reason);
             // If the dead letters are at their cap, this fails and the message remains the head.
-            let _ = self.refused((number, head.0), failure, attempts, (now, wall));
+            let _ = self.handle_refusal((number, head.0), failure, attempts, (now, wall));
         }
     }
 
@@ -164,7 +166,7 @@ impl InterfaceModel {
     pub fn note_attempts(&mut self, number: usize) {
         let head = self.checkpoint(number) + 1;
         if self.level >= FeatureLevel::UNANSWERED_ATTEMPTS
-            && self.sight(head, number) == Sight::Message
+            && self.content_for(head, number) == DeliveredContent::Message
         {
             let tries = self.destinations[number].tries.iter().rev().take(TRIES_MAX);
             let unanswered = tries.filter(|it| !matches!(it.0, TryKind::Retry | TryKind::Rejected));
@@ -227,8 +229,8 @@ impl InterfaceModel {
         if given != head {
             return Err(Refusal::NotHead { given, head });
         }
-        match self.sight(head.0, number) {
-            Sight::Message => Ok(()),
+        match self.content_for(head.0, number) {
+            DeliveredContent::Message => Ok(()),
             _ => Err(Refusal::SkipMarker(head)),
         }
     }
@@ -312,12 +314,12 @@ impl InterfaceModel {
         if given <= checkpoint {
             return Err(Refusal::Acknowledged { given, checkpoint });
         }
-        if self.sight(given.0, number) != Sight::Message {
+        if self.content_for(given.0, number) != DeliveredContent::Message {
             return Err(Refusal::SkipMarker(given));
         }
         if given == checkpoint.next() {
             self.note_attempts(number);
-            self.moved_on(number, now);
+            self.reset_head_state(number, now);
         }
         let message = self.message_mut(given.0);
         message.cancelled_for.push(number);
@@ -495,7 +497,7 @@ impl InterfaceModel {
         dead_letter.losses = self.destinations[number].losses;
         self.add_dead_letter(dead_letter);
         let failed = WatchKind::Skipped(Status::Failed(cause));
-        self.tell(sequence, Some(number), failed);
+        self.emit_watch_event(sequence, Some(number), failed);
         if reason.is_none() {
             self.destinations[number].failures = 0;
         } else if self.level >= FeatureLevel::DESTINATION_POLICIES {
@@ -509,10 +511,10 @@ impl InterfaceModel {
     fn pass_rejected(&mut self, (number, sequence): (usize, u64), events: &[EventKind], now: u64) {
         self.message_mut(sequence).events.extend(events);
         self.note_attempts(number);
-        self.message_mut(sequence).ends[number] = Some(End::Rejected);
+        self.message_mut(sequence).ends[number] = Some(DeliveryEnd::Rejected);
         self.destinations[number].skipped += 1;
         self.destinations[number].epoch += 1;
         self.destinations[number].turn += 1;
-        self.moved_on(number, now);
+        self.reset_head_state(number, now);
     }
 }

@@ -1,6 +1,6 @@
 //! The reference model of key holds, which apply to all destinations or to one, and of operator holds.
 
-use super::model::{DeadLetter, Held, InterfaceModel, Message, Sight, Status};
+use super::model::{DeadLetter, DeliveredContent, InterfaceModel, KeyHoldModel, Message, Status};
 use ordo_core::{
     DestinationNumber, EndDeliveryHold, EventKind, FailCause, FeatureLevel, HoldDelivery,
     MessageKey, OnFailure, Refusal, Reply,
@@ -10,7 +10,7 @@ use ordo_core::{
 pub const PARKED: &str = "an earlier message of its key failed";
 
 impl InterfaceModel {
-    pub fn hold(&self, scope: Option<u8>, key: Option<&MessageKey>) -> Option<&Held> {
+    pub fn hold(&self, scope: Option<u8>, key: Option<&MessageKey>) -> Option<&KeyHoldModel> {
         self.held
             .iter()
             .find(|it| it.scope == scope && Some(&it.key) == key)
@@ -18,7 +18,7 @@ impl InterfaceModel {
 
     pub fn hold_key(&mut self, scope: Option<u8>, key: MessageKey, failed: u64) {
         self.holds += 1;
-        self.held.push(Held {
+        self.held.push(KeyHoldModel {
             scope,
             key,
             generation: self.holds,
@@ -27,7 +27,7 @@ impl InterfaceModel {
     }
 
     /// Returns the dead letters that wait for the end of a key hold: the failed message and the parked ones.
-    pub fn kept_by(&self, held: &Held) -> impl Iterator<Item = &DeadLetter> {
+    pub fn kept_by(&self, held: &KeyHoldModel) -> impl Iterator<Item = &DeadLetter> {
         self.dead_letters.iter().filter(|l| {
             let is_its = l.key.1 == held.scope && l.message.key.as_ref() == Some(&held.key);
             is_its && (l.parked || l.key.0 == held.failed)
@@ -35,7 +35,7 @@ impl InterfaceModel {
     }
 
     /// Returns the sequences that are parked under a key hold, ordered by origin.
-    pub fn parked(&self, held: &Held) -> Vec<u64> {
+    pub fn parked(&self, held: &KeyHoldModel) -> Vec<u64> {
         let mut parked: Vec<_> = self.kept_by(held).filter(|l| l.parked).collect();
         parked.sort_by_key(|l| (l.message.root, l.key));
         parked.iter().map(|l| l.key.0).collect()
@@ -127,14 +127,15 @@ impl InterfaceModel {
             m.redriven_for() == Some(number)
                 && matches!(m.status_for(number), Status::Pending | Status::Ready)
         });
-        if self.sight(sequence, number) != Sight::Message || !(is_held || keeps_order && overtakes)
+        if self.content_for(sequence, number) != DeliveredContent::Message
+            || !(is_held || keeps_order && overtakes)
         {
             return true;
         }
         if is_held && !self.has_capacity_to_park(message) {
             return false;
         }
-        let block = self.block(
+        let block = self.assign_new_ids(
             (!is_held)
                 .then_some((sequence, scope))
                 .into_iter()

@@ -121,7 +121,7 @@ impl InterfaceModel {
         if let Some(ordered) = self.ordered(c.order) {
             return Ok(ordered);
         }
-        let at = self.order(c.order, now, c.by_hand)?;
+        let at = self.order(c.order, now, c.by_operator)?;
         let given = c.items;
         let item_count = self.orders[at].items.len() as u64;
         if given != item_count {
@@ -153,7 +153,7 @@ impl InterfaceModel {
         if let Some(ordered) = self.ordered(c.order) {
             return Ok(ordered);
         }
-        match self.order(c.order, now, c.by_hand) {
+        match self.order(c.order, now, c.by_operator) {
             Ok(at) => {
                 self.orders.remove(at);
                 Ok(Reply::Done)

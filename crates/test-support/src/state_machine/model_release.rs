@@ -1,8 +1,11 @@
 //! The reference model of the steps that follow an outcome: releasing, parking, passing over and finishing messages.
 
-use super::model::{DeadLetter, End, InterfaceModel, Message, Sight, Status, Waits, held_until};
+use super::model::{
+    DeadLetter, DeliveredContent, DeliveryEnd, InterfaceModel, Message, ModelWait, Status,
+    held_until,
+};
 use super::model_holds::PARKED;
-use ordo_core::{EventKind, FailCause, FeatureLevel, GivenUp, InterfaceConfig, OnFailure};
+use ordo_core::{EventKind, FailCause, FeatureLevel, GiveUpCause, InterfaceConfig, OnFailure};
 
 impl InterfaceModel {
     /// Releases, passes over, finishes and screens messages until nothing changes any more. Runs after every command.
@@ -13,7 +16,7 @@ impl InterfaceModel {
             self.payloads_gone = self.finished();
         }
         for sequence in 1..=self.last() {
-            if self.message(sequence).expect("in range").variant && !self.keeps(sequence) {
+            if self.message(sequence).expect("in range").variant && !self.keeps_variant(sequence) {
                 let message = self.message_mut(sequence);
                 message.variant = false;
                 let own_id = message.id;
@@ -48,7 +51,7 @@ impl InterfaceModel {
             self.fail(next, FailCause::Rejected, reason);
             return true;
         }
-        if self.waits(message).is_some() {
+        if self.wait_reason(message).is_some() {
             return false;
         }
         let failed = matches!(message.status, Status::Failed(_)) && message.given_up.is_none();
@@ -60,12 +63,12 @@ impl InterfaceModel {
         {
             self.hold_key(None, key, next);
         } else if self.overtakes(message) {
-            let block = self.block(vec![(next, None)]);
+            let block = self.assign_new_ids(vec![(next, None)]);
             self.reenter(block);
         }
         let message = self.message_mut(next);
         message.released = true;
-        let by_operator = message.given_up.is_some_and(|by| by != GivenUp::ByTime);
+        let by_operator = message.given_up.is_some_and(|by| by != GiveUpCause::ByTime);
         self.failures = match message.status {
             Status::Failed(_) if !by_operator => self.failures + 1,
             _ => 0,
@@ -74,9 +77,9 @@ impl InterfaceModel {
     }
 
     /// Returns the reason for which `message`, the first unreleased one, cannot be released yet, or `None` if it can.
-    pub fn waits(&self, message: &Message) -> Option<Waits> {
+    pub fn wait_reason(&self, message: &Message) -> Option<ModelWait> {
         let fits = match message.status {
-            Status::Pending => return Some(Waits::Stage),
+            Status::Pending => return Some(ModelWait::Stage),
             Status::Filtered | Status::Cancelled | Status::Parked => true,
             Status::Ready if self.is_parked_next(message) => self.has_capacity_to_park(message),
             Status::Ready => true,
@@ -87,7 +90,7 @@ impl InterfaceModel {
                 message.is_without_dead_letter() || !self.over_cap()
             }
         };
-        (!fits).then_some(Waits::Capacity)
+        (!fits).then_some(ModelWait::Capacity)
     }
 
     pub fn has_capacity_to_park(&self, message: &Message) -> bool {
@@ -103,20 +106,20 @@ impl InterfaceModel {
 
     /// Returns the failure hold that `config` imposes on the message: until an operator decides, or until a time.
     /// `None` if the message is not held.
-    pub fn held_by(&self, message: &Message, config: &InterfaceConfig) -> Option<Waits> {
+    pub fn held_by(&self, message: &Message, config: &InterfaceConfig) -> Option<ModelWait> {
         let failed = matches!(message.status, Status::Failed(_));
         if !failed || message.given_up.is_some() || self.is_parked_next(message) {
             return None;
         }
         let many = config.halt_after_failures;
         if many > 0 && self.failures + 1 >= many {
-            return Some(Waits::Operator);
+            return Some(ModelWait::Operator);
         }
         if config.on_failure == OnFailure::Skip || config.hold_key && message.key.is_some() {
             return None;
         }
         let until = held_until(config.on_failure, message.failed_at);
-        Some(until.map_or(Waits::Operator, Waits::Until))
+        Some(until.map_or(ModelWait::Operator, ModelWait::Until))
     }
 
     /// Returns true if a ready or failed message must be parked on release, because its key is held.
@@ -164,9 +167,9 @@ impl InterfaceModel {
             let next = self.messages.iter_mut().find(|m| m.ends[number].is_none());
             if let Some(next) = next.filter(|m| m.released && (is_removed || !m.is_for(number))) {
                 next.ends[number] = Some(if next.is_for(number) {
-                    End::Dropped
+                    DeliveryEnd::Dropped
                 } else {
-                    End::Passed
+                    DeliveryEnd::Passed
                 });
                 return true;
             }
@@ -187,7 +190,7 @@ impl InterfaceModel {
         }
         message.keeps_root =
             self.level >= FeatureLevel::KEPT_BODIES_OF_COPIES && message.status == Status::Ready;
-        self.let_go();
+        self.trim_dedup_window();
         let sequence = Some(at as u64 + 1);
         self.dead_letters
             .retain(|dead_letter| dead_letter.redriven_as != sequence);
@@ -221,38 +224,38 @@ impl InterfaceModel {
     }
 
     /// Acknowledges all sequences up to and including `through` for a destination.
-    pub fn done(&mut self, destination: usize, through: u64, now: u64) {
+    pub fn acknowledge_through(&mut self, destination: usize, through: u64, now: u64) {
         self.note_attempts(destination);
         for sequence in self.checkpoint(destination) + 1..=through {
-            self.tell_end(sequence, destination);
+            self.emit_acknowledged_event(sequence, destination);
         }
         for sequence in self.checkpoint(destination) + 1..=through {
-            let sight = self.sight(sequence, destination);
+            let sight = self.content_for(sequence, destination);
             let end = &mut self.message_mut(sequence).ends[destination];
             if end.is_some() {
                 continue;
             }
             let to = match sight {
-                Sight::Message => End::Delivered,
-                Sight::Skip(_) => End::Skipped,
-                Sight::Nothing => End::Passed,
+                DeliveredContent::Message => DeliveryEnd::Delivered,
+                DeliveredContent::Skip(_) => DeliveryEnd::Skipped,
+                DeliveredContent::Nothing => DeliveryEnd::Passed,
             };
             *end = Some(to);
-            if to == End::Delivered {
+            if to == DeliveryEnd::Delivered {
                 self.destinations[destination].failures = 0;
             }
-            if to == End::Delivered {
+            if to == DeliveryEnd::Delivered {
                 self.destinations[destination].delivered += 1;
             }
-            if to == End::Skipped {
+            if to == DeliveryEnd::Skipped {
                 self.destinations[destination].skipped += 1;
             }
         }
-        self.moved_on(destination, now);
+        self.reset_head_state(destination, now);
     }
 
     /// Resets the destination's counters, edit and pause for the head, after the destination is done with that message.
-    pub fn moved_on(&mut self, destination: usize, now: u64) {
+    pub fn reset_head_state(&mut self, destination: usize, now: u64) {
         let there = &mut self.destinations[destination];
         there.attempts = 0;
         there.losses = 0;

@@ -1,19 +1,19 @@
 //! The reference model of operators' commands: decisions, redrives, cancellations, ending key holds, resends and
 //! reprocessing.
 
-use super::model::{Body, DeadLetter, InterfaceModel, Message, Status, Waits, size_of};
+use super::model::{Body, DeadLetter, InterfaceModel, Message, ModelWait, Status, size_of};
 use bytes::Bytes;
 use ordo_core::{
     BodyId, Cancel, DeadLetterKey, Decision, DestinationNumber, DiscardDeadLetters, Edit,
-    EventKind, FailCause, FeatureLevel, GivenUp, MessageId, MessageKey, OnReject,
+    EventKind, FailCause, FeatureLevel, GiveUpCause, MessageId, MessageKey, OnReject,
     RedriveDeadLetter, RedriveDeadLetters, Refusal, Reply, Reprocess, Resend, ResendMessage,
     Resolve, ResolveKey, Sequence, Turn, WatchKind, merge_headers,
 };
 
 /// The key of a dead letter: the sequence, and the destination number if the message failed in delivery.
-type At = (u64, Option<u8>);
+type ModelDeadLetterKey = (u64, Option<u8>);
 
-pub fn key(key: DeadLetterKey) -> At {
+pub fn key(key: DeadLetterKey) -> ModelDeadLetterKey {
     (key.sequence.0, key.destination.map(|d| d.0))
 }
 
@@ -34,7 +34,7 @@ impl InterfaceModel {
 
     /// Returns true if the dead letter is under a key hold. Such a dead letter changes only through a decision about
     /// the key, or by being cancelled.
-    pub fn waits_for_its_key(&self, at: At) -> bool {
+    pub fn waits_for_its_key(&self, at: ModelDeadLetterKey) -> bool {
         self.held
             .iter()
             .any(|held| self.kept_by(held).any(|l| l.key == at))
@@ -55,16 +55,16 @@ impl InterfaceModel {
         }
     }
 
-    pub fn discard_one(&mut self, at: At, now: u64) {
+    pub fn discard_one(&mut self, at: ModelDeadLetterKey, now: u64) {
         let root = self.message_mut(at.0).root;
         self.retain_id(root, now);
         self.message_mut(at.0).events.push(EventKind::Discarded);
         self.dead_letters
             .retain(|dead_letter| dead_letter.key != at);
-        self.tell(at.0, at.1.map(usize::from), WatchKind::Discarded);
+        self.emit_watch_event(at.0, at.1.map(usize::from), WatchKind::Discarded);
         self.let_correct(root);
         if self.is_in_place(at) {
-            self.give_up(at.0, GivenUp::Discarded);
+            self.give_up(at.0, GiveUpCause::Discarded);
         }
     }
 
@@ -91,10 +91,10 @@ impl InterfaceModel {
     pub fn reject_finally(&mut self, sequence: u64, now: u64) {
         let message = self.message_mut(sequence);
         message.status = Status::Failed(FailCause::Rejected);
-        message.given_up = Some(GivenUp::Rejected);
+        message.given_up = Some(GiveUpCause::Rejected);
         message.events.push(EventKind::RejectionFinal);
         let root = message.root;
-        self.tell(sequence, None, WatchKind::Failed(FailCause::Rejected));
+        self.emit_watch_event(sequence, None, WatchKind::Failed(FailCause::Rejected));
         self.retain_id(root, now);
         self.let_correct(root);
     }
@@ -115,7 +115,7 @@ impl InterfaceModel {
 
     /// Returns true if the dead letter would be redriven under its own sequence, because it failed in a stage and is
     /// not released yet.
-    fn is_in_place(&self, at: At) -> bool {
+    fn is_in_place(&self, at: ModelDeadLetterKey) -> bool {
         at.1.is_none() && !self.message(at.0).expect("it had a sequence").released
     }
 
@@ -151,7 +151,7 @@ impl InterfaceModel {
             .expect("it failed");
         dead_letter.redriven_as = Some(sequence);
         let failed = dead_letter.message.clone();
-        self.decided(sequence);
+        self.note_decision(sequence);
         let outages = self
             .stages
             .get(failed.stage)
@@ -176,7 +176,7 @@ impl InterfaceModel {
         };
         message.turn += 1;
         message.entered = message.turn;
-        message.begin_again();
+        message.reset_stage_counters();
         message.redrive_of = Some(at);
     }
 
@@ -188,14 +188,15 @@ impl InterfaceModel {
         for key in &keys {
             self.idle_dead_letter(*key)?;
         }
-        let keys: Vec<At> = keys.into_iter().map(key).collect();
-        let (here, tail): (Vec<At>, Vec<At>) = keys.iter().partition(|at| self.is_in_place(**at));
+        let keys: Vec<ModelDeadLetterKey> = keys.into_iter().map(key).collect();
+        let (here, tail): (Vec<ModelDeadLetterKey>, Vec<ModelDeadLetterKey>) =
+            keys.iter().partition(|at| self.is_in_place(**at));
         self.check_backlog(tail.len())?;
         let by_origin = self.level >= FeatureLevel::REDRIVES_BY_ORIGIN;
         let block = if by_origin {
             self.block_by_origin(tail)
         } else {
-            self.block(tail)
+            self.assign_new_ids(tail)
         };
         let watermark = Sequence(self.watermark());
         for at in &here {
@@ -235,7 +236,10 @@ impl InterfaceModel {
     }
 
     /// Assigns a new derived id to each message that is about to re-enter at the tail.
-    pub fn block(&mut self, members: Vec<At>) -> Vec<(At, MessageId)> {
+    pub fn assign_new_ids(
+        &mut self,
+        members: Vec<ModelDeadLetterKey>,
+    ) -> Vec<(ModelDeadLetterKey, MessageId)> {
         let mut block = Vec::new();
         for at in members {
             let id = self.message(at.0).expect("it had a sequence").id;
@@ -244,15 +248,18 @@ impl InterfaceModel {
         block
     }
 
-    fn block_by_origin(&mut self, members: Vec<At>) -> Vec<(At, MessageId)> {
-        let mut block = self.block(members);
+    fn block_by_origin(
+        &mut self,
+        members: Vec<ModelDeadLetterKey>,
+    ) -> Vec<(ModelDeadLetterKey, MessageId)> {
+        let mut block = self.assign_new_ids(members);
         block.sort_by_key(|((s, _), _)| (self.message(*s).expect("in range").root, *s));
         block
     }
 
     /// Appends a copy of each message under the new id. A failed or parked message is copied from its dead letter, and
     /// any other message from its current state.
-    pub fn reenter(&mut self, block: Vec<(At, MessageId)>) {
+    pub fn reenter(&mut self, block: Vec<(ModelDeadLetterKey, MessageId)>) {
         for ((sequence, _), _) in &block {
             let message = self.message_mut(*sequence);
             if !message.released {
@@ -270,7 +277,7 @@ impl InterfaceModel {
                     let mut again = dead_letter.message.clone();
                     again.turn = 1;
                     again.entered = 1;
-                    again.begin_again();
+                    again.reset_stage_counters();
                     again.redrive_of = Some(at);
                     (again, Some(at))
                 }
@@ -289,12 +296,12 @@ impl InterfaceModel {
             }
             again.id = id;
             again.session = None;
-            self.push_made(again);
+            self.push_copy(again);
         }
     }
 
     /// Appends a copy of a message at the tail, after resetting the fields that a copy does not inherit.
-    fn push_made(&mut self, mut message: Message) {
+    fn push_copy(&mut self, mut message: Message) {
         message.ends = vec![None; self.destinations.len()];
         message.released = false;
         message.finished_at = None;
@@ -333,7 +340,7 @@ impl InterfaceModel {
         (number, body)
     }
 
-    fn edit_dead_letter(&mut self, at: At, edit: &Edit) {
+    fn edit_dead_letter(&mut self, at: ModelDeadLetterKey, edit: &Edit) {
         let root = self.dead_letter(at).expect("it is there").message.root;
         let (number, body) = self.edit(root, edit);
         let holds_key = self.waits_for_its_key(at);
@@ -371,7 +378,7 @@ impl InterfaceModel {
         let message = self.message(given.0);
         match message.ok_or(Refusal::UnknownSequence(given, last))? {
             message if message.released => Err(Refusal::Released(given)),
-            message if message.given_up == Some(GivenUp::Rejected) => {
+            message if message.given_up == Some(GiveUpCause::Rejected) => {
                 Err(Refusal::FinallyRejected(given))
             }
             message => Ok(message),
@@ -416,7 +423,7 @@ impl InterfaceModel {
             return Err(Refusal::NotFailed(c.sequence));
         }
         let is_next = sequence == self.watermark() + 1;
-        let waits = self.waits(message);
+        let waits = self.wait_reason(message);
         let at = DeadLetterKey::of(c.sequence);
         match &c.decision {
             Decision::BypassBreaker => unreachable!("the model has no breaker"),
@@ -429,10 +436,10 @@ impl InterfaceModel {
                 self.edit_dead_letter((sequence, None), edit);
                 self.redrive_in_place(sequence);
             }
-            Decision::Skip => self.give_up(sequence, GivenUp::ByOperator),
+            Decision::Skip => self.give_up(sequence, GiveUpCause::ByOperator),
             Decision::TimeUp => match waits {
-                Some(Waits::Until(until)) if is_next && until <= self.clock => {
-                    self.give_up(sequence, GivenUp::ByTime);
+                Some(ModelWait::Until(until)) if is_next && until <= self.clock => {
+                    self.give_up(sequence, GiveUpCause::ByTime);
                 }
                 _ => return Err(Refusal::StillHeld(c.sequence)),
             },
@@ -443,9 +450,9 @@ impl InterfaceModel {
         })
     }
 
-    fn give_up(&mut self, sequence: u64, by: GivenUp) {
-        if by != GivenUp::ByTime {
-            self.decided(sequence);
+    fn give_up(&mut self, sequence: u64, by: GiveUpCause) {
+        if by != GiveUpCause::ByTime {
+            self.note_decision(sequence);
         }
         let message = self.message_mut(sequence);
         message.turn += 1;
@@ -454,7 +461,7 @@ impl InterfaceModel {
     }
 
     /// Resets the count of consecutive failures if the operator's decision is about the first unreleased message.
-    fn decided(&mut self, sequence: u64) {
+    fn note_decision(&mut self, sequence: u64) {
         if sequence == self.watermark() + 1 {
             self.failures = 0;
         }
@@ -487,7 +494,7 @@ impl InterfaceModel {
         let root = self.message_mut(at.0).root;
         self.retain_id(root, now);
         self.dead_letters.retain(|l| l.key != at);
-        self.tell(at.0, at.1.map(usize::from), WatchKind::Cancelled);
+        self.emit_watch_event(at.0, at.1.map(usize::from), WatchKind::Cancelled);
         self.message_mut(at.0).events.push(EventKind::Cancelled);
         // A key hold ends once no dead letter waits under it.
         let mut held = self.held.clone();
@@ -551,7 +558,11 @@ impl InterfaceModel {
 
     /// Returns the messages that must re-enter at the tail, with their new ids, when a stage gives `sequence` the key
     /// `key` while an earlier origin of that key is further back in the queue.
-    pub fn block_behind(&mut self, sequence: u64, key: &MessageKey) -> Vec<(At, MessageId)> {
+    pub fn block_behind(
+        &mut self,
+        sequence: u64,
+        key: &MessageKey,
+    ) -> Vec<(ModelDeadLetterKey, MessageId)> {
         let root_of = |s: u64| self.message(s).expect("in range").root;
         let root = root_of(sequence);
         let mut members = self.unreleased_of(key);
@@ -604,7 +615,7 @@ impl InterfaceModel {
             again.id = self.derived_id(again.id);
             again.turn = 1;
             again.entered = 1;
-            again.begin_again();
+            again.reset_stage_counters();
             again.defer_state = Bytes::new();
             again
                 .key
@@ -637,7 +648,7 @@ impl InterfaceModel {
             again.headers_set = (0, 0);
             again.start_with(&self.list[self.list.len() - 1..]);
             again.only_for = None;
-            self.push_made(again);
+            self.push_copy(again);
         }
         Ok(reply)
     }
@@ -665,7 +676,7 @@ impl InterfaceModel {
             if let Some(key) = &again.producer_key {
                 again.key.clone_from(key);
             }
-            self.push_made(again);
+            self.push_copy(again);
         }
         Ok(reply)
     }

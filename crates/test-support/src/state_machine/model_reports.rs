@@ -22,7 +22,7 @@ impl Message {
     }
 
     /// Resets the counters and times that apply to a single stage.
-    pub fn begin_again(&mut self) {
+    pub fn reset_stage_counters(&mut self) {
         self.attempts = 0;
         self.losses = 0;
         self.timeouts = 0;
@@ -35,7 +35,7 @@ impl Message {
 }
 
 /// The fields of an `Outcome::Complete`.
-struct Done<'a> {
+struct CompletionFields<'a> {
     payload: Option<&'a Bytes>,
     headers: &'a [Header],
     named: Vec<u8>,
@@ -106,7 +106,7 @@ impl InterfaceModel {
                 destinations,
                 key,
             } => {
-                let done = Done {
+                let done = CompletionFields {
                     payload: payload.as_ref(),
                     headers,
                     named: destinations.iter().map(|d| d.0).collect(),
@@ -178,7 +178,7 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    fn complete(&mut self, sequence: u64, done: &Done<'_>) -> Result<(), Refusal> {
+    fn complete(&mut self, sequence: u64, done: &CompletionFields<'_>) -> Result<(), Refusal> {
         let remembers_keys = self.level >= ordo_core::FeatureLevel::REPROCESSED_EDITS;
         let destinations = self.destinations.len();
         let message = self.message(sequence).expect("it is pending");
@@ -232,7 +232,7 @@ impl InterfaceModel {
         message.stage = message.list[passed];
         message.turn += 1;
         message.entered = message.turn;
-        message.begin_again();
+        message.reset_stage_counters();
         message.defer_state = Bytes::new();
         if message.stages_left().is_empty() {
             message.status = Status::Ready;
@@ -326,7 +326,7 @@ impl InterfaceModel {
         let message = self.message_mut(sequence);
         message.turn += 1;
         if !holds_keys || message.key.is_none() {
-            message.given_up = Some(ordo_core::GivenUp::ByOperator);
+            message.given_up = Some(ordo_core::GiveUpCause::ByOperator);
             message.events.push(EventKind::GivenUp);
         }
         // This text must match the one in `ordo-core`.
@@ -345,7 +345,7 @@ impl InterfaceModel {
         message.failed_at = clock;
         let dead_letter = self.dead_letter_of(sequence, cause, reason);
         self.add_dead_letter(dead_letter);
-        self.tell(sequence, None, WatchKind::Failed(cause));
+        self.emit_watch_event(sequence, None, WatchKind::Failed(cause));
     }
 
     fn defer(&mut self, sequence: u64, after: u64, state: &Bytes, now: u64) {

@@ -1,7 +1,7 @@
 //! The watch events that the reference model expects: how each message ends at each destination, and what operators
 //! decide about dead letters.
 
-use super::model::{InterfaceModel, Message, Sight, Status};
+use super::model::{DeliveredContent, InterfaceModel, Message, Status};
 use ordo_core::{InterfaceId, Sequence, WatchEvent, WatchKind};
 
 /// A watch event that the model expects, with the interface and destination that the event belongs to.
@@ -18,7 +18,7 @@ pub struct ExpectedEvent {
 
 impl InterfaceModel {
     /// Emits a watch event about a message, for one destination or, with `None`, for all.
-    pub fn tell(&mut self, sequence: u64, destination: Option<usize>, kind: WatchKind) {
+    pub fn emit_watch_event(&mut self, sequence: u64, destination: Option<usize>, kind: WatchKind) {
         let message = self.message(sequence).expect("in range");
         let may_come = match kind {
             WatchKind::Failed(_) => !message.is_without_dead_letter(),
@@ -50,13 +50,13 @@ impl InterfaceModel {
     }
 
     /// Emits the watch event for a message that the destination's consumer acknowledges: delivered or skipped.
-    pub fn tell_end(&mut self, sequence: u64, destination: usize) {
-        let kind = match self.sight(sequence, destination) {
-            Sight::Message => WatchKind::Delivered,
-            Sight::Skip(status) => WatchKind::Skipped(outcome(status)),
-            Sight::Nothing => return,
+    pub fn emit_acknowledged_event(&mut self, sequence: u64, destination: usize) {
+        let kind = match self.content_for(sequence, destination) {
+            DeliveredContent::Message => WatchKind::Delivered,
+            DeliveredContent::Skip(status) => WatchKind::Skipped(outcome(status)),
+            DeliveredContent::Nothing => return,
         };
-        self.tell(sequence, Some(destination), kind);
+        self.emit_watch_event(sequence, Some(destination), kind);
     }
 
     /// Returns true if the message may still be delivered later, because its origin has a dead letter or another

@@ -1,10 +1,10 @@
 //! The small random choices from which the driver builds commands.
 
-use super::bench::Replica;
+use super::bench::ReplicaAction;
 
 /// The proposal position of the next entry, relative to the last applied one.
 #[derive(Clone, Copy, Debug)]
-pub enum Place {
+pub enum EntryPlacement {
     Next,
     /// The entry follows a lost proposal of the same run.
     Gap,
@@ -47,8 +47,8 @@ pub enum Op {
     },
     Report {
         which: u16,
-        off: Off,
-        what: What,
+        off: ReportMistake,
+        what: ReportChoice,
     },
     Grant {
         destination: u8,
@@ -64,7 +64,7 @@ pub enum Op {
         destination: u8,
         old: bool,
         off: i8,
-        how: How,
+        how: AnswerChoice,
     },
     /// A decision by an operator about a destination's head.
     Decide {
@@ -96,7 +96,7 @@ pub enum Op {
     Update {
         old: bool,
         release_held: bool,
-        change: Change,
+        change: ConfigChangeChoice,
     },
     Create {
         name: u8,
@@ -120,13 +120,13 @@ pub enum Op {
     /// An operator's decision about a failed, unreleased message, or the timeout of the first such message's hold.
     Resolve {
         which: u16,
-        turn: Named,
+        turn: TurnChoice,
         choice: Choice,
     },
     /// An operator's decision about a head that the receiver refused, or the timeout of that hold.
     ResolveDelivery {
         destination: u8,
-        turn: Named,
+        turn: TurnChoice,
         off: i8,
         choice: Choice,
     },
@@ -168,7 +168,7 @@ pub enum Op {
     /// One step of a multipart order.
     Order {
         id: u8,
-        what: Part,
+        what: OrderStep,
         /// Whether an operator, rather than the producer, finishes or abandons the order.
         by_hand: bool,
     },
@@ -189,7 +189,7 @@ pub enum Op {
 
 /// One step in building a multipart order.
 #[derive(Clone, Copy, Debug)]
-pub enum Part {
+pub enum OrderStep {
     Begin,
     /// Adds one of a few items. If the flag is set, the item has a conflicting payload.
     Add(u8, bool),
@@ -201,7 +201,7 @@ pub enum Part {
 
 /// Selects the turn that an operator's decision names: the current turn, a stale one, or none.
 #[derive(Clone, Copy, Debug)]
-pub enum Named {
+pub enum TurnChoice {
     Current,
     Old,
     Nothing,
@@ -223,7 +223,7 @@ pub const IDS: u8 = DERIVED + 12;
 
 /// A deliberate error in a worker's report: a wrong turn, stage or sequence.
 #[derive(Clone, Copy, Debug)]
-pub enum Off {
+pub enum ReportMistake {
     Right,
     /// The report names a turn that is this many turns too old.
     Turn(u8),
@@ -234,7 +234,7 @@ pub enum Off {
 
 /// The outcome that a worker reports, or the loss of the worker.
 #[derive(Clone, Copy, Debug)]
-pub enum What {
+pub enum ReportChoice {
     Complete {
         payload: bool,
         header: bool,
@@ -259,7 +259,7 @@ pub enum What {
 
 /// A consumer's answer. The numbers are delays in milliseconds.
 #[derive(Clone, Copy, Debug)]
-pub enum How {
+pub enum AnswerChoice {
     Ack,
     Retry(u16),
     Reject,
@@ -268,7 +268,7 @@ pub enum How {
 
 /// A change to an interface's configuration.
 #[derive(Clone, Copy, Debug)]
-pub enum Change {
+pub enum ConfigChangeChoice {
     /// Sets the caps on the number and bytes of dead letters.
     Caps(u8, u16),
     AddDestination,
@@ -303,10 +303,10 @@ pub struct Shape {
 /// The random choices for one log entry.
 #[derive(Clone, Debug)]
 pub struct Step {
-    pub place: Place,
+    pub place: EntryPlacement,
     pub passed_ms: u64,
     /// True if the entry's cluster time is in the past, as if the leader's clock had gone back.
     pub behind: bool,
-    pub replica: Replica,
+    pub replica: ReplicaAction,
     pub ops: Vec<(u8, Op)>,
 }

@@ -48,7 +48,7 @@
 //! `epoch 1 after 0`. `ingest`, `complete`, `reject`, `filter` and `grant` take a list, as in `ingest a,b -> 1, 2`:
 //! each item gets its own entry, and an answer that repeats the previous one is left out.
 
-use super::bench::{Bench, Replica};
+use super::bench::{Bench, ReplicaAction};
 use super::scenario_config::config;
 use ordo_core::limits::HOLD_MS;
 use ordo_core::{
@@ -318,7 +318,7 @@ impl Scenario {
             commands: vec![command],
             level: ordo_core::FeatureLevel::BASE,
         };
-        let replies = self.bench.apply(&entry, Replica::Restarts);
+        let replies = self.bench.apply(&entry, ReplicaAction::Restarts);
         match &replies[0] {
             Reply::Done => "done".to_owned(),
             Reply::Ingested {
@@ -684,7 +684,7 @@ impl Scenario {
             .value_number("seen")
             .map_or(basis.last_sequence, Sequence);
         Command::RepairMessages(Box::new(RepairMessages {
-            mends: None,
+            gap_destination: None,
             key: None,
             interface: interface.id,
             id: words.at(1).to_owned(),

@@ -5,7 +5,7 @@ use super::scenario::id_of;
 use super::scenario::{Scenario, Words};
 use ordo_core::{
     Command, IndexKey, Interface, MessageId, MessageKey, Operate, RecordAction, Sequence, Status,
-    Undelivered, WatchEvent, WatchKind,
+    UndeliveredCause, WatchEvent, WatchKind,
 };
 
 impl Scenario {
@@ -73,10 +73,10 @@ impl Scenario {
             }
             "origin" => IndexKey::origin(sequence()),
             "outcome" => IndexKey::outcome(match value {
-                "failed" => Undelivered::Failed,
-                "filtered" => Undelivered::Filtered,
-                "cancelled" => Undelivered::Cancelled,
-                "parked" => Undelivered::Parked,
+                "failed" => UndeliveredCause::Failed,
+                "filtered" => UndeliveredCause::Filtered,
+                "cancelled" => UndeliveredCause::Cancelled,
+                "parked" => UndeliveredCause::Parked,
                 other => panic!("{other}: no such outcome"),
             }),
             other => panic!("{other}: nothing is found by it"),

@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A minimal state store, which keeps the decoded rows in an ordered map.
 #[derive(Clone, Default)]
-pub struct Store {
+pub struct MapStore {
     pub rows: BTreeMap<Key, Row>,
     /// A cache of each row's text form. The entries for the keys in `changed` are stale.
     texts: BTreeMap<Key, String>,
     changed: Vec<Key>,
 }
 
-impl Store {
+impl MapStore {
     pub fn stored_sequence(
         &self,
         interface: InterfaceId,
@@ -242,7 +242,7 @@ impl Store {
     }
 }
 
-impl DeadLetterStore for Store {
+impl DeadLetterStore for MapStore {
     fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
         match self.rows.get(&Key::DeadLetter(interface, key))? {
             Row::DeadLetter(dead_letter) => Some(*dead_letter.clone()),

@@ -6,20 +6,20 @@ use ordo_core::{
 use std::collections::BTreeMap;
 
 /// A destination's (checkpoint, epoch, (has a grant holder, has an operator hold), end of pause).
-type Seen = (u64, u64, (bool, bool), u64);
+type DestinationEffectInputs = (u64, u64, (bool, bool), u64);
 
 /// A snapshot of the parts of the state whose changes must be announced to the leader loops by effects.
 #[derive(Clone, Default)]
-pub struct Watched {
+pub struct LeaderVisibleState {
     work: BTreeMap<(InterfaceId, Sequence), (u32, ClusterTime)>,
     watermarks: BTreeMap<InterfaceId, Sequence>,
     versions: BTreeMap<InterfaceId, u64>,
-    destinations: BTreeMap<(InterfaceId, DestinationNumber), Seen>,
+    destinations: BTreeMap<(InterfaceId, DestinationNumber), DestinationEffectInputs>,
     /// The generation and the probing sequence of each stage that has had an outage.
     stages: BTreeMap<(InterfaceId, StageNumber), (u32, Option<Sequence>)>,
 }
 
-impl Watched {
+impl LeaderVisibleState {
     pub fn of(state: &State) -> Self {
         let mut watched = Self::default();
         for interface in state.interfaces() {
@@ -51,7 +51,7 @@ impl Watched {
     }
 
     /// Asserts that `effects` contains an effect for each change since `before`.
-    pub fn explained_since(&self, before: &Self, effects: &[Effect]) {
+    pub fn assert_changes_have_effects(&self, before: &Self, effects: &[Effect]) {
         let expect = |changed: bool, effect: Effect| {
             assert!(
                 !changed || effects.contains(&effect),
@@ -106,7 +106,7 @@ impl Watched {
 
     /// Asserts that the effects with which a new leader resumes cover all pending work, interfaces, destinations and
     /// stages.
-    pub fn resumed_by(&self, effects: &[Effect]) {
+    pub fn assert_resumed_by(&self, effects: &[Effect]) {
         let work = |effect: &Effect| match effect {
             Effect::Work {
                 interface,

@@ -1,7 +1,7 @@
 //! Loading and reloading files, and the values that name certificates.
 
 use super::*;
-use ordo_tls::{Cause, Fingerprint, Reload, Serial};
+use ordo_tls::{Fingerprint, HandshakeFailureCause, Reload, Serial};
 use std::fs;
 
 #[test]
@@ -125,7 +125,7 @@ async fn a_ca_is_rotated_while_a_connection_stays_open() {
     assert!(server.reload());
     assert_eq!(
         failure(handshake(&server, &client, HOST).await.1).cause,
-        Cause::UnknownCa
+        HandshakeFailureCause::UnknownCa
     );
     assert!(client.reload());
     assert_eq!(
@@ -137,7 +137,7 @@ async fn a_ca_is_rotated_while_a_connection_stays_open() {
     assert!(server.reload());
     assert_eq!(
         failure(handshake(&server, &client, HOST).await.0).cause,
-        Cause::UnknownCa
+        HandshakeFailureCause::UnknownCa
     );
     old.presenting("client", &new.issue(valid_for(DAY)));
     assert!(client.reload() && handshake(&server, &client, HOST).await.0.is_ok());
@@ -155,8 +155,8 @@ async fn bad_new_files_leave_the_old_ones_in_use_until_they_are_corrected() {
     let client = connector(site.settings("client"));
     let of_node_2 = site
         .authority
-        .issue(&Subject::node(2, &[HOST]), valid_for(DAY));
-    let half_replaced = Issued {
+        .issue(&CertificateSubject::node(2, &[HOST]), valid_for(DAY));
+    let half_replaced = IssuedCertificate {
         key_pem: first.key_pem.clone(),
         ..site.issue(valid_for(DAY))
     };
@@ -229,12 +229,16 @@ async fn a_ca_that_is_opened_again_signs_what_its_certificate_verifies() {
     assert!(Authority::open(&site.path("server.crt"), &site.path("server.key")).is_err());
     for (subject, duration, reason) in [
         (
-            Subject::node(1, &["lab:7400"]),
+            CertificateSubject::node(1, &["lab:7400"]),
             DAY,
             "the host \"lab:7400\"",
         ),
-        (Subject::client(""), DAY, "the name \"\""),
-        (Subject::client("lab"), Duration::MAX, "the validity period"),
+        (CertificateSubject::client(""), DAY, "the name \"\""),
+        (
+            CertificateSubject::client("lab"),
+            Duration::MAX,
+            "the validity period",
+        ),
     ] {
         let error = opened
             .issue(&subject, valid_for(duration))

@@ -2,7 +2,7 @@
 
 use super::handshakes::assert_judged;
 use super::*;
-use ordo_tls::{Cause, Reload};
+use ordo_tls::{HandshakeFailureCause, Reload};
 use std::fs;
 use std::process::Command;
 
@@ -25,10 +25,10 @@ impl Site {
         self.try_openssl(arguments).unwrap();
     }
 
-    fn read(&self, stem: &str) -> Issued {
+    fn read(&self, stem: &str) -> IssuedCertificate {
         let text =
             |extension| fs::read_to_string(self.path(&format!("{stem}.{extension}"))).unwrap();
-        Issued {
+        IssuedCertificate {
             certificate_pem: text("crt"),
             key_pem: text("key"),
             certificate: Certificate::read(&self.path(&format!("{stem}.crt")))
@@ -48,7 +48,7 @@ impl Site {
     }
 
     /// Makes `STEM.crt` and its key, valid for 9 days unless `options` say otherwise.
-    fn sign(&self, stem: &str, issuer: &str, extensions: &str, options: &str) -> Issued {
+    fn sign(&self, stem: &str, issuer: &str, extensions: &str, options: &str) -> IssuedCertificate {
         fs::write(self.path("extensions"), extensions).unwrap();
         self.openssl(&format!(
             "req -newkey {P256} -nodes -subj /CN={stem} -keyout {stem}.key -out request"
@@ -59,19 +59,19 @@ impl Site {
         self.read(stem)
     }
 
-    fn leaf(&self, more: &str, options: &str) -> Issued {
+    fn leaf(&self, more: &str, options: &str) -> IssuedCertificate {
         self.sign("leaf", "ca", &format!("{NAMES}{more}"), options)
     }
 
     /// A certificate followed by the intermediate CA that has issued it.
-    fn chain(&self, more: &str, options: &str) -> Issued {
+    fn chain(&self, more: &str, options: &str) -> IssuedCertificate {
         let issuer = self.sign("issuer", "ca", &format!("{CA}{more}"), options);
         let mut leaf = self.sign("leaf", "issuer", NAMES, "");
         leaf.certificate_pem += &issuer.certificate_pem;
         leaf
     }
 
-    fn expired_issuer(&self) -> Issued {
+    fn expired_issuer(&self) -> IssuedCertificate {
         // Before OpenSSL 3.4 only `ca` takes dates.
         self.sign("issuer", "ca", CA, "");
         let config = "[it]\ndatabase=index\nnew_certs_dir=.\nrand_serial=yes\npolicy=any\n[any]\nCN=supplied\n";
@@ -84,7 +84,7 @@ impl Site {
         self.read("issuer")
     }
 
-    fn expired_chain(&self) -> Issued {
+    fn expired_chain(&self) -> IssuedCertificate {
         let issuer = self.expired_issuer();
         let mut leaf = self.sign("leaf", "issuer", NAMES, "");
         leaf.certificate_pem += &issuer.certificate_pem;
@@ -92,7 +92,7 @@ impl Site {
     }
 
     /// A self-signed X.509 v1 certificate. OpenSSL 3.2 and later need an option for it that earlier versions lack.
-    fn version_1(&self, key: &str) -> Issued {
+    fn version_1(&self, key: &str) -> IssuedCertificate {
         let request = format!("req -newkey {key} -nodes -subj /CN=partner -keyout v1.key");
         if self
             .try_openssl(&format!("{request} -x509v1 -config /dev/null -out v1.crt"))
@@ -104,8 +104,8 @@ impl Site {
         self.read("v1")
     }
 
-    fn reversed(&self) -> Issued {
-        Issued {
+    fn reversed(&self) -> IssuedCertificate {
+        IssuedCertificate {
             key_pem: self.chain("", "").key_pem,
             certificate_pem: self.read("issuer").certificate_pem
                 + &self.read("leaf").certificate_pem,
@@ -113,16 +113,16 @@ impl Site {
         }
     }
 
-    fn without_issuer(&self) -> Issued {
+    fn without_issuer(&self) -> IssuedCertificate {
         self.chain("", "");
         self.read("leaf")
     }
 
-    fn only_common_name(&self) -> Issued {
+    fn only_common_name(&self) -> IssuedCertificate {
         self.sign("leaf", "ca", "basicConstraints=CA:FALSE", "")
     }
 
-    fn as_peer(&self, issued: &Issued) -> Settings {
+    fn as_peer(&self, issued: &IssuedCertificate) -> Settings {
         Settings {
             own_name: Some("ordo-node-1".to_owned()),
             ..self.presenting("own", issued)
@@ -175,7 +175,7 @@ fn a_node_neither_starts_nor_continues_with_files_that_other_nodes_would_refuse(
         (site.without_issuer(), "add its issuer \"CN=issuer\""),
         (Site::foreign().leaf("", ""), "does not lead to a CA"),
         (
-            Issued::self_signed(&subject(), valid_for(DAY)).unwrap(),
+            IssuedCertificate::self_signed(&subject(), valid_for(DAY)).unwrap(),
             "is self-signed",
         ),
         (denied, "denied by its serial number"),
@@ -228,7 +228,7 @@ fn a_node_without_peers_starts_with_such_files_but_takes_none_as_a_renewal() {
 #[test]
 fn the_client_port_refuses_what_ordo_would_and_other_ports_warn() {
     let site = Site::foreign();
-    let load = |issued: &Issued, protocol| {
+    let load = |issued: &IssuedCertificate, protocol| {
         let loaded = Acceptor::new(site.presenting("own", issued), protocol);
         loaded
             .map(|it| it.status().warnings.concat())
@@ -300,7 +300,7 @@ fn a_renewal_that_may_fail_where_the_previous_certificate_works_needs_a_restart(
             Some("does not lead to a CA"),
         ),
         (
-            Issued::self_signed(&subject(), valid_for(DAY)).unwrap(),
+            IssuedCertificate::self_signed(&subject(), valid_for(DAY)).unwrap(),
             None,
             None,
             Some("is self-signed"),
@@ -363,7 +363,7 @@ async fn a_pin_works_for_x509_v1_and_only_for_the_holder_of_its_key() {
             &site,
             &with_ca,
             &issued,
-            Some((Cause::BadCertificate, "X.509 v1")),
+            Some((HandshakeFailureCause::BadCertificate, "X.509 v1")),
         )
         .await;
         let pinned = Settings {
@@ -388,15 +388,24 @@ async fn a_pin_works_for_x509_v1_and_only_for_the_holder_of_its_key() {
         ..site.settings("own")
     };
     let key_pem = site.version_1(P256).key_pem;
-    let cause = Some((Cause::BadCertificate, "does not match the key"));
-    assert_judged(&site, &settings, &Issued { key_pem, ..copied }, cause).await;
+    let cause = Some((
+        HandshakeFailureCause::BadCertificate,
+        "does not match the key",
+    ));
+    assert_judged(
+        &site,
+        &settings,
+        &IssuedCertificate { key_pem, ..copied },
+        cause,
+    )
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_and_a_file_name_the_flaw_of_a_certificate() {
     let site = Site::foreign();
     let settings = site.presenting("own", &site.leaf("", ""));
-    let warnings = |issued: &Issued| {
+    let warnings = |issued: &IssuedCertificate| {
         fs::write(site.path("shown.crt"), &issued.certificate_pem).unwrap();
         let found = Certificate::inspect(&site.path("shown.crt")).unwrap();
         found
@@ -414,19 +423,19 @@ async fn a_refusal_and_a_file_name_the_flaw_of_a_certificate() {
             &site,
             &settings,
             &issued,
-            Some((Cause::BadCertificate, text)),
+            Some((HandshakeFailureCause::BadCertificate, text)),
         )
         .await;
         assert!(warnings(&issued).contains(text), "{text}");
     }
-    let expired = Some((Cause::Expired, "\", which expired"));
+    let expired = Some((HandshakeFailureCause::Expired, "\", which expired"));
     assert_judged(&site, &settings, &site.expired_chain(), expired).await;
 
     let unnamed = site.only_common_name();
     let server = Acceptor::new(site.presenting("server", &unnamed), Protocol::Mllp).unwrap();
     let client = Connector::new(settings, Protocol::Mllp).unwrap();
     let error = failure(handshake(&server, &client, "leaf").await.1);
-    assert_eq!(error.cause, Cause::WrongName);
+    assert_eq!(error.cause, HandshakeFailureCause::WrongName);
     for text in [error.text, warnings(&unnamed)] {
         assert!(text.contains("only a common name"), "{text}");
     }

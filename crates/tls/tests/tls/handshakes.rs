@@ -1,7 +1,7 @@
 //! Handshakes that succeed, and the cause of each that fails.
 
 use super::*;
-use ordo_tls::{Cause, HANDSHAKE_WITHIN, NEEDS_TLS, NODE_NAME_DEFAULT};
+use ordo_tls::{HANDSHAKE_TIMEOUT, HandshakeFailureCause, NEEDS_TLS, NODE_NAME_DEFAULT};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -16,13 +16,13 @@ type Version = &'static SupportedProtocolVersion;
 
 const VERSIONS: [Version; 2] = [&TLS12, &TLS13];
 
-fn chain(issued: &Issued) -> Vec<CertificateDer<'static>> {
+fn chain(issued: &IssuedCertificate) -> Vec<CertificateDer<'static>> {
     let chain = CertificateDer::pem_slice_iter(issued.certificate_pem.as_bytes());
     chain.map(Result::unwrap).collect()
 }
 
 /// Presents the chain and signs with the key, without checking either.
-fn resolver(issued: &Issued) -> Arc<SingleCertAndKey> {
+fn resolver(issued: &IssuedCertificate) -> Arc<SingleCertAndKey> {
     let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).unwrap();
     let key = aws_lc_rs::sign::any_supported_type(&key).unwrap();
     Arc::new(CertifiedKey::new(chain(issued), key).into())
@@ -33,7 +33,7 @@ fn plain_rustls_client(
     site: &Site,
     provider: CryptoProvider,
     version: Version,
-    own: Option<&Issued>,
+    own: Option<&IssuedCertificate>,
 ) -> TlsConnector {
     let mut roots = RootCertStore::empty();
     roots.add(chain(&site.ca).remove(0)).unwrap();
@@ -49,14 +49,18 @@ fn plain_rustls_client(
     Arc::new(config).into()
 }
 
-async fn accept_from(server: &Acceptor, client: &TlsConnector) -> Ended<Session> {
+async fn accept_from(server: &Acceptor, client: &TlsConnector) -> Ended<AcceptedSecurity> {
     let (near, far) = pipe();
     let connect = client.connect(HOST.try_into().unwrap(), far);
     tokio::join!(server.accept(near), connect).0
 }
 
 /// Connects to a server of one version that presents `own`.
-async fn connect_to(client: &Connector, version: Version, own: &Issued) -> Ended<Certificate> {
+async fn connect_to(
+    client: &Connector,
+    version: Version,
+    own: &IssuedCertificate,
+) -> Ended<Certificate> {
     let builder = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into());
     let builder = builder
         .with_protocol_versions(&[version])
@@ -71,8 +75,8 @@ async fn connect_to(client: &Connector, version: Version, own: &Issued) -> Ended
 pub(super) async fn assert_judged(
     site: &Site,
     settings: &Settings,
-    issued: &Issued,
-    cause: Option<(Cause, &str)>,
+    issued: &IssuedCertificate,
+    cause: Option<(HandshakeFailureCause, &str)>,
 ) {
     let server = acceptor(settings.clone());
     let client = connector(settings.clone());
@@ -103,7 +107,7 @@ async fn both_ends_learn_who_the_other_is_and_exchange_data() {
     let site = Site::new();
     let issued = site
         .authority
-        .issue(&Subject::client("lab"), valid_for(DAY));
+        .issue(&CertificateSubject::client("lab"), valid_for(DAY));
     let client = connector(site.presenting("client", &issued.unwrap()));
     let server = acceptor(site.settings("server"));
     for address in ["lab.example:7400", "[::1]:7400"] {
@@ -125,20 +129,29 @@ async fn a_bad_certificate_is_refused_with_its_cause_by_either_end_in_both_versi
         denied_serials: vec![denied.certificate.serial.clone()],
         ..site.settings("own")
     };
-    let self_signed = Issued::self_signed(&subject(), valid_for(DAY)).unwrap();
-    let unknown = Some((Cause::UnknownCa, "self-signed or signed by an unknown CA"));
+    let self_signed = IssuedCertificate::self_signed(&subject(), valid_for(DAY)).unwrap();
+    let unknown = Some((
+        HandshakeFailureCause::UnknownCa,
+        "self-signed or signed by an unknown CA",
+    ));
     for (issued, cause) in [
         (site.issue(valid_for(DAY)), None),
-        (site.issue(past()), Some((Cause::Expired, "expired at 20"))),
+        (
+            site.issue(past()),
+            Some((HandshakeFailureCause::Expired, "expired at 20")),
+        ),
         (
             site.issue(future()),
-            Some((Cause::NotYetValid, "is not valid before 20")),
+            Some((HandshakeFailureCause::NotYetValid, "is not valid before 20")),
         ),
         (self_signed, unknown),
         (Site::new().issue(valid_for(DAY)), unknown),
         // As `openssl req -x509` makes them: self-signed, and marked as a CA.
         (Site::new().ca, unknown),
-        (denied, Some((Cause::Denied, "serial number"))),
+        (
+            denied,
+            Some((HandshakeFailureCause::Denied, "serial number")),
+        ),
     ] {
         assert_judged(&site, &settings, &issued, cause).await;
     }
@@ -147,8 +160,9 @@ async fn a_bad_certificate_is_refused_with_its_cause_by_either_end_in_both_versi
 #[tokio::test(start_paused = true)]
 async fn a_pinned_certificate_needs_no_ca_and_no_name_but_must_be_current() {
     let site = Site::new();
-    let self_signed =
-        |validity| Issued::self_signed(&Subject::client("partner"), validity).unwrap();
+    let self_signed = |validity| {
+        IssuedCertificate::self_signed(&CertificateSubject::client("partner"), validity).unwrap()
+    };
     let pinned = self_signed(valid_for(DAY));
     let marked_as_ca = Site::new().ca;
     let expired = self_signed(past());
@@ -164,7 +178,7 @@ async fn a_pinned_certificate_needs_no_ca_and_no_name_but_must_be_current() {
         &site,
         &settings,
         &expired,
-        Some((Cause::Expired, "expired")),
+        Some((HandshakeFailureCause::Expired, "expired")),
     )
     .await;
     let other = site.issue(valid_for(DAY));
@@ -173,7 +187,7 @@ async fn a_pinned_certificate_needs_no_ca_and_no_name_but_must_be_current() {
         &site,
         &settings,
         &other,
-        Some((Cause::NotPinned, &fingerprint)),
+        Some((HandshakeFailureCause::NotPinned, &fingerprint)),
     )
     .await;
 }
@@ -184,7 +198,7 @@ async fn a_certificate_for_another_host_is_refused_with_its_names() {
     let server = acceptor(site.settings("a"));
     let client = connector(site.settings("b"));
     let error = failure(handshake(&server, &client, "other.example").await.1);
-    assert_eq!(error.cause, Cause::WrongName);
+    assert_eq!(error.cause, HandshakeFailureCause::WrongName);
     assert!(
         error.text.contains(HOST) && error.text.contains("not for \"other.example\""),
         "{error}"
@@ -205,9 +219,15 @@ async fn a_client_learns_why_its_certificate_was_refused() {
     };
     let foreign = Site::new().issue(valid_for(DAY));
     for (settings, cause) in [
-        (anonymous, Cause::NoCertificate),
-        (site.presenting("denied", &denied), Cause::Denied),
-        (site.presenting("foreign", &foreign), Cause::UnknownCa),
+        (anonymous, HandshakeFailureCause::NoCertificate),
+        (
+            site.presenting("denied", &denied),
+            HandshakeFailureCause::Denied,
+        ),
+        (
+            site.presenting("foreign", &foreign),
+            HandshakeFailureCause::UnknownCa,
+        ),
     ] {
         let (accepted, connected) = handshake(&server, &connector(settings), HOST).await;
         assert_eq!(
@@ -225,7 +245,7 @@ async fn a_client_needs_a_certificate_only_where_one_is_required() {
         for (client_certificate, expected) in [
             (Mode::Off, Ok(None)),
             (Mode::Optional, Ok(None)),
-            (Mode::Required, Err(Cause::NoCertificate)),
+            (Mode::Required, Err(HandshakeFailureCause::NoCertificate)),
         ] {
             let server = acceptor(Settings {
                 client_certificate,
@@ -256,7 +276,7 @@ async fn the_peer_port_accepts_only_the_names_of_nodes() {
         (None, false),
     ] {
         // The common name does not count.
-        let mut subject = Subject::client("ordo-node-2");
+        let mut subject = CertificateSubject::client("ordo-node-2");
         subject.hosts.extend(host.map(String::from));
         let issued = site.authority.issue(&subject, valid_for(DAY)).unwrap();
         let client = connector(site.presenting("client", &issued));
@@ -267,7 +287,7 @@ async fn the_peer_port_accepts_only_the_names_of_nodes() {
             "{host:?}"
         );
         if !is_node {
-            assert_eq!(failure(accepted).cause, Cause::WrongName);
+            assert_eq!(failure(accepted).cause, HandshakeFailureCause::WrongName);
             assert!(failure(connected).text.contains("only for other nodes"));
         }
     }
@@ -284,13 +304,13 @@ async fn ends_without_a_common_cipher_or_protocol_say_so() {
     let client = plain_rustls_client(&site, only_rsa, &TLS12, None);
     assert_eq!(
         failure(accept_from(&server, &client).await).cause,
-        Cause::NoCommonCipher
+        HandshakeFailureCause::NoCommonCipher
     );
     let client = Connector::new(site.settings("client"), Protocol::Http).unwrap();
     let (accepted, connected) = handshake(&server, &client, HOST).await;
     assert_eq!(
         [failure(accepted).cause, failure(connected).cause],
-        [Cause::NoCommonCipher; 2]
+        [HandshakeFailureCause::NoCommonCipher; 2]
     );
 }
 
@@ -305,7 +325,10 @@ async fn plaintext_on_a_tls_port_is_refused_in_its_own_protocol() {
         let server = Acceptor::new(site.settings("server"), protocol).unwrap();
         let (near, mut far) = pipe();
         far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-        assert_eq!(failure(server.accept(near).await).cause, Cause::Plaintext);
+        assert_eq!(
+            failure(server.accept(near).await).cause,
+            HandshakeFailureCause::Plaintext
+        );
         let mut response = Vec::new();
         far.read_to_end(&mut response).await.unwrap();
         assert_eq!(
@@ -321,9 +344,12 @@ async fn a_server_without_tls_is_recognized() {
     let client = connector(site.settings("client"));
     let http2_settings = [0, 0, 0, 4, 0, 0, 0, 0, 0];
     for (response, cause) in [
-        (&http2_settings[..], Cause::Plaintext),
-        (b"HTTP/1.1 400 Bad Request\r\n\r\n", Cause::Plaintext),
-        (b"", Cause::Closed),
+        (&http2_settings[..], HandshakeFailureCause::Plaintext),
+        (
+            b"HTTP/1.1 400 Bad Request\r\n\r\n",
+            HandshakeFailureCause::Plaintext,
+        ),
+        (b"", HandshakeFailureCause::Closed),
     ] {
         let (mut near, far) = pipe();
         near.write_all(response).await.unwrap();
@@ -347,7 +373,10 @@ async fn an_optional_port_accepts_both_and_loses_no_byte() {
     let (mut near, session) = server.accept(near).await.unwrap();
     let mut read = String::new();
     near.read_to_string(&mut read).await.unwrap();
-    assert_eq!((read.as_str(), session), ("PRI", Session::default()));
+    assert_eq!(
+        (read.as_str(), session),
+        ("PRI", AcceptedSecurity::default())
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -359,15 +388,21 @@ async fn a_stalled_handshake_ends_and_differs_from_a_probe() {
         let (near, mut far) = pipe();
         let began = Instant::now();
         far.write_all(sent).await.unwrap();
-        assert_eq!(failure(server.accept(near).await).cause, Cause::Timeout);
-        assert_eq!(began.elapsed(), HANDSHAKE_WITHIN);
+        assert_eq!(
+            failure(server.accept(near).await).cause,
+            HandshakeFailureCause::Timeout
+        );
+        assert_eq!(began.elapsed(), HANDSHAKE_TIMEOUT);
     }
     let (_silent, far) = pipe();
     assert_eq!(
         failure(client.connect(far, HOST).await).cause,
-        Cause::Timeout
+        HandshakeFailureCause::Timeout
     );
-    for (sent, cause) in [(&b""[..], Cause::Probe), (b"\x16", Cause::Closed)] {
+    for (sent, cause) in [
+        (&b""[..], HandshakeFailureCause::Probe),
+        (b"\x16", HandshakeFailureCause::Closed),
+    ] {
         let (near, mut far) = pipe();
         far.write_all(sent).await.unwrap();
         drop(far);

@@ -5,9 +5,10 @@ mod files;
 mod foreign;
 mod handshakes;
 
-use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, IssuedCertificate, valid_for};
 use ordo_tls::{
-    Acceptor, Certificate, Connector, HandshakeError, Io, Mode, Protocol, Session, Settings,
+    AcceptedSecurity, Acceptor, Certificate, Connector, HandshakeError, Io, Mode, Protocol,
+    Settings,
 };
 use std::ops::Range;
 use std::path::PathBuf;
@@ -24,7 +25,7 @@ type Ended<T> = Result<(Box<dyn Io>, T), HandshakeError>;
 struct Site {
     directory: TempDir,
     authority: Authority,
-    ca: Issued,
+    ca: IssuedCertificate,
 }
 
 impl Site {
@@ -44,12 +45,12 @@ impl Site {
     }
 
     /// A certificate of node 1 at [`HOST`], for either end.
-    fn issue(&self, validity: Range<SystemTime>) -> Issued {
+    fn issue(&self, validity: Range<SystemTime>) -> IssuedCertificate {
         self.authority.issue(&subject(), validity).unwrap()
     }
 
     /// Writes `issued`, and returns settings that present it and trust this CA.
-    fn presenting(&self, stem: &str, issued: &Issued) -> Settings {
+    fn presenting(&self, stem: &str, issued: &IssuedCertificate) -> Settings {
         issued.write(self.directory.path(), stem).unwrap();
         Settings {
             mode: Mode::Required,
@@ -66,8 +67,8 @@ impl Site {
     }
 }
 
-fn subject() -> Subject {
-    Subject::node(1, &[HOST, "::1"])
+fn subject() -> CertificateSubject {
+    CertificateSubject::node(1, &[HOST, "::1"])
 }
 
 fn past() -> Range<SystemTime> {
@@ -94,7 +95,7 @@ async fn handshake(
     server: &Acceptor,
     client: &Connector,
     name: &str,
-) -> (Ended<Session>, Ended<Certificate>) {
+) -> (Ended<AcceptedSecurity>, Ended<Certificate>) {
     let (near, far) = pipe();
     tokio::join!(server.accept(near), client.connect(far, name))
 }

@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 use super::caller::Caller;
 use super::extract::{Json, Query};
 use super::values::Changed;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -59,7 +59,7 @@ struct CallerIdentity {
 /// Show who the caller is, and its roles
 #[utoipa::path(get, path = "/api/v1/caller", tag = "access",
     responses((status = 200, description = "The caller.", body = CallerIdentity)))]
-async fn get_caller(caller: Caller) -> Answer<CallerIdentity> {
+async fn get_caller(caller: Caller) -> ApiResult<CallerIdentity> {
     let answer = caller.admin().caller().await?;
     Ok(Json(CallerIdentity {
         identity: answer.identity,
@@ -95,7 +95,7 @@ struct TokenPage {
 /// List tokens, by name
 #[utoipa::path(get, path = "/api/v1/tokens", tag = "access", params(TokenQuery),
     responses((status = 200, description = "A page.", body = TokenPage)))]
-async fn list_tokens(caller: Caller, Query(query): Query<TokenQuery>) -> Answer<TokenPage> {
+async fn list_tokens(caller: Caller, Query(query): Query<TokenQuery>) -> ApiResult<TokenPage> {
     let request = proto::ListTokensRequest {
         after_name: query.after,
         limit: query.limit,
@@ -126,7 +126,7 @@ struct TokenWithSecret {
 /// Create a token
 #[utoipa::path(post, path = "/api/v1/tokens", tag = "access", request_body = CreateToken,
     responses((status = 200, description = "The token.", body = TokenWithSecret)))]
-async fn create_token(caller: Caller, Json(body): Json<CreateToken>) -> Answer<TokenWithSecret> {
+async fn create_token(caller: Caller, Json(body): Json<CreateToken>) -> ApiResult<TokenWithSecret> {
     let valid_for = Duration::from_millis(body.valid_for_ms);
     let created = caller.admin().create_token(&body.name, valid_for).await?;
     Ok(Json(TokenWithSecret {
@@ -144,7 +144,7 @@ struct RevokeToken {
 /// Revoke a token, remove its grants and end its streams
 #[utoipa::path(post, path = "/api/v1/token/revoke", tag = "access", request_body = RevokeToken,
     responses((status = 200, description = "It is revoked.", body = Changed)))]
-async fn revoke_token(caller: Caller, Json(body): Json<RevokeToken>) -> Answer<Changed> {
+async fn revoke_token(caller: Caller, Json(body): Json<RevokeToken>) -> ApiResult<Changed> {
     let changed = caller.admin().revoke_token(&body.name).await?;
     Ok(Json(Changed { changed }))
 }
@@ -174,7 +174,7 @@ struct GrantPage {
 /// List grants, by identity
 #[utoipa::path(get, path = "/api/v1/grants", tag = "access", params(GrantQuery),
     responses((status = 200, description = "A page.", body = GrantPage)))]
-async fn list_grants(caller: Caller, Query(query): Query<GrantQuery>) -> Answer<GrantPage> {
+async fn list_grants(caller: Caller, Query(query): Query<GrantQuery>) -> ApiResult<GrantPage> {
     let request = proto::ListGrantsRequest {
         identity: query.identity,
         after_identity: query.after,
@@ -243,7 +243,7 @@ async fn grant_role(
     caller: Caller,
     Query(query): Query<GrantOptions>,
     Json(body): Json<RoleScope>,
-) -> Answer<RoleGranted> {
+) -> ApiResult<RoleGranted> {
     let answer = caller
         .admin()
         .grant_role(body.into_grant()?, query.allow_unmatched)
@@ -294,7 +294,10 @@ struct AccessDecision {
 /// Check whether an identity may act in a role
 #[utoipa::path(get, path = "/api/v1/access", tag = "access", params(AccessQuery),
     responses((status = 200, description = "The decision.", body = AccessDecision)))]
-async fn check_access(caller: Caller, Query(query): Query<AccessQuery>) -> Answer<AccessDecision> {
+async fn check_access(
+    caller: Caller,
+    Query(query): Query<AccessQuery>,
+) -> ApiResult<AccessDecision> {
     let request = proto::CheckAccessRequest {
         identity: query.identity,
         role: query.role.into(),
@@ -319,7 +322,7 @@ struct DeniedCertificates {
 /// List the denied client certificates
 #[utoipa::path(get, path = "/api/v1/denied-certificates", tag = "access",
     responses((status = 200, description = "All of them.", body = DeniedCertificates)))]
-async fn list_denied_certificates(caller: Caller) -> Answer<DeniedCertificates> {
+async fn list_denied_certificates(caller: Caller) -> ApiResult<DeniedCertificates> {
     let serials = caller.admin().denied_certificates().await?;
     Ok(Json(DeniedCertificates { serials }))
 }
@@ -339,7 +342,7 @@ struct DenyCertificate {
 async fn set_certificate_denied(
     caller: Caller,
     Json(body): Json<DenyCertificate>,
-) -> Answer<Changed> {
+) -> ApiResult<Changed> {
     let changed = caller
         .admin()
         .set_certificate_denied(&body.serial, body.denied)

@@ -1,7 +1,7 @@
 //! API endpoints for the audit trail.
 
 use ordo_client::proto;
-use ordo_operations::audit::{Account, AccountRow, AuditRow};
+use ordo_operations::audit::{AccountRow, AuditRow, InterfaceReconciliation};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -10,7 +10,7 @@ use utoipa_axum::routes;
 use super::caller::Caller;
 use super::extract::{Json, Query};
 use super::values::OfInterface;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
@@ -69,7 +69,7 @@ struct AuditPage {
 /// List audit rows
 #[utoipa::path(get, path = "/api/v1/audit", tag = "audit", params(AuditQuery),
     responses((status = 200, description = "A page.", body = AuditPage)))]
-async fn list_audit_rows(caller: Caller, Query(query): Query<AuditQuery>) -> Answer<AuditPage> {
+async fn list_audit_rows(caller: Caller, Query(query): Query<AuditQuery>) -> ApiResult<AuditPage> {
     let list = proto::ListAuditRowsRequest {
         after_number: query.after,
         limit: query.limit,
@@ -108,7 +108,7 @@ struct ChainVerdict {
 /// Needs the role `reader` on all interfaces.
 #[utoipa::path(get, path = "/api/v1/audit/verify", tag = "audit",
     responses((status = 200, description = "The verdict.", body = ChainVerdict)))]
-async fn verify_audit_rows(caller: Caller) -> Answer<ChainVerdict> {
+async fn verify_audit_rows(caller: Caller) -> ApiResult<ChainVerdict> {
     let check = caller.admin().verify_audit_rows().await?;
     Ok(Json(ChainVerdict {
         rows: check.rows,
@@ -129,8 +129,8 @@ struct InterfaceAccount {
 async fn account_for_messages(
     caller: Caller,
     Query(query): Query<OfInterface>,
-) -> Answer<InterfaceAccount> {
-    let account = Account::of(&caller.admin(), &query.interface).await?;
+) -> ApiResult<InterfaceAccount> {
+    let account = InterfaceReconciliation::fetch(&caller.admin(), &query.interface).await?;
     Ok(Json(InterfaceAccount {
         destinations: account.rows(),
         problem: account.problem(),
@@ -158,7 +158,7 @@ struct RetentionSet {
 async fn set_audit_retention(
     caller: Caller,
     Json(SetRetention { days }): Json<SetRetention>,
-) -> Answer<RetentionSet> {
+) -> ApiResult<RetentionSet> {
     let previous_days = caller.admin().set_audit_retention(days).await?;
     Ok(Json(RetentionSet {
         days,

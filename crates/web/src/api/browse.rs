@@ -4,8 +4,10 @@ use axum::http::HeaderValue;
 use axum::response::Response;
 use ordo_client::Header;
 use ordo_client::proto::OutcomeFilter;
-use ordo_operations::browse::{self, EXPORT_ROWS_MAX, Filter, Page, Paging, ROWS_PER_CALL_MAX};
-use ordo_operations::spreadsheet::Format;
+use ordo_operations::browse::{
+    self, EXPORT_ROWS_MAX, MessageListFilter, MessagePaging, Page, ROWS_PER_CALL_MAX,
+};
+use ordo_operations::spreadsheet::SpreadsheetFormat;
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -15,7 +17,7 @@ use super::caller::Caller;
 use super::extract::Json;
 use super::messages::HeaderMatch;
 use super::values::CALLS_PER_PAGE;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::console::csv::attachment;
 use crate::places;
@@ -82,7 +84,7 @@ struct ListMessages {
 }
 
 impl ListMessages {
-    fn parse(self, limit_max: u32) -> Result<(Filter, Paging), Problem> {
+    fn parse(self, limit_max: u32) -> Result<(MessageListFilter, MessagePaging), Problem> {
         if self.limit > limit_max {
             let text = format!("it is {}; the limit is {limit_max}", self.limit);
             return Err(Problem::invalid("limit", text));
@@ -112,21 +114,21 @@ impl ListMessages {
             None => {}
         }
         let outcome = self.outcome.map_or(0, i32::from);
-        let filter = Filter {
+        let filter = MessageListFilter {
             prefix: self.prefix,
-            interface: values::condition("interface", self.interface)?,
+            interface: values::optional_filter("interface", self.interface)?,
             accepted_from_ms: self.accepted_from_ms,
             accepted_before_ms: self.accepted_before_ms,
             outcome: outcome.try_into().expect("each word is of this enum"),
-            destination: values::condition("destination", self.destination)?,
+            destination: values::optional_filter("destination", self.destination)?,
             key: values::key("key", self.key.as_deref())?,
             header: self
                 .header
                 .map(|HeaderMatch { name, value }| Header { name, value }),
             payload,
-            ..Filter::default()
+            ..MessageListFilter::default()
         };
-        let paging = Paging {
+        let paging = MessagePaging {
             cursor: self.cursor,
             limit: self.limit,
             count: self.count,
@@ -142,7 +144,7 @@ impl ListMessages {
 /// be empty although later ones are not.
 #[utoipa::path(post, path = "/api/v1/messages/list", tag = "messages", request_body = ListMessages,
     responses((status = 200, description = "A page.", body = Page)))]
-async fn list_messages(caller: Caller, Json(body): Json<ListMessages>) -> Answer<Page> {
+async fn list_messages(caller: Caller, Json(body): Json<ListMessages>) -> ApiResult<Page> {
     let (filter, paging) = body.parse(ROWS_PER_CALL_MAX)?;
     let page = Page::fetch(&caller.admin(), &filter, &paging, CALLS_PER_PAGE).await?;
     Ok(Json(page))
@@ -158,7 +160,7 @@ async fn export_messages(
     caller: Caller,
     Json(body): Json<ListMessages>,
 ) -> Result<Response, Problem> {
-    export(&caller, body, Format::Csv).await
+    export(&caller, body, SpreadsheetFormat::Csv).await
 }
 
 /// Export a list of messages as XLSX
@@ -172,16 +174,20 @@ async fn export_messages_xlsx(
     caller: Caller,
     Json(body): Json<ListMessages>,
 ) -> Result<Response, Problem> {
-    export(&caller, body, Format::Xlsx).await
+    export(&caller, body, SpreadsheetFormat::Xlsx).await
 }
 
-async fn export(caller: &Caller, body: ListMessages, format: Format) -> Result<Response, Problem> {
+async fn export(
+    caller: &Caller,
+    body: ListMessages,
+    format: SpreadsheetFormat,
+) -> Result<Response, Problem> {
     let (filter, mut paging) = body.parse(EXPORT_ROWS_MAX)?;
     (paging.count, paging.is_export) = (false, true);
     if paging.limit == 0 {
         paging.limit = EXPORT_ROWS_MAX;
     }
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let page = Page::fetch(&caller.admin(), &filter, &paging, CALLS_PER_EXPORT).await?;
     let mut response = attachment("messages", format, page.file(format));
     if !page.older_cursor.is_empty()

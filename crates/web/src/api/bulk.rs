@@ -13,14 +13,14 @@ use crate::problem::{FieldError, Problem};
 const FAILURES_MAX: usize = 100;
 
 /// The result of a bulk change. The status is 200, or 207 if some parts failed and others may have been executed.
-pub(super) type BulkAnswer<T> = Result<(StatusCode, Json<T>), Problem>;
+pub(super) type BulkResult<T> = Result<(StatusCode, Json<T>), Problem>;
 
 /// Runs a bulk change in a separate task, so that the change completes even if the HTTP client disconnects. Fails with
 /// 429 if the server is at its limit of bulk operations.
 pub(super) async fn run<T: Send + 'static>(
-    change: BoxFuture<'static, BulkAnswer<T>>,
-) -> BulkAnswer<T> {
-    let place = places::take()?;
+    change: BoxFuture<'static, BulkResult<T>>,
+) -> BulkResult<T> {
+    let place = places::try_acquire()?;
     let task = tokio::spawn(async move {
         let _place = place;
         change.await
@@ -47,7 +47,10 @@ pub(super) async fn require_operator(admin: &Admin) -> Result<(), Problem> {
 
 /// Builds the 409 error for a bulk change that failed without changing anything. `failed` is the total number of
 /// failures, and `failures` yields (interface name, error text) pairs.
-pub(super) fn unchanged(failed: u64, failures: impl Iterator<Item = (String, String)>) -> Problem {
+pub(super) fn nothing_changed_error(
+    failed: u64,
+    failures: impl Iterator<Item = (String, String)>,
+) -> Problem {
     let errors = failures
         .take(FAILURES_MAX)
         .map(|(field, detail)| FieldError { field, detail });

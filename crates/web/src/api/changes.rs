@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::{Admin, proto};
-use ordo_operations::changes::{ChangePlan, Options, Report};
+use ordo_operations::changes::{ChangePlan, ChangePlanOptions, Report};
 use ordo_operations::declarations::{self, Format};
 use ordo_server::http_content::is_multipart;
 use serde::{Deserialize, Serialize};
@@ -16,11 +16,11 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::bulk::{self, BulkAnswer};
+use super::bulk::{self, BulkResult};
 use super::caller::Caller;
 use super::extract::{Json, Query};
 use super::settings::InterfaceSettings;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 use crate::{body, places};
@@ -70,17 +70,17 @@ struct UpdateInterfaces {
 async fn update_interfaces(
     caller: Caller,
     Json(body): Json<UpdateInterfaces>,
-) -> BulkAnswer<Report> {
+) -> BulkResult<Report> {
     bulk::run(update(caller.admin(), body).boxed()).await
 }
 
-async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
-    let options = Options {
+async fn update(admin: Admin, body: UpdateInterfaces) -> BulkResult<Report> {
+    let options = ChangePlanOptions {
         prefix: values::prefix(body.prefix, body.all)?,
         discard: body.discard,
         release_held: body.release_held,
         live: body.live,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
     body.settings
         .apply(&mut proto::InterfaceConfig::default())?;
@@ -96,7 +96,7 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
             .apply(config)
             .map_err(|problem| problem.detail)
     };
-    let plan = ChangePlan::edited(interfaces, &options, edit);
+    let plan = ChangePlan::from_edit(interfaces, &options, edit);
     ordo_operations::instance::check_plan(body.plan_id.as_deref(), &plan.id())?;
     let mut report = plan.carry_out(&admin, body.dry_run, &|_| {}).await?;
     if body.plan_id.is_none() {
@@ -106,7 +106,7 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
     answer(report)
 }
 
-fn answer(report: Report) -> BulkAnswer<Report> {
+fn answer(report: Report) -> BulkResult<Report> {
     if report.failed > 0 && !report.may_have_changed() {
         let has_omitted_setting = report.has_omitted_setting();
         let failures = report
@@ -116,7 +116,7 @@ fn answer(report: Report) -> BulkAnswer<Report> {
                 Some(line) => (failure.interface, format!("line {line}: {}", failure.error)),
                 None => (failure.interface, failure.error),
             });
-        let mut problem = bulk::unchanged(report.failed, failures);
+        let mut problem = bulk::nothing_changed_error(report.failed, failures);
         if has_omitted_setting {
             problem.detail += "; give the omitted settings in the file, or add reset_omitted=true to delete that data";
         }
@@ -169,7 +169,7 @@ async fn apply_interfaces(
     Query(query): Query<ApplyQuery>,
     headers: HeaderMap,
     file: Body,
-) -> BulkAnswer<Report> {
+) -> BulkResult<Report> {
     if is_multipart(&headers) {
         let text = "the body must be the file itself, not a multipart upload (with curl, use --data-binary instead of -F)";
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
@@ -178,16 +178,16 @@ async fn apply_interfaces(
     bulk::run(apply(caller.admin(), query, file).boxed()).await
 }
 
-async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Report> {
+async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkResult<Report> {
     let all = query.prefix.is_none();
-    let options = Options {
+    let options = ChangePlanOptions {
         prefix: values::prefix(query.prefix, all)?,
         prune: query.prune,
         discard: query.discard,
         release_held: query.release_held,
         live: query.live,
         reset_omitted: query.reset_omitted,
-        ..Options::default()
+        ..ChangePlanOptions::default()
     };
     // Check the role first, because parsing a large file is slow.
     bulk::require_operator(&admin).await?;
@@ -198,7 +198,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
     let declared = declared.map_err(|errors| Problem::invalid("body", errors.to_string()))?;
     let interfaces = admin.all_interfaces(&options.prefix).await?;
     let options = options.for_cluster(&admin, &interfaces).await?;
-    let plan = ChangePlan::declared(declared, interfaces, &options)
+    let plan = ChangePlan::from_declarations(declared, interfaces, &options)
         .map_err(|error| Problem::invalid("prune", error.to_string()))?;
     ordo_operations::instance::check_plan(query.plan_id.as_deref(), &plan.id())?;
     answer(plan.carry_out(&admin, query.dry_run, &|_| {}).await?)
@@ -223,7 +223,7 @@ async fn export_interfaces(
     caller: Caller,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Problem> {
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let interfaces = caller.admin().all_interfaces(&query.prefix).await?;
     let content_type = match query.format {
         Format::Toml => "application/toml",
@@ -283,7 +283,7 @@ struct InterfacesReleased {
 async fn release_interfaces(
     caller: Caller,
     Json(body): Json<ReleaseInterfaces>,
-) -> Answer<InterfacesReleased> {
+) -> ApiResult<InterfacesReleased> {
     let ReleaseInterfaces {
         interface,
         instance,

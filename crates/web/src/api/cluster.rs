@@ -10,14 +10,14 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::ApiResult;
 use super::caller::Caller;
 use super::extract::Json;
 use crate::app::App;
 use crate::problem::Problem;
 
 /// Timeout for the call that reclaims disk space, which is slow because the node rewrites its state.
-const RECLAIM_WITHIN: Duration = Duration::from_secs(600);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
@@ -37,7 +37,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 /// Also answers without a quorum; `confirmed` is false then.
 #[utoipa::path(get, path = "/api/v1/cluster", tag = "cluster",
     responses((status = 200, description = "The status.", body = Status)))]
-async fn get_cluster(caller: Caller) -> Answer<Status> {
+async fn get_cluster(caller: Caller) -> ApiResult<Status> {
     let addresses = &caller.app.config.cluster;
     Ok(Json(
         ordo_operations::cluster::status(&caller.admin(), addresses, false).await?,
@@ -62,7 +62,7 @@ struct NewLeader {
 async fn transfer_leadership(
     caller: Caller,
     Json(body): Json<TransferLeadership>,
-) -> Answer<NewLeader> {
+) -> ApiResult<NewLeader> {
     let leader_id = caller.admin().transfer_leadership(body.node_id).await?;
     Ok(Json(NewLeader { leader_id }))
 }
@@ -78,7 +78,7 @@ struct LevelRaised {
 /// This cannot be undone.
 #[utoipa::path(post, path = "/api/v1/cluster/level/raise", tag = "cluster",
     responses((status = 200, description = "The levels before and after.", body = LevelRaised)))]
-async fn raise_feature_level(caller: Caller) -> Answer<LevelRaised> {
+async fn raise_feature_level(caller: Caller) -> ApiResult<LevelRaised> {
     let answer = caller.admin().raise_feature_level().await?;
     Ok(Json(LevelRaised {
         previous_level: answer.previous_level,
@@ -97,8 +97,11 @@ struct NodeId {
 /// This can take minutes. After ten the call ends with 504, and the node continues.
 #[utoipa::path(post, path = "/api/v1/node/reclaim", tag = "cluster", request_body = NodeId,
     responses((status = 200, description = "The sizes before and after.", body = Reclaimed)))]
-async fn reclaim_disk(caller: Caller, Json(NodeId { node_id }): Json<NodeId>) -> Answer<Reclaimed> {
-    let admin = caller.admin().timeout(RECLAIM_WITHIN);
+async fn reclaim_disk(
+    caller: Caller,
+    Json(NodeId { node_id }): Json<NodeId>,
+) -> ApiResult<Reclaimed> {
+    let admin = caller.admin().timeout(RECLAIM_TIMEOUT);
     let nodes = caller.admin().cluster_status().await?.nodes;
     let node = nodes
         .iter()
@@ -225,7 +228,7 @@ struct RebuildProgress {
 /// Repeat it with `continue_only` and the returned `peer_address` until the step is `done`.
 #[utoipa::path(post, path = "/api/v1/node/rebuild", tag = "membership", request_body = RebuildNode,
     responses((status = 200, description = "Where the rebuild stands.", body = RebuildProgress)))]
-async fn rebuild_node(caller: Caller, Json(body): Json<RebuildNode>) -> Answer<RebuildProgress> {
+async fn rebuild_node(caller: Caller, Json(body): Json<RebuildNode>) -> ApiResult<RebuildProgress> {
     let request = proto::RebuildNodeRequest {
         node_id: body.node_id,
         force: body.force,

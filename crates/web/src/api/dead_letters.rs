@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 use ordo_client::proto;
 use ordo_operations::DeadLetter;
 use ordo_operations::dead_letters::{
-    Action, DeadLetterPlan, InterfaceOutcome, Outcome, Page, Selection, Summary,
+    Action, DeadLetterCriteria, DeadLetterPlan, InterfaceOutcome, Outcome, Page, Summary,
 };
 use ordo_wire::units::counted;
 use serde::{Deserialize, Serialize};
@@ -13,11 +13,11 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::bulk::{self, BulkAnswer};
+use super::bulk::{self, BulkResult};
 use super::caller::Caller;
 use super::extract::{Json, LargeJson, Query};
 use super::values::{CALLS_PER_PAGE, ContentsEdit};
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -77,12 +77,12 @@ struct LetterFilter {
 }
 
 impl LetterFilter {
-    fn select(self, prefix: String, interface: String) -> Result<Selection, Problem> {
+    fn select(self, prefix: String, interface: String) -> Result<DeadLetterCriteria, Problem> {
         let filter = proto::DeadLetterFilter {
-            group: values::condition("filter.group", self.group)?,
-            stage: values::condition("filter.stage", self.stage)?,
-            destination: values::condition("filter.destination", self.destination)?,
-            reason: values::condition("filter.reason", self.reason)?,
+            group: values::optional_filter("filter.group", self.group)?,
+            stage: values::optional_filter("filter.stage", self.stage)?,
+            destination: values::optional_filter("filter.destination", self.destination)?,
+            reason: values::optional_filter("filter.reason", self.reason)?,
             cause: self.cause.map_or(0, i32::from),
             key: values::key("filter.key", self.key.as_deref())?,
             failed_from_ms: self.failed_from_ms,
@@ -94,7 +94,7 @@ impl LetterFilter {
             through_sequence: self.through_sequence,
             as_counted: self.as_counted > 0,
         };
-        Ok(Selection {
+        Ok(DeadLetterCriteria {
             prefix,
             interface,
             names: None,
@@ -127,7 +127,10 @@ struct SearchDeadLetters {
 /// Continue while there is a `next_cursor`: a page may be empty although later ones are not.
 #[utoipa::path(post, path = "/api/v1/dead-letters/search", tag = "dead letters", request_body = SearchDeadLetters,
     responses((status = 200, description = "A page.", body = Page)))]
-async fn search_dead_letters(caller: Caller, Json(body): Json<SearchDeadLetters>) -> Answer<Page> {
+async fn search_dead_letters(
+    caller: Caller,
+    Json(body): Json<SearchDeadLetters>,
+) -> ApiResult<Page> {
     let selection = body.filter.select(body.prefix, body.interface)?;
     let limit = match body.limit {
         0 => PAGE_DEFAULT,
@@ -159,7 +162,7 @@ struct SummarizeDeadLetters {
 async fn summarize_dead_letters(
     caller: Caller,
     Json(body): Json<SummarizeDeadLetters>,
-) -> Answer<Summary> {
+) -> ApiResult<Summary> {
     let selection = body.filter.select(body.prefix, body.interface)?;
     let admin = caller.admin();
     let mut summary = selection.summarize(&admin, CALLS_PER_SUMMARY).await?;
@@ -197,7 +200,7 @@ struct ChangeDeadLetters {
 async fn redrive_dead_letters(
     caller: Caller,
     Json(body): Json<ChangeDeadLetters>,
-) -> BulkAnswer<Outcome> {
+) -> BulkResult<Outcome> {
     bulk::run(change(caller, Action::Redrive, body).boxed()).await
 }
 
@@ -208,11 +211,11 @@ async fn redrive_dead_letters(
 async fn discard_dead_letters(
     caller: Caller,
     Json(body): Json<ChangeDeadLetters>,
-) -> BulkAnswer<Outcome> {
+) -> BulkResult<Outcome> {
     bulk::run(change(caller, Action::Discard, body).boxed()).await
 }
 
-async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> BulkAnswer<Outcome> {
+async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> BulkResult<Outcome> {
     let (interface, prefix) = values::scope(body.interface, body.prefix, body.all)?;
     let admin = caller.admin();
     let selection = body.filter.select(prefix, interface)?;
@@ -229,7 +232,7 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
 
 /// Converts the outcome of a bulk redrive or discard into a response. Dead letters that were left out because their key
 /// is held count as a failure, except in a dry run, whose purpose is to report them.
-fn answer(outcome: Outcome) -> BulkAnswer<Outcome> {
+fn answer(outcome: Outcome) -> BulkResult<Outcome> {
     let failure = |result: &InterfaceOutcome| {
         let error = match result.effect.key_held {
             _ if !result.error.is_empty() => result.error.clone(),
@@ -244,7 +247,10 @@ fn answer(outcome: Outcome) -> BulkAnswer<Outcome> {
     let failures: Vec<_> = outcome.interfaces.iter().filter_map(failure).collect();
     let may_have_changed = !outcome.dry_run && outcome.total.changed + outcome.unknown > 0;
     if !failures.is_empty() && !may_have_changed {
-        return Err(bulk::unchanged(failures.len() as u64, failures.into_iter()));
+        return Err(bulk::nothing_changed_error(
+            failures.len() as u64,
+            failures.into_iter(),
+        ));
     }
     Ok(bulk::answer(!failures.is_empty(), outcome))
 }
@@ -270,7 +276,7 @@ struct DeadLetterQuery {
 async fn get_dead_letter(
     caller: Caller,
     Query(query): Query<DeadLetterQuery>,
-) -> Answer<DeadLetter> {
+) -> ApiResult<DeadLetter> {
     let found = caller
         .admin()
         .get_dead_letter(&query.interface, query.sequence, &query.destination)
@@ -317,7 +323,7 @@ struct DeadLetterRedriven {
 async fn redrive_dead_letter(
     caller: Caller,
     LargeJson(body): LargeJson<RedriveDeadLetter>,
-) -> Answer<DeadLetterRedriven> {
+) -> ApiResult<DeadLetterRedriven> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let request = proto::RedriveDeadLetterRequest {
         interface: body.interface,

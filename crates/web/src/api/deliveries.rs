@@ -11,10 +11,10 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::bulk::{self, BulkAnswer};
+use super::bulk::{self, BulkResult};
 use super::caller::Caller;
 use super::extract::Json;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -58,7 +58,7 @@ struct ResumeDelivery {
 async fn resume_delivery(
     caller: Caller,
     Json(body): Json<ResumeDelivery>,
-) -> Answer<DestinationTurn> {
+) -> ApiResult<DestinationTurn> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let interface = &body.interface;
     let destination = &body.destination;
@@ -117,17 +117,17 @@ struct DeliveriesResumed {
 async fn resume_deliveries(
     caller: Caller,
     Json(body): Json<ResumeDeliveries>,
-) -> BulkAnswer<DeliveriesResumed> {
+) -> BulkResult<DeliveriesResumed> {
     bulk::run(resume_all(caller, body).boxed()).await
 }
 
-async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<DeliveriesResumed> {
+async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkResult<DeliveriesResumed> {
     let all = body.all || (body.problem.is_some() && body.prefix.is_none());
     let selection = ResumeSelection {
         prefix: values::prefix(body.prefix, all)?,
         names: None,
-        problem_id: values::condition("problem", body.problem)?,
-        destination: values::condition("destination", body.destination)?,
+        problem_id: values::optional_filter("problem", body.problem)?,
+        destination: values::optional_filter("destination", body.destination)?,
         position_holds: false,
         behind_holds: false,
     };
@@ -169,7 +169,7 @@ fn unless_all_failed(mut outcome: ResumeOutcome) -> Result<ResumeOutcome, Proble
                     format!("destination {}: {}", failure.destination, failure.error),
                 )
             });
-            Err(bulk::unchanged(outcome.failed, failures))
+            Err(bulk::nothing_changed_error(outcome.failed, failures))
         }
         Some(error) => Err(error.into()),
     }
@@ -192,7 +192,10 @@ struct SkipDelivery {
 /// Give up the message that blocks a destination, which makes it a dead letter
 #[utoipa::path(post, path = "/api/v1/delivery/skip", tag = "deliveries", request_body = SkipDelivery,
     responses((status = 200, description = "It is skipped.", body = DestinationTurn)))]
-async fn skip_delivery(caller: Caller, Json(body): Json<SkipDelivery>) -> Answer<DestinationTurn> {
+async fn skip_delivery(
+    caller: Caller,
+    Json(body): Json<SkipDelivery>,
+) -> ApiResult<DestinationTurn> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let turn = admin
         .skip_delivery(&body.interface, &body.destination, body.sequence, body.turn)
@@ -225,7 +228,10 @@ struct MarkedReceived {
 /// This also ends the hold of a receiver that is ahead after a restore.
 #[utoipa::path(post, path = "/api/v1/delivery/received", tag = "deliveries", request_body = MarkReceived,
     responses((status = 200, description = "The destination's position.", body = MarkedReceived)))]
-async fn mark_received(caller: Caller, Json(body): Json<MarkReceived>) -> Answer<MarkedReceived> {
+async fn mark_received(
+    caller: Caller,
+    Json(body): Json<MarkReceived>,
+) -> ApiResult<MarkedReceived> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let state = admin
         .mark_received(&body.interface, &body.destination, body.through_sequence)
@@ -311,7 +317,7 @@ struct RejectionsDismissed {
 async fn dismiss_rejections(
     caller: Caller,
     Json(body): Json<DismissRejections>,
-) -> Answer<RejectionsDismissed> {
+) -> ApiResult<RejectionsDismissed> {
     if body.sequences.as_ref().is_some_and(Vec::is_empty) {
         return Err(Problem::invalid(
             "sequences",

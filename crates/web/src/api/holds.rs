@@ -11,11 +11,11 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::bulk::{self, BulkAnswer};
+use super::bulk::{self, BulkResult};
 use super::caller::Caller;
 use super::extract::{Json, LargeJson};
 use super::values::ContentsEdit;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -73,7 +73,7 @@ struct HoldPage {
 /// This is a POST because the cursor may contain a key.
 #[utoipa::path(post, path = "/api/v1/holds/search", tag = "holds", request_body = ListHolds,
     responses((status = 200, description = "A page.", body = HoldPage)))]
-async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> Answer<HoldPage> {
+async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> ApiResult<HoldPage> {
     let after = body.after.unwrap_or_default();
     let request = proto::ListHeldRequest {
         prefix: body.prefix,
@@ -149,11 +149,11 @@ struct HoldsResolved {
 async fn resolve_holds(
     caller: Caller,
     Json(body): Json<ResolveHolds>,
-) -> BulkAnswer<HoldsResolved> {
+) -> BulkResult<HoldsResolved> {
     bulk::run(resolve_all(caller, body).boxed()).await
 }
 
-async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsResolved> {
+async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkResult<HoldsResolved> {
     if body.prefix.is_some() && body.interface.is_some() {
         let text = "give either a prefix or an interface";
         return Err(Problem::invalid("prefix", text));
@@ -246,7 +246,7 @@ struct MessageResolved {
 async fn resolve_message(
     caller: Caller,
     LargeJson(body): LargeJson<ResolveMessage>,
-) -> Answer<MessageResolved> {
+) -> ApiResult<MessageResolved> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let request = proto::ResolveMessageRequest {
         interface: body.interface,
@@ -295,7 +295,7 @@ struct KeyResolved {
 async fn resolve_key(
     caller: Caller,
     LargeJson(body): LargeJson<ResolveKey>,
-) -> Answer<KeyResolved> {
+) -> ApiResult<KeyResolved> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let request = proto::ResolveKeyRequest {
         interface: body.interface,

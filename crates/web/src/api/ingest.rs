@@ -18,9 +18,9 @@ use utoipa_axum::routes;
 
 use super::caller::Caller;
 use super::extract::{Json, Query, header, header_text};
-use super::producers::Producers;
+use super::producers::ProducerPool;
 use super::values::OfInterface;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::body;
 use crate::problem::Problem;
@@ -30,13 +30,13 @@ const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// UUIDv5 namespace for the message ids derived from idempotency keys that are not UUIDs. Clients rely on the derived
 /// ids, so this value must never change.
-const IDEMPOTENCY_KEYS: Uuid = Uuid::from_u128(0x5b1f_6c0e_83d4_4a79_b2c6_7e90_d41a_38f5);
+const IDEMPOTENCY_KEY_NAMESPACE: Uuid = Uuid::from_u128(0x5b1f_6c0e_83d4_4a79_b2c6_7e90_d41a_38f5);
 /// Extra time that a request waits beyond the configured timeout, so that the producer can report why the send failed.
 const GRACE: Duration = Duration::from_secs(2);
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     let router = OpenApiRouter::default().routes(routes!(send_message));
-    router.layer(Extension(Arc::new(Producers::default())))
+    router.layer(Extension(Arc::new(ProducerPool::default())))
 }
 
 /// A message that is on disk on a quorum.
@@ -85,14 +85,14 @@ struct AcceptedMessage {
     responses((status = 200, description = "Accepted, now or before.", body = AcceptedMessage)))]
 async fn send_message(
     caller: Caller,
-    Extension(producers): Extension<Arc<Producers>>,
+    Extension(producers): Extension<Arc<ProducerPool>>,
     Query(query): Query<OfInterface>,
     headers: HeaderMap,
     body: Body,
-) -> Answer<AcceptedMessage> {
+) -> ApiResult<AcceptedMessage> {
     let message = message(&headers, body::read(body, PAYLOAD_BYTES_MAX).await?)?;
     let id = message.message_id.unwrap_or_else(Uuid::new_v4);
-    let producer = producers.of(&caller);
+    let producer = producers.get_or_start(&caller);
     let limit = caller.app.config.timeout;
     let sent = send(&producer, &query.interface, message.with_id(id), limit);
     let problem = match timeout(limit + GRACE, sent).await {
@@ -113,7 +113,7 @@ async fn send_message(
         StatusCode::CONFLICT | StatusCode::PAYLOAD_TOO_LARGE
     ) && !is_back_pressure(problem.reason)
     {
-        producers.retire(&caller);
+        producers.evict(&caller);
     }
     Err(problem)
 }
@@ -213,7 +213,7 @@ fn message_id(key: &str) -> Result<Uuid, Problem> {
     }
     Ok(key
         .parse()
-        .unwrap_or_else(|_| Uuid::new_v5(&IDEMPOTENCY_KEYS, key.as_bytes())))
+        .unwrap_or_else(|_| Uuid::new_v5(&IDEMPOTENCY_KEY_NAMESPACE, key.as_bytes())))
 }
 
 fn problem(error: &SendError, id: Uuid) -> Problem {

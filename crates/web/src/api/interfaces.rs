@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use ordo_client::proto;
-use ordo_operations::changes::{Options, losses};
+use ordo_operations::changes::{ChangePlanOptions, losses};
 use ordo_operations::pipeline::Pipeline;
 use ordo_operations::query::InterfacePage;
 use ordo_operations::stages;
@@ -12,7 +12,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::ApiResult;
 use super::caller::Caller;
 use super::extract::{Json, Query};
 use super::settings::InterfaceSettings;
@@ -93,7 +93,7 @@ struct InterfaceQuery {
 async fn list_interfaces(
     caller: Caller,
     Query(query): Query<InterfaceQuery>,
-) -> Answer<InterfacePage> {
+) -> ApiResult<InterfacePage> {
     let request = proto::QueryInterfacesRequest {
         prefix: query.prefix,
         contains: query.contains,
@@ -153,7 +153,7 @@ async fn create_interface(
 /// Show an interface's settings and state
 #[utoipa::path(get, path = "/api/v1/interface", tag = "interfaces", params(OfInterface),
     responses((status = 200, description = "The interface.", body = Interface)))]
-async fn get_interface(caller: Caller, Query(query): Query<OfInterface>) -> Answer<Interface> {
+async fn get_interface(caller: Caller, Query(query): Query<OfInterface>) -> ApiResult<Interface> {
     Ok(Json(
         caller.admin().get_interface(&query.interface).await?.into(),
     ))
@@ -197,7 +197,7 @@ struct UpdatedInterface {
 async fn update_interface(
     caller: Caller,
     Json(body): Json<UpdateInterface>,
-) -> Answer<UpdatedInterface> {
+) -> ApiResult<UpdatedInterface> {
     let admin = caller.admin();
     let current = admin.get_interface(&body.interface).await?;
     let before = current.config.clone().unwrap_or_default();
@@ -213,7 +213,7 @@ async fn update_interface(
         .instance
         .unwrap_or_else(|| ordo_operations::instance::of(&current));
     let admin = caller.admin_for(&body.interface, Some(&instance))?;
-    let options = Options::default()
+    let options = ChangePlanOptions::default()
         .for_cluster(&admin, std::slice::from_ref(&current))
         .await?;
     let request = proto::UpdateInterfaceRequest {
@@ -274,7 +274,7 @@ async fn delete_interface(
 async fn explain_interface(
     caller: Caller,
     Query(query): Query<OfInterface>,
-) -> Answer<Explanation> {
+) -> ApiResult<Explanation> {
     Ok(Json(
         caller
             .admin()
@@ -287,7 +287,7 @@ async fn explain_interface(
 /// Count an interface's messages in each stage and for each destination
 #[utoipa::path(get, path = "/api/v1/interface/pipeline", tag = "interfaces", params(OfInterface),
     responses((status = 200, description = "The counts.", body = Pipeline)))]
-async fn get_pipeline(caller: Caller, Query(query): Query<OfInterface>) -> Answer<Pipeline> {
+async fn get_pipeline(caller: Caller, Query(query): Query<OfInterface>) -> ApiResult<Pipeline> {
     Ok(Json(
         caller.admin().pipeline(&query.interface).await?.into(),
     ))
@@ -302,7 +302,10 @@ struct RepairInterface {
 /// Repair a quarantined interface
 #[utoipa::path(post, path = "/api/v1/interface/repair", tag = "interfaces", request_body = RepairInterface,
     responses((status = 200, description = "The interface.", body = Interface)))]
-async fn repair_interface(caller: Caller, Json(body): Json<RepairInterface>) -> Answer<Interface> {
+async fn repair_interface(
+    caller: Caller,
+    Json(body): Json<RepairInterface>,
+) -> ApiResult<Interface> {
     Ok(Json(
         caller
             .admin()
@@ -334,7 +337,7 @@ struct ProducerSequence {
 async fn get_producer_sequence(
     caller: Caller,
     Query(query): Query<ProducerQuery>,
-) -> Answer<ProducerSequence> {
+) -> ApiResult<ProducerSequence> {
     let producer_sequence = caller
         .admin()
         .producer_sequence(&query.interface, &query.producer)
@@ -362,7 +365,7 @@ struct SetProducerSequence {
 async fn set_producer_sequence(
     caller: Caller,
     Json(body): Json<SetProducerSequence>,
-) -> Answer<ProducerSequence> {
+) -> ApiResult<ProducerSequence> {
     caller
         .admin_for(&body.interface, body.instance.as_deref())?
         .set_producer_sequence(&body.interface, &body.producer, body.from, body.to)

@@ -5,7 +5,9 @@ use axum::response::{IntoResponse, Response};
 use ordo_client::proto::RepairKind;
 use ordo_client::{Header, MessageSelector, proto};
 use ordo_operations::Message;
-use ordo_operations::resend::{PlainResend, Repair, RepairPlan, Report, Selected, outdated};
+use ordo_operations::resend::{
+    PlainResend, RepairOptions, RepairPlan, Report, SelectedSequences, outdated_warnings,
+};
 use ordo_operations::search::{MessageContents, SearchResults};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -15,7 +17,7 @@ use utoipa_axum::routes;
 use super::caller::Caller;
 use super::extract::{Json, Query};
 use super::values::CALLS_PER_PAGE;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -56,7 +58,7 @@ struct MessageQuery {
 /// A reader also gets its key and headers, which is audited.
 #[utoipa::path(get, path = "/api/v1/message", tag = "messages", params(MessageQuery),
     responses((status = 200, description = "The message.", body = Message)))]
-async fn get_message(caller: Caller, Query(query): Query<MessageQuery>) -> Answer<Message> {
+async fn get_message(caller: Caller, Query(query): Query<MessageQuery>) -> ApiResult<Message> {
     let selector = MessageSelector::Sequence(query.sequence);
     let answer = caller
         .admin()
@@ -92,7 +94,7 @@ struct HistoryPage {
 /// List a message and all that were made from it by redrives and resends
 #[utoipa::path(get, path = "/api/v1/message/history", tag = "messages", params(HistoryQuery),
     responses((status = 200, description = "A page.", body = HistoryPage)))]
-async fn get_history(caller: Caller, Query(query): Query<HistoryQuery>) -> Answer<HistoryPage> {
+async fn get_history(caller: Caller, Query(query): Query<HistoryQuery>) -> ApiResult<HistoryPage> {
     if query.origin == 0 {
         return Err(Problem::invalid("origin", "it is 0; sequences start at 1"));
     }
@@ -140,7 +142,7 @@ struct ContentsQuery {
 async fn read_message(
     caller: Caller,
     Query(query): Query<ContentsQuery>,
-) -> Answer<MessageContents> {
+) -> ApiResult<MessageContents> {
     let ContentsQuery {
         interface,
         sequence,
@@ -258,7 +260,7 @@ pub(super) struct HeaderMatch {
 async fn search_messages(
     caller: Caller,
     Json(body): Json<SearchMessages>,
-) -> Answer<SearchResults> {
+) -> ApiResult<SearchResults> {
     if body.text.as_deref() == Some("") {
         return Err(Problem::invalid(
             "text",
@@ -316,7 +318,7 @@ struct MessageCanceled {
 async fn cancel_message(
     caller: Caller,
     Json(body): Json<CancelMessage>,
-) -> Answer<MessageCanceled> {
+) -> ApiResult<MessageCanceled> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let request = proto::CancelMessageRequest {
         interface: body.interface,
@@ -370,7 +372,7 @@ struct MessagesResent {
 async fn resend_messages(
     caller: Caller,
     Json(body): Json<ResendMessages>,
-) -> Answer<MessagesResent> {
+) -> ApiResult<MessagesResent> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let range = (body.from_sequence.max(1)..=body.through_sequence).take(SEQUENCES_MAX);
     let sequences = range.chain(body.sequences.iter().copied()).collect();
@@ -440,9 +442,9 @@ struct MessagesReprocessed {
 async fn reprocess_messages(
     caller: Caller,
     Json(body): Json<ReprocessMessages>,
-) -> Answer<MessagesReprocessed> {
+) -> ApiResult<MessagesReprocessed> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
-    let warnings = outdated(
+    let warnings = outdated_warnings(
         &admin,
         &body.interface,
         body.sequences.clone(),
@@ -505,11 +507,11 @@ struct RepairMessages {
 /// It considers what has become of each message at each destination. Needs feature level 6.
 #[utoipa::path(post, path = "/api/v1/messages/repair", tag = "messages", request_body = RepairMessages,
     responses((status = 200, description = "What is sent, and what is left out.", body = Report)))]
-async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> Answer<Report> {
+async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> ApiResult<Report> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
     let edit = values::edit(body.edit)?;
     let is_confirmed = body.plan_id.is_some();
-    let repair = Repair {
+    let repair = RepairOptions {
         kind: match &edit {
             None => RepairKind::Resend,
             Some(edit) if edit.from_original => RepairKind::Reprocess,
@@ -526,7 +528,8 @@ async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> An
     } else {
         proto::RepairSelection::Unspecified
     };
-    let selected = Selected::of(&admin.get_interface(&body.interface).await?, body.sequences);
+    let selected =
+        SelectedSequences::of(&admin.get_interface(&body.interface).await?, body.sequences);
     let mut plan = RepairPlan::of(&admin, vec![selected], selection, repair).await?;
     if !body.dry_run {
         plan.execute(&admin, is_confirmed, || true).await?;

@@ -10,10 +10,10 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::bulk::{self, BulkAnswer};
+use super::bulk::{self, BulkResult};
 use super::caller::Caller;
 use super::extract::Json;
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -56,8 +56,8 @@ struct OperatorHoldsChanged {
 async fn hold_delivery(
     caller: Caller,
     Json(body): Json<HoldDelivery>,
-) -> Answer<OperatorHoldsChanged> {
-    let destination = values::condition("destination", body.destination)?;
+) -> ApiResult<OperatorHoldsChanged> {
+    let destination = values::optional_filter("destination", body.destination)?;
     let held = caller
         .admin_for(&body.interface, body.instance.as_deref())?
         .hold_delivery(&body.interface, &destination, &body.reason)
@@ -93,8 +93,8 @@ struct EndDeliveryHold {
 async fn end_delivery_hold(
     caller: Caller,
     Json(body): Json<EndDeliveryHold>,
-) -> Answer<OperatorHoldsChanged> {
-    let destination = values::condition("destination", body.destination)?;
+) -> ApiResult<OperatorHoldsChanged> {
+    let destination = values::optional_filter("destination", body.destination)?;
     if body.turn != 0 && destination.is_empty() {
         return Err(Problem::invalid("turn", "it needs `destination`"));
     }
@@ -132,7 +132,7 @@ struct SetFirstSequence {
 async fn set_first_sequence(
     caller: Caller,
     Json(body): Json<SetFirstSequence>,
-) -> Answer<Interface> {
+) -> ApiResult<Interface> {
     let interface = caller
         .admin_for(&body.interface, body.instance.as_deref())?
         .set_first_sequence(&body.interface, body.first_sequence)
@@ -164,7 +164,7 @@ struct InterfaceSwitched {
 async fn switch_back(
     caller: Caller,
     Json(body): Json<SwitchInterface>,
-) -> Answer<InterfaceSwitched> {
+) -> ApiResult<InterfaceSwitched> {
     switch(&caller, body, true).await
 }
 
@@ -176,7 +176,7 @@ async fn switch_back(
 async fn switch_over(
     caller: Caller,
     Json(body): Json<SwitchInterface>,
-) -> Answer<InterfaceSwitched> {
+) -> ApiResult<InterfaceSwitched> {
     switch(&caller, body, false).await
 }
 
@@ -184,7 +184,7 @@ async fn switch(
     caller: &Caller,
     body: SwitchInterface,
     forwarding: bool,
-) -> Answer<InterfaceSwitched> {
+) -> ApiResult<InterfaceSwitched> {
     let switched = caller
         .admin_for(&body.interface, body.instance.as_deref())?
         .set_forwarding(&body.interface, forwarding)
@@ -245,11 +245,11 @@ struct InterfacesControlled {
 async fn control_interfaces(
     caller: Caller,
     Json(body): Json<ControlInterfaces>,
-) -> BulkAnswer<InterfacesControlled> {
+) -> BulkResult<InterfacesControlled> {
     bulk::run(control_all(caller, body).boxed()).await
 }
 
-async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<InterfacesControlled> {
+async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkResult<InterfacesControlled> {
     if body.reason.is_some()
         && ![ControlAction::Hold, ControlAction::EndHold].contains(&body.action)
     {
@@ -277,8 +277,8 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
         interface: None,
         names: None,
         prefix: values::prefix(body.prefix, all)?,
-        problem_id: values::condition("problem", body.problem)?,
-        destination: values::condition("destination", body.destination)?,
+        problem_id: values::optional_filter("problem", body.problem)?,
+        destination: values::optional_filter("destination", body.destination)?,
     };
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;
@@ -290,7 +290,7 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
             .iter()
             .filter(|planned| !planned.refusal.is_empty());
         let failures = refused.map(|planned| (planned.interface.clone(), planned.refusal.clone()));
-        return Err(bulk::unchanged(plan.refused(), failures));
+        return Err(bulk::nothing_changed_error(plan.refused(), failures));
     }
     let outcome = if body.dry_run {
         None
@@ -319,7 +319,7 @@ fn unless_all_failed(mut outcome: ControlOutcome) -> Result<ControlOutcome, Prob
         Some(CallError::Refused(_)) => {
             let failures = outcome.failures.into_iter();
             let failures = failures.map(|failure| (failure.interface, failure.error));
-            Err(bulk::unchanged(outcome.failed, failures))
+            Err(bulk::nothing_changed_error(outcome.failed, failures))
         }
         Some(error) => Err(error.into()),
     }

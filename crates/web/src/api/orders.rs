@@ -13,7 +13,7 @@ use utoipa_axum::routes;
 
 use super::caller::Caller;
 use super::extract::{Json, LargeJson, Query};
-use super::{Answer, values};
+use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -79,7 +79,7 @@ struct BeginOrder {
 /// If it was begun already, the response says how far it is.
 #[utoipa::path(post, path = "/api/v1/orders", tag = "orders", request_body = BeginOrder,
     responses((status = 200, description = "The order.", body = OrderProgress)))]
-async fn begin_order(caller: Caller, Json(body): Json<BeginOrder>) -> Answer<OrderProgress> {
+async fn begin_order(caller: Caller, Json(body): Json<BeginOrder>) -> ApiResult<OrderProgress> {
     let request = proto::BeginOrderRequest {
         order_id: values::id("order_id", Some(&body.order_id))?,
         key: values::key("key", body.key.as_deref())?,
@@ -114,7 +114,10 @@ struct NewItem {
 /// Adds all of them or none. An item that is there already, with the same payload, changes nothing.
 #[utoipa::path(post, path = "/api/v1/order/items", tag = "orders", request_body = AddItems,
     responses((status = 200, description = "The order.", body = OrderProgress)))]
-async fn add_items(caller: Caller, LargeJson(body): LargeJson<AddItems>) -> Answer<OrderProgress> {
+async fn add_items(
+    caller: Caller,
+    LargeJson(body): LargeJson<AddItems>,
+) -> ApiResult<OrderProgress> {
     let item = |(i, item): (usize, NewItem)| {
         let payload = values::payload(&format!("items[{i}]"), item.payload, item.payload_base64)?;
         Ok(proto::OrderItem {
@@ -157,7 +160,7 @@ struct FinishOrder {
 /// Finish an order, which makes it one message
 #[utoipa::path(post, path = "/api/v1/order/finish", tag = "orders", request_body = FinishOrder,
     responses((status = 200, description = "The message.", body = OrderSequence)))]
-async fn finish_order(caller: Caller, Json(body): Json<FinishOrder>) -> Answer<OrderSequence> {
+async fn finish_order(caller: Caller, Json(body): Json<FinishOrder>) -> ApiResult<OrderSequence> {
     let digest = STANDARD.decode(&body.digest_base64);
     let digest =
         digest.map_err(|_| Problem::invalid("digest_base64", "expected base64 with padding"))?;
@@ -189,7 +192,7 @@ struct AbandonOrder {
 /// An order that is finished stays a message, and the response has its sequence.
 #[utoipa::path(post, path = "/api/v1/order/abandon", tag = "orders", request_body = AbandonOrder,
     responses((status = 200, description = "What became of it.", body = OrderSequence)))]
-async fn abandon_order(caller: Caller, Json(body): Json<AbandonOrder>) -> Answer<OrderSequence> {
+async fn abandon_order(caller: Caller, Json(body): Json<AbandonOrder>) -> ApiResult<OrderSequence> {
     let request = proto::AbandonOrderRequest {
         order_id: values::id("order_id", Some(&body.order_id))?,
         interface: body.interface,
@@ -224,7 +227,7 @@ struct ItemPage {
 /// List the items of an order, in the order of their arrival
 #[utoipa::path(get, path = "/api/v1/order/items", tag = "orders", params(ItemQuery),
     responses((status = 200, description = "A page.", body = ItemPage)))]
-async fn list_items(caller: Caller, Query(query): Query<ItemQuery>) -> Answer<ItemPage> {
+async fn list_items(caller: Caller, Query(query): Query<ItemQuery>) -> ApiResult<ItemPage> {
     let request = proto::ListItemsRequest {
         order_id: values::id("order_id", Some(&query.order_id))?,
         interface: query.interface,
@@ -266,7 +269,7 @@ struct OrderPage {
 /// List the unfinished orders of an interface, by id
 #[utoipa::path(get, path = "/api/v1/orders", tag = "orders", params(OrderQuery),
     responses((status = 200, description = "A page.", body = OrderPage)))]
-async fn list_orders(caller: Caller, Query(query): Query<OrderQuery>) -> Answer<OrderPage> {
+async fn list_orders(caller: Caller, Query(query): Query<OrderQuery>) -> ApiResult<OrderPage> {
     let request = proto::ListOrdersRequest {
         after: values::id("after", query.after.as_deref())?,
         interface: query.interface,

@@ -17,16 +17,16 @@ const PRODUCERS_MAX: usize = 128;
 const IDLE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
-pub(super) struct Producers(Mutex<Vec<Kept>>);
+pub(super) struct ProducerPool(Mutex<Vec<PooledProducer>>);
 
-struct Kept {
+struct PooledProducer {
     token_hash: [u8; 32],
     producer: Producer,
     used_at: Instant,
 }
 
-impl Producers {
-    pub(super) fn of(&self, caller: &Caller) -> Producer {
+impl ProducerPool {
+    pub(super) fn get_or_start(&self, caller: &Caller) -> Producer {
         let token_hash = token_hash(caller);
         let now = Instant::now();
         let mut all = self.lock();
@@ -39,7 +39,7 @@ impl Producers {
         let builder = builder.give_up_after(caller.app.config.timeout);
         let producer = builder.start().expect("the default queue size is valid");
         if all.len() < PRODUCERS_MAX {
-            all.push(Kept {
+            all.push(PooledProducer {
                 token_hash,
                 producer: producer.clone(),
                 used_at: now,
@@ -53,12 +53,12 @@ impl Producers {
     ///
     /// Evicting after a failure keeps invalid tokens from filling the pool. It also keeps invalid interface names from
     /// accumulating in a producer, which remembers every interface that it has seen.
-    pub(super) fn retire(&self, caller: &Caller) {
+    pub(super) fn evict(&self, caller: &Caller) {
         let token_hash = token_hash(caller);
         self.lock().retain(|kept| kept.token_hash != token_hash);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<PooledProducer>> {
         self.0.lock()
     }
 }

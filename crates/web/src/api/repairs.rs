@@ -1,6 +1,6 @@
 //! The API endpoint that shows an interface's open repairs, and finishes, abandons or accepts them.
 
-use ordo_operations::browse::Filter;
+use ordo_operations::browse::MessageListFilter;
 use ordo_operations::instance;
 use ordo_operations::repairs::OpenRepairs;
 use ordo_operations::resend::RepairPlan;
@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::ApiResult;
 use super::caller::Caller;
 use super::extract::Json;
 use crate::app::App;
@@ -36,14 +36,14 @@ struct DecideRepair {
 /// With `interface` alone it changes nothing. The status lists the interfaces that have an open repair.
 #[utoipa::path(post, path = "/api/v1/interface/open-repair", tag = "messages", request_body = DecideRepair,
     responses((status = 200, description = "What is open afterward.", body = OpenRepairs)))]
-async fn decide_repair(caller: Caller, Json(body): Json<DecideRepair>) -> Answer<OpenRepairs> {
+async fn decide_repair(caller: Caller, Json(body): Json<DecideRepair>) -> ApiResult<OpenRepairs> {
     let admin = caller.admin();
     // Look the interface up first, so that an empty name fails. In the filter, an empty name would select all
     // interfaces.
     let interface = admin.get_interface(&body.interface).await?.name;
-    let scope = Filter {
+    let scope = MessageListFilter {
         interface,
-        ..Filter::default()
+        ..MessageListFilter::default()
     };
     let open = OpenRepairs::read(&admin, &scope).await?;
     if let Some(plan_id) = &body.accept {

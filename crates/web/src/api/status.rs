@@ -10,7 +10,7 @@ use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::ApiResult;
 use super::caller::Caller;
 use super::extract::{Json, Query};
 use crate::app::App;
@@ -42,7 +42,7 @@ struct StatusQuery {
 /// A cluster without a quorum is a problem in the list, not an error.
 #[utoipa::path(get, path = "/api/v1/status", tag = "status", params(StatusQuery),
     responses((status = 200, description = "The problems, and the cluster's status.", body = Attention)))]
-async fn get_status(caller: Caller, Query(query): Query<StatusQuery>) -> Answer<Attention> {
+async fn get_status(caller: Caller, Query(query): Query<StatusQuery>) -> ApiResult<Attention> {
     Ok(Json(
         attention::fetch(&caller.admin(), &query.prefix).await?,
     ))
@@ -60,7 +60,10 @@ struct ActivityQuery {
 /// Count accepted, failed and resent messages by day or hour
 #[utoipa::path(get, path = "/api/v1/messages/counts", tag = "status", params(CountQuery),
     responses((status = 200, description = "The counts.", body = MessageCounts)))]
-async fn count_messages(caller: Caller, Query(query): Query<CountQuery>) -> Answer<MessageCounts> {
+async fn count_messages(
+    caller: Caller,
+    Query(query): Query<CountQuery>,
+) -> ApiResult<MessageCounts> {
     Ok(Json(query.run(&caller.admin(), false).await?))
 }
 
@@ -69,7 +72,7 @@ async fn count_messages(caller: Caller, Query(query): Query<CountQuery>) -> Answ
 /// Needs the role `viewer` on all interfaces.
 #[utoipa::path(get, path = "/api/v1/activity", tag = "status", params(ActivityQuery),
     responses((status = 200, description = "The samples.", body = Activity)))]
-async fn get_activity(caller: Caller, Query(query): Query<ActivityQuery>) -> Answer<Activity> {
+async fn get_activity(caller: Caller, Query(query): Query<ActivityQuery>) -> ApiResult<Activity> {
     Ok(Json(caller.admin().activity(query.after_ms).await?.into()))
 }
 
@@ -91,7 +94,7 @@ struct ClientQuery {
 /// List the connected workers and consumers
 #[utoipa::path(get, path = "/api/v1/clients", tag = "status", params(ClientQuery),
     responses((status = 200, description = "A page.", body = ClientList)))]
-async fn list_clients(caller: Caller, Query(query): Query<ClientQuery>) -> Answer<ClientList> {
+async fn list_clients(caller: Caller, Query(query): Query<ClientQuery>) -> ApiResult<ClientList> {
     let request = proto::ListClientsRequest {
         kind: query.kind.map_or(0, i32::from),
         offset: query.offset,

@@ -23,29 +23,32 @@ const WHY: &str = "ordo-why";
 const EMPTY_OBJECT: &[u8] = b"{}";
 
 /// The inputs that each API operation accepts, keyed by (path, lowercase HTTP method).
-pub(super) struct Operations(HashMap<(String, String), Takes>);
+pub(super) struct InputsByOperation(HashMap<(String, String), AcceptedInputs>);
 
-struct Takes {
-    query: bool,
-    body: bool,
+struct AcceptedInputs {
+    has_query: bool,
+    has_body: bool,
     /// The names of the headers that the operation accepts, in lower case.
     headers: Vec<String>,
 }
 
-impl Operations {
+impl InputsByOperation {
     pub(super) fn of(document: &utoipa::openapi::OpenApi) -> Arc<Self> {
         let paths = serde_json::to_value(&document.paths).expect("the document is JSON");
         let mut all = HashMap::new();
         for (path, methods) in paths.as_object().into_iter().flatten() {
             for (method, operation) in methods.as_object().into_iter().flatten() {
-                all.insert((path.clone(), method.clone()), Takes::of(operation));
+                all.insert(
+                    (path.clone(), method.clone()),
+                    AcceptedInputs::of(operation),
+                );
             }
         }
         Arc::new(Self(all))
     }
 }
 
-impl Takes {
+impl AcceptedInputs {
     fn of(operation: &Value) -> Self {
         let parameters = || operation["parameters"].as_array().into_iter().flatten();
         let headers = parameters().filter(|parameter| parameter["in"] == "header");
@@ -53,8 +56,8 @@ impl Takes {
             .filter_map(|parameter| parameter["name"].as_str())
             .chain([WHY]);
         Self {
-            query: parameters().any(|parameter| parameter["in"] == "query"),
-            body: operation["requestBody"].is_object(),
+            has_query: parameters().any(|parameter| parameter["in"] == "query"),
+            has_body: operation["requestBody"].is_object(),
             headers: headers.map(str::to_ascii_lowercase).collect(),
         }
     }
@@ -84,8 +87,8 @@ impl Takes {
     }
 }
 
-pub(super) async fn refuse(
-    State(operations): State<Arc<Operations>>,
+pub(super) async fn refuse_unread_inputs(
+    State(operations): State<Arc<InputsByOperation>>,
     path: MatchedPath,
     mut request: Request,
     next: Next,
@@ -98,9 +101,11 @@ pub(super) async fn refuse(
         if is_change {
             takes.check_headers(request.headers())?;
         }
-        if is_change && !takes.query && request.uri().query().is_some_and(|query| !query.is_empty())
+        if is_change
+            && !takes.has_query
+            && request.uri().query().is_some_and(|query| !query.is_empty())
         {
-            let place = if takes.body {
+            let place = if takes.has_body {
                 "; put them into the body"
             } else {
                 ""
@@ -108,7 +113,7 @@ pub(super) async fn refuse(
             let text = format!("this call takes no parameters in the query{place}");
             return Err(Problem::invalid("query", text));
         }
-        if !takes.body {
+        if !takes.has_body {
             let given = std::mem::replace(request.body_mut(), Body::empty());
             let given = body::read(given, EMPTY_OBJECT.len()).await;
             if !given.is_ok_and(|body| body.is_empty() || body == EMPTY_OBJECT) {

@@ -20,7 +20,7 @@ pub(super) const CALLS_PER_PAGE: usize = 5;
 
 /// Converts an optional filter field to the protocol's form, in which an empty string means "no filter". Refuses an
 /// explicitly empty value, which would otherwise widen a change unnoticed.
-pub(super) fn condition(field: &str, text: Option<String>) -> Result<String, Problem> {
+pub(super) fn optional_filter(field: &str, text: Option<String>) -> Result<String, Problem> {
     match text.as_deref() {
         Some("") => Err(Problem::invalid(
             field,
@@ -76,9 +76,9 @@ fn given_names<'de, D: Deserializer<'de>>(
 pub(super) fn distinct_names<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
-    struct Distinct;
+    struct DistinctNamesVisitor;
 
-    impl<'de> Visitor<'de> for Distinct {
+    impl<'de> Visitor<'de> for DistinctNamesVisitor {
         type Value = BTreeMap<String, String>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -96,7 +96,7 @@ pub(super) fn distinct_names<'de, D: Deserializer<'de>>(
         }
     }
 
-    from.deserialize_map(Distinct)
+    from.deserialize_map(DistinctNamesVisitor)
 }
 
 pub(super) fn edit(edit: Option<ContentsEdit>) -> Result<Option<proto::MessageEdit>, Problem> {

@@ -26,7 +26,7 @@ use crate::problem::Problem;
 /// Maximum number of concurrent watch streams: a quarter of the server's connection limit.
 const WATCHES_MAX: usize = 128;
 /// While no node responds, the stream sends an SSE comment at this interval, so that proxies keep the connection open.
-const COMMENT_EVERY: Duration = Duration::from_secs(15);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     let router = OpenApiRouter::default().routes(routes!(watch));
@@ -77,7 +77,7 @@ async fn watch(
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no node responded in time")
     })??;
     let first = frame(first, watch.cursor());
-    let closing = caller.app.closing.clone();
+    let closing = caller.app.shutdown.clone();
     let end = async move {
         match query.seconds {
             0 => closing.cancelled().await,
@@ -99,11 +99,11 @@ async fn watch(
 }
 
 /// The state of an event stream: the watch and its permit under `WATCHES_MAX`, or `None` after an error.
-type Open = Option<(Watch, OwnedSemaphorePermit)>;
+type WatchStreamState = Option<(Watch, OwnedSemaphorePermit)>;
 
-async fn next_frame(mut open: Open) -> Option<(String, Open)> {
+async fn next_frame(mut open: WatchStreamState) -> Option<(String, WatchStreamState)> {
     let (watch, _) = open.as_mut()?;
-    let next = timeout(COMMENT_EVERY, watch.advance()).await;
+    let next = timeout(KEEPALIVE_INTERVAL, watch.advance()).await;
     Some(match next {
         Ok(Ok(event)) => (frame(event, watch.cursor()), open),
         Ok(Err(error)) => (

@@ -45,10 +45,10 @@ use tokio::sync::watch;
 
 use self::outcome::Outcome;
 use self::subject::Target;
-use super::{diff, expired, redirect, require};
+use super::{diff, expired_error, redirect, require_role};
 use crate::app::App;
-use crate::console::{Failure, Page, counted, link, parse_query, respond};
-use crate::session::{Posted, Visitor};
+use crate::console::{Page, PageFailure, counted, link, parse_query, respond};
+use crate::session::{PostedForm, Visitor};
 
 /// How long the review page waits for an action to finish before showing the progress instead.
 const RESULT_WAIT: Duration = Duration::from_secs(3);
@@ -61,11 +61,11 @@ const BULK_PLANS_MAX: usize = 4;
 pub(super) fn routes() -> Router<App> {
     Router::new()
         .route("/actions/review", get(review).post(confirm))
-        .route("/actions/selected", post(ticked))
-        .route("/actions/resend-selected", post(ticked))
-        .route("/actions/reprocess-selected", post(ticked))
-        .route("/actions/resend-matching", post(ticked))
-        .route("/actions/reprocess-matching", post(ticked))
+        .route("/actions/selected", post(prepare_from_list))
+        .route("/actions/resend-selected", post(prepare_from_list))
+        .route("/actions/reprocess-selected", post(prepare_from_list))
+        .route("/actions/resend-matching", post(prepare_from_list))
+        .route("/actions/reprocess-matching", post(prepare_from_list))
         .route("/actions/edit", get(edit::show).post(edit::open))
         .route("/actions/edit/preview", post(edit::preview))
         .route("/actions/{name}", get(prepare))
@@ -135,21 +135,21 @@ impl Row {
 }
 
 /// The closure that executes an action, given an admin client and the reason that the operator entered.
-type Run = Box<dyn FnOnce(Admin, String) -> BoxFuture<'static, Outcome> + Send>;
+type ActionClosure = Box<dyn FnOnce(Admin, String) -> BoxFuture<'static, Outcome> + Send>;
 
 /// A change that has been previewed, with the closure that executes it and, once finished, the outcome.
-struct Action {
+struct PreparedAction {
     preview: Preview,
     /// The closure that executes the action. The first form submission takes the closure, so the action runs at most
     /// once.
-    run: Mutex<Option<Run>>,
+    run: Mutex<Option<ActionClosure>>,
     /// The progress of a bulk action, as (finished items, total items). Both are 0 if the action does not report
     /// progress.
     progress: (Arc<AtomicU64>, u64),
     outcome: watch::Sender<Option<Outcome>>,
 }
 
-impl Action {
+impl PreparedAction {
     fn new<F>(preview: Preview, run: impl FnOnce(Admin) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Outcome> + Send + 'static,
@@ -165,7 +165,7 @@ impl Action {
     where
         F: Future<Output = Outcome> + Send + 'static,
     {
-        let run: Run = Box::new(move |admin, reason| Box::pin(run(admin, reason)));
+        let run: ActionClosure = Box::new(move |admin, reason| Box::pin(run(admin, reason)));
         Self {
             preview,
             run: Mutex::new(Some(run)),
@@ -175,9 +175,9 @@ impl Action {
     }
 
     /// Stores the action in the session, and returns the URL of the action's review page.
-    fn keep(self, visitor: &Visitor) -> String {
-        let id = visitor.keep(self);
-        visitor.limit(BULK_PLANS_MAX, |action: &Self| {
+    fn store_in_session(self, visitor: &Visitor) -> String {
+        let id = visitor.store(self);
+        visitor.limit_stored(BULK_PLANS_MAX, |action: &Self| {
             action.preview.interface.is_empty() && !action.is_started()
         });
         review_link(&id)
@@ -245,40 +245,58 @@ impl Action {
 
 /// Handles a form posted from a list of messages or dead letters. Prepares an action on the selected rows, or on all
 /// messages that match the list's filter, and redirects to the review page.
-async fn ticked(
+async fn prepare_from_list(
     visitor: Visitor,
     uri: Uri,
-    Posted(form): Posted<Vec<(String, String)>>,
+    PostedForm(form): PostedForm<Vec<(String, String)>>,
 ) -> Response {
     let action = match uri.path().trim_start_matches("/actions/") {
-        "resend-selected" => resend::ticked(&visitor, &uri, &form, Resend).await,
-        "reprocess-selected" => resend::ticked(&visitor, &uri, &form, Reprocess).await,
+        "resend-selected" => resend::prepare_selected(&visitor, &uri, &form, Resend).await,
+        "reprocess-selected" => resend::prepare_selected(&visitor, &uri, &form, Reprocess).await,
         "resend-matching" => {
-            resend::matching(&visitor, &uri, &form, Resend, resend::Start::Acceptance).await
+            resend::prepare_matching(
+                &visitor,
+                &uri,
+                &form,
+                Resend,
+                resend::TimeRangeBasis::Acceptance,
+            )
+            .await
         }
         "reprocess-matching" => {
-            resend::matching(&visitor, &uri, &form, Reprocess, resend::Start::Acceptance).await
+            resend::prepare_matching(
+                &visitor,
+                &uri,
+                &form,
+                Reprocess,
+                resend::TimeRangeBasis::Acceptance,
+            )
+            .await
         }
-        _ => dead_letters::ticked(&visitor, &uri, &form).await,
+        _ => dead_letters::prepare_selected(&visitor, &uri, &form).await,
     };
-    let address = action.map(|action| action.keep(&visitor));
-    redirect(&visitor, address.map_err(Failure::no_retry))
+    let address = action.map(|action| action.store_in_session(&visitor));
+    redirect(&visitor, address.map_err(PageFailure::no_retry))
 }
 
 async fn prepare(visitor: Visitor, Path(name): Path<String>, uri: Uri) -> Response {
-    let address = prepared(&visitor, &name, &uri).await.map(|mut action| {
+    let address = build_action(&visitor, &name, &uri).await.map(|mut action| {
         let parameters = uri.query().unwrap_or_default().split('&');
         let parameters = parameters.filter(|parameter| {
             !parameter.starts_with("instance=") && !parameter.starts_with("turn=")
         });
         let query = parameters.collect::<Vec<_>>().join("&");
         action.preview.again = format!("/actions/{name}?{query}");
-        action.keep(&visitor)
+        action.store_in_session(&visitor)
     });
     redirect(&visitor, address)
 }
 
-async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Failure> {
+async fn build_action(
+    visitor: &Visitor,
+    name: &str,
+    uri: &Uri,
+) -> Result<PreparedAction, PageFailure> {
     let target: Target = parse_query(uri)?;
     let is_one = target.sequence.is_some();
     if !is_one && !target.instance.is_empty() {
@@ -287,16 +305,16 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         target.read_interface(visitor).await?;
     }
     match name {
-        "redrive" if !is_one => dead_letters::matching(visitor, Redrive, uri).await,
-        "discard" if !is_one => dead_letters::matching(visitor, Discard, uri).await,
+        "redrive" if !is_one => dead_letters::prepare_matching(visitor, Redrive, uri).await,
+        "discard" if !is_one => dead_letters::prepare_matching(visitor, Discard, uri).await,
         "redrive" | "retry" => decide::retry(visitor, &target).await,
         "skip" => decide::skip(visitor, &target).await,
         "discard" => decide::discard(visitor, &target).await,
         "retry-holds" => holds::prepare(visitor, HoldAction::Retry, uri).await,
         "bypass-breaker" => holds::prepare(visitor, HoldAction::Bypass, uri).await,
         "skip-holds" => holds::prepare(visitor, HoldAction::Skip, uri).await,
-        "resend" => resend::one(visitor, &target, Resend.into()).await,
-        "reprocess" => resend::one(visitor, &target, Reprocess.into()).await,
+        "resend" => resend::prepare_one(visitor, &target, Resend.into()).await,
+        "reprocess" => resend::prepare_one(visitor, &target, Reprocess.into()).await,
         "redrive-original" => decide::retry_original(visitor, &target).await,
         "dismiss" => dismiss::prepare(visitor, &target).await,
         "cancel" => cancel::prepare(visitor, &target).await,
@@ -316,19 +334,19 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
 }
 
 #[derive(Deserialize)]
-struct Review {
+struct ReviewForm {
     id: String,
     #[serde(default)]
     reason: String,
 }
 
 async fn review(visitor: Visitor, uri: Uri) -> Response {
-    respond(&visitor, reviewed(&visitor, &uri).await)
+    respond(&visitor, review_page(&visitor, &uri).await)
 }
 
-async fn reviewed(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
-    let Review { id, .. } = parse_query(uri)?;
-    let action = kept(visitor, &id)?;
+async fn review_page(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
+    let ReviewForm { id, .. } = parse_query(uri)?;
+    let action = stored_action(visitor, &id)?;
     if !action.is_started() {
         return Ok(action.preview_page(&id, &action.preview.reason, ""));
     }
@@ -336,8 +354,8 @@ async fn reviewed(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     Ok(action.result_page())
 }
 
-async fn confirm(visitor: Visitor, Posted(form): Posted<Review>) -> Response {
-    let action = match kept(&visitor, &form.id) {
+async fn confirm(visitor: Visitor, PostedForm(form): PostedForm<ReviewForm>) -> Response {
+    let action = match stored_action(&visitor, &form.id) {
         Ok(action) => action,
         Err(failure) => return respond(&visitor, Err(failure)),
     };
@@ -352,12 +370,12 @@ async fn confirm(visitor: Visitor, Posted(form): Posted<Review>) -> Response {
     redirect(&visitor, Ok(review_link(&form.id)))
 }
 
-fn kept(visitor: &Visitor, id: &str) -> Result<Arc<Action>, Failure> {
-    let action = visitor.kept::<Action>(id);
-    let action = action.ok_or_else(|| expired("action"))?;
+fn stored_action(visitor: &Visitor, id: &str) -> Result<Arc<PreparedAction>, PageFailure> {
+    let action = visitor.get_stored::<PreparedAction>(id);
+    let action = action.ok_or_else(|| expired_error("action"))?;
     if !action.preview.diffs.is_empty() {
         // The diffs show message contents, and the role `reader` may have been revoked since the contents were read.
-        require(visitor, Role::Reader, &action.preview.interface)?;
+        require_role(visitor, Role::Reader, &action.preview.interface)?;
     }
     Ok(action)
 }
@@ -379,12 +397,12 @@ fn checked_reason(reason: &str, bytes_max: usize) -> Result<&str, String> {
 
 /// Fails if `shown`, the instance that the linking page displayed, is not the current instance of `interface`. An empty
 /// `shown` matches any instance.
-pub(super) fn require_instance(shown: &str, interface: &Interface) -> Result<(), Failure> {
+pub(super) fn require_instance(shown: &str, interface: &Interface) -> Result<(), PageFailure> {
     if shown.is_empty() {
         return Ok(());
     }
     instance::check(shown, interface).map_err(|error| {
-        if instance::is_another(error.refusal()) {
+        if instance::is_instance_mismatch(error.refusal()) {
             out_of_date(format!("{}: {}.", interface.name, error.refusal().text))
         } else {
             error.into()
@@ -392,16 +410,16 @@ pub(super) fn require_instance(shown: &str, interface: &Interface) -> Result<(),
     })
 }
 
-fn out_of_date(text: String) -> Failure {
-    Failure::new(StatusCode::CONFLICT, text)
+fn out_of_date(text: String) -> PageFailure {
+    PageFailure::new(StatusCode::CONFLICT, text)
         .titled("That page is out of date")
         .no_retry()
 }
 
 /// Builds the 409 error for an action that does not apply to the current state of its message, destination or
 /// interface.
-fn nothing_to_do(text: impl Into<String>) -> Failure {
-    Failure::new(StatusCode::CONFLICT, text).titled("There is nothing to do")
+fn nothing_to_do(text: impl Into<String>) -> PageFailure {
+    PageFailure::new(StatusCode::CONFLICT, text).titled("There is nothing to do")
 }
 
 #[cfg(test)]
@@ -426,7 +444,7 @@ mod tests {
     async fn a_second_submit_gets_the_result_of_the_first() {
         let (finish, finishing) = oneshot::channel();
         let run = move |_| async move { Outcome::done(finishing.await.unwrap()) };
-        let action = Arc::new(Action::new(Preview::default(), run));
+        let action = Arc::new(PreparedAction::new(Preview::default(), run));
         assert!(!action.is_started());
         action.start(admin(), "");
         action.start(admin(), "");
@@ -478,14 +496,14 @@ mod tests {
             again: text(),
             editor: text(),
         };
-        let action = Action::new(preview, |_| async { Outcome::done(String::new()) });
+        let action = PreparedAction::new(preview, |_| async { Outcome::done(String::new()) });
         let html = render(action.preview_page("id", MARKUP, MARKUP));
         assert!(html.contains("<del>zz</del>") && html.contains("1,200"));
         rows[0].cells.pop();
         let outcome = Outcome::of_many(text(), true, rows);
         action.outcome.send_replace(Some(outcome));
         assert!(render(action.result_page()).contains("Partly done"));
-        let empty = Action::new(Preview::default(), |_| async {
+        let empty = PreparedAction::new(Preview::default(), |_| async {
             Outcome::done(String::new())
         });
         assert!(render(empty.preview_page("id", "", "")).contains("name=\"reason\""));

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::csv::{self, Csv};
 use super::paging::PAGE_ROWS;
-use super::{Failure, Page, parse_query, respond};
+use super::{Page, PageFailure, parse_query, respond};
 use crate::places;
 use crate::session::Visitor;
 
@@ -30,10 +30,10 @@ struct Query {
 }
 
 #[derive(Default)]
-struct Found {
+struct AuditListing {
     rows: Vec<AuditRow>,
     /// The `before` parameter for the next page of older rows; `None` at the end of the list.
-    older: Option<u64>,
+    next_before: Option<u64>,
     retention_days: u32,
 }
 
@@ -50,11 +50,11 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 }
 
 pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
-    csv::download(&visitor, exported(&visitor, &uri).await)
+    csv::download(&visitor, build_export(&visitor, &uri).await)
 }
 
-async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
-    let _place = places::take()?;
+async fn build_export(visitor: &Visitor, uri: &Uri) -> Result<Csv, PageFailure> {
+    let _place = places::try_acquire()?;
     let (_, found) = find(visitor, uri, EXPORT_ROWS_MAX, EXPORT_CALLS_MAX).await?;
     Ok(file(&found))
 }
@@ -64,17 +64,17 @@ async fn find(
     uri: &Uri,
     rows_max: u32,
     calls_max: usize,
-) -> Result<(Query, Found), Failure> {
+) -> Result<(Query, AuditListing), PageFailure> {
     let query: Query = parse_query(uri)?;
     let admin = visitor.admin();
-    let mut found = Found {
-        older: query.before,
-        ..Found::default()
+    let mut found = AuditListing {
+        next_before: query.before,
+        ..AuditListing::default()
     };
     for _ in 0..calls_max {
         let request = SearchAuditRowsRequest {
             newest_first: true,
-            before_number: found.older.unwrap_or(0),
+            before_number: found.next_before.unwrap_or(0),
             list: Some(ListAuditRowsRequest {
                 limit: (rows_max - found.rows.len() as u32).min(CALL_ROWS_MAX),
                 ..ListAuditRowsRequest::default()
@@ -85,7 +85,7 @@ async fn find(
         };
         let part = admin.search_audit_rows(request).await?;
         found.rows.extend(part.rows.into_iter().map(AuditRow::from));
-        found.older = part.more.then_some(part.through_number);
+        found.next_before = part.more.then_some(part.through_number);
         found.retention_days = part.retention_days;
         if !part.more || found.rows.len() >= rows_max as usize {
             break;
@@ -94,7 +94,7 @@ async fn find(
     Ok((query, found))
 }
 
-fn page(query: &Query, found: &Found) -> Page {
+fn page(query: &Query, found: &AuditListing) -> Page {
     let rows = found.rows.iter().map(|row| Row {
         row,
         unverified: row.is_unverified(),
@@ -102,14 +102,14 @@ fn page(query: &Query, found: &Found) -> Page {
     let values = json!({
         "query": query,
         "rows": rows.collect::<Vec<_>>(),
-        "older": found.older,
+        "older": found.next_before,
         "retention_days": found.retention_days,
         "export_max": EXPORT_ROWS_MAX,
     });
     Page::new("audit.html", values).section("audit")
 }
 
-fn file(found: &Found) -> Csv {
+fn file(found: &AuditListing) -> Csv {
     let columns = [
         "row",
         "time",
@@ -131,7 +131,7 @@ fn file(found: &Found) -> Csv {
             &row.why,
         ]);
     }
-    if let Some(older) = found.older {
+    if let Some(older) = found.next_before {
         let note = format!("Rows before {older} are left out; `ordo audit export` has all rows.");
         file.row(&["", "", "", "", "", &note, ""]);
     }
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
     use crate::console::testing::{MARKUP, render};
 
-    fn found() -> Found {
+    fn found() -> AuditListing {
         let row = proto::AuditRow {
             number: 8,
             at_ms: 1_000,
@@ -158,9 +158,9 @@ mod tests {
             why: "=1+1".to_owned(),
             ..proto::AuditRow::default()
         };
-        Found {
+        AuditListing {
             rows: vec![row.into()],
-            older: Some(8),
+            next_before: Some(8),
             retention_days: 90,
         }
     }
@@ -171,7 +171,7 @@ mod tests {
         let html = render(page(&query, &found()));
         assert!(html.contains("audit?actor=ann&amp;before=8"), "{html}");
         assert!(html.contains("(unverified)"));
-        let empty = render(page(&Query::default(), &Found::default()));
+        let empty = render(page(&Query::default(), &AuditListing::default()));
         assert!(empty.contains("No audit rows"));
         assert!(parse_query::<Query>(&"/audit?before=x".parse().unwrap()).is_err());
     }

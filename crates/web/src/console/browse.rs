@@ -16,25 +16,27 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, CallError};
-use ordo_operations::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Paging};
-use ordo_operations::spreadsheet::Format;
+use ordo_operations::browse::{
+    self, EXPORT_ROWS_MAX, MessageListFilter, MessagePaging, PageFetcher,
+};
+use ordo_operations::spreadsheet::SpreadsheetFormat;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 pub(super) use self::query::Query;
-use self::query::{Contents, Form};
-use self::view::View;
-use super::{expired, redirect};
+use self::query::{BrowseForm, Contents};
+use self::view::BrowseView;
+use super::{expired_error, redirect};
 use crate::app::App;
-use crate::console::{Failure, csv, parse_query, respond};
+use crate::console::{PageFailure, csv, parse_query, respond};
 use crate::places;
-use crate::session::{Posted, Visitor};
+use crate::session::{PostedForm, Visitor};
 
 const PATH: &str = "/messages";
 const PAGE_ROWS: u32 = 50;
 /// The time budget of one HTTP request. Once the budget is spent, the request starts no further call to the cluster.
-const STEP: Duration = Duration::from_millis(500);
+const STEP_TIME_BUDGET: Duration = Duration::from_millis(500);
 /// Maximum number of scans that one session stores, so that scans do not evict the session's filters and previews.
 const SCANS_MAX: usize = 8;
 const EXPORT_CALLS_MAX: usize = 100;
@@ -44,38 +46,38 @@ pub(super) fn routes() -> Router<App> {
         .route(PATH, get(show).post(start))
         .route(
             "/messages.csv",
-            get(|visitor, uri| export(visitor, uri, Format::Csv)),
+            get(|visitor, uri| export(visitor, uri, SpreadsheetFormat::Csv)),
         )
         .route(
             "/messages.xlsx",
-            get(|visitor, uri| export(visitor, uri, Format::Xlsx)),
+            get(|visitor, uri| export(visitor, uri, SpreadsheetFormat::Xlsx)),
         )
         .route("/messages/download", post(download::download))
 }
 
 /// A search for one page of messages that takes several requests or reads payloads. The search is stored in the
 /// session, so the Back button shows the results again without repeating it.
-struct Scan {
+struct MessageScan {
     /// The query that the scan answers, with an empty `scan` field.
     query: Query,
     /// The user's role grants when the scan began. The stored results are shown only while the grants are unchanged.
     grants: Vec<RoleGrant>,
     began_ms: u64,
-    listing: Mutex<Listing>,
+    listing: Mutex<PageFetcher>,
 }
 
 #[derive(Deserialize)]
-struct Onward {
+struct ContinueScanQuery {
     /// True if this request should continue the stored scan, rather than only show the results so far.
     #[serde(default)]
     more: bool,
 }
 
-async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Response {
+async fn start(visitor: Visitor, PostedForm(form): PostedForm<BrowseForm>) -> Response {
     let parsed = form.parse(ordo_operations::now_ms());
     let address = parsed.map(|(mut query, contents)| {
         if !contents.is_empty() {
-            query.id = visitor.keep(contents);
+            query.id = visitor.store(contents);
         }
         query.link(PATH)
     });
@@ -84,17 +86,17 @@ async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Response {
 
 async fn show(visitor: Visitor, uri: Uri) -> Response {
     let response = load(&visitor, &uri).await;
-    response.unwrap_or_else(|failure| respond(&visitor, Err(explained(failure))))
+    response.unwrap_or_else(|failure| respond(&visitor, Err(with_upgrade_title(failure))))
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Response, Failure> {
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Response, PageFailure> {
     let query: Query = parse_query(uri)?;
-    let Onward { more }: Onward = parse_query(uri)?;
+    let ContinueScanQuery { more }: ContinueScanQuery = parse_query(uri)?;
     let may = |role| match query.interface.as_str() {
         "" => visitor.may_somewhere(role),
         name => visitor.may(role, name),
     };
-    let mut view = View {
+    let mut view = BrowseView {
         contents: contents_of(visitor, &query)?,
         may_read: may(Role::Reader),
         may_operate: may(Role::Operator),
@@ -110,14 +112,18 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Response, Failure> {
     }
 }
 
-async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response, Failure> {
+async fn list(
+    visitor: &Visitor,
+    view: &mut BrowseView,
+    more: bool,
+) -> Result<Response, PageFailure> {
     let admin = visitor.admin();
     if !view.query.interface.is_empty() {
         view.interface = Some(admin.get_interface(&view.query.interface).await?);
     }
     let query = view.query.at(&view.query.cursor);
     let grants = &visitor.caller().grants;
-    let scan = visitor.kept::<Scan>(&view.query.scan);
+    let scan = visitor.get_stored::<MessageScan>(&view.query.scan);
     if let Some(scan) = scan.filter(|scan| scan.query == query && scan.grants == *grants) {
         let mut listing = scan.listing.lock().await;
         if more {
@@ -127,13 +133,13 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
     }
     let filter = query.filter(&view.contents)?;
     let began_ms = ordo_operations::now_ms();
-    let paging = Paging {
+    let paging = MessagePaging {
         cursor: query.cursor.clone(),
         limit: PAGE_ROWS,
         count: true,
         is_export: false,
     };
-    let mut listing = Listing::new(&filter, &paging)?;
+    let mut listing = PageFetcher::new(&filter, &paging)?;
     // A call that searches payloads may take seconds, so skip the call here and first show the page from which the user
     // can cancel the search. A user without the role `reader` need not wait: the nodes refuse the call immediately.
     if filter.payload.is_none() || !view.may_read {
@@ -143,46 +149,49 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
         view.query = query;
         return Ok(view.page(&listing, 0).render(visitor));
     }
-    view.query.scan = visitor.keep(Scan {
+    view.query.scan = visitor.store(MessageScan {
         query,
         grants: grants.clone(),
         began_ms,
         listing: Mutex::new(listing),
     });
-    visitor.limit(SCANS_MAX, |_: &Scan| true);
+    visitor.limit_stored(SCANS_MAX, |_: &MessageScan| true);
     Ok(redirect(visitor, Ok(view.query.link(PATH))))
 }
 
-async fn step(admin: &Admin, listing: &mut Listing) -> Result<(), CallError> {
+async fn step(admin: &Admin, listing: &mut PageFetcher) -> Result<(), CallError> {
     let began = Instant::now();
-    while !is_finished(listing) && began.elapsed() < STEP {
+    while !is_finished(listing) && began.elapsed() < STEP_TIME_BUDGET {
         listing.advance(admin).await?;
     }
     Ok(())
 }
 
-fn is_finished(listing: &Listing) -> bool {
+fn is_finished(listing: &PageFetcher) -> bool {
     let page = listing.page();
     page.is_some_and(|page| page.continue_cursor.is_empty())
 }
 
-fn contents_of(visitor: &Visitor, query: &Query) -> Result<Contents, Failure> {
+fn contents_of(visitor: &Visitor, query: &Query) -> Result<Contents, PageFailure> {
     if query.id.is_empty() {
         return Ok(Contents::default());
     }
-    match visitor.kept::<Contents>(&query.id) {
+    match visitor.get_stored::<Contents>(&query.id) {
         Some(contents) => Ok(Contents::clone(&contents)),
-        None => Err(expired("search").with_link("Browse messages", PATH)),
+        None => Err(expired_error("search").with_link("Browse messages", PATH)),
     }
 }
 
 /// Builds the message filter from the URL's query and from the content filters (key, header, payload) that the session
 /// stores for the query.
-pub(super) fn filter_of(visitor: &Visitor, query: &Query) -> Result<Filter, Failure> {
+pub(super) fn filter_of(
+    visitor: &Visitor,
+    query: &Query,
+) -> Result<MessageListFilter, PageFailure> {
     query.filter(&contents_of(visitor, query)?)
 }
 
-fn explained(failure: Failure) -> Failure {
+fn with_upgrade_title(failure: PageFailure) -> PageFailure {
     if failure.status() == StatusCode::NOT_IMPLEMENTED {
         failure.titled("This needs newer nodes")
     } else {
@@ -190,20 +199,20 @@ fn explained(failure: Failure) -> Failure {
     }
 }
 
-async fn export(visitor: Visitor, uri: Uri, format: Format) -> Response {
-    match exported(&visitor, &uri).await {
+async fn export(visitor: Visitor, uri: Uri, format: SpreadsheetFormat) -> Response {
+    match fetch_export(&visitor, &uri).await {
         Ok(list) => csv::attachment("messages", format, list.file(format)),
-        Err(failure) => respond(&visitor, Err(explained(failure).no_retry())),
+        Err(failure) => respond(&visitor, Err(with_upgrade_title(failure).no_retry())),
     }
 }
 
-async fn exported(visitor: &Visitor, uri: &Uri) -> Result<browse::Page, Failure> {
+async fn fetch_export(visitor: &Visitor, uri: &Uri) -> Result<browse::Page, PageFailure> {
     let filter = filter_of(visitor, &parse_query(uri)?)?;
-    let _place = places::take()?;
-    let paging = Paging {
+    let _place = places::try_acquire()?;
+    let paging = MessagePaging {
         limit: EXPORT_ROWS_MAX,
         is_export: true,
-        ..Paging::default()
+        ..MessagePaging::default()
     };
     Ok(browse::Page::fetch(&visitor.admin(), &filter, &paging, EXPORT_CALLS_MAX).await?)
 }

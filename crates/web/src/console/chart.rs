@@ -59,7 +59,7 @@ struct Column {
 }
 
 #[derive(Clone, Copy)]
-enum Measure {
+enum ChartMeasure {
     Rate,
     Count,
     Latency,
@@ -69,7 +69,7 @@ type Series = (&'static str, fn(&ActivitySample) -> Option<f64>);
 
 /// The activity samples of a chart's time span, grouped into time buckets (columns). Buckets are aligned to the wall
 /// clock, so that the lines keep their shape as the chart scrolls.
-struct Window<'a> {
+struct ChartWindow<'a> {
     minutes: u64,
     tick_ms: u64,
     column_ms: u64,
@@ -80,7 +80,7 @@ struct Window<'a> {
 
 /// Builds the throughput, backlog and latency charts. Returns no charts if there are no samples.
 pub(super) fn charts(samples: &[ActivitySample]) -> Vec<Chart> {
-    let Some(window) = Window::of(samples) else {
+    let Some(window) = ChartWindow::of(samples) else {
         return Vec::new();
     };
     let throughput: [Series; 2] = [
@@ -96,13 +96,13 @@ pub(super) fn charts(samples: &[ActivitySample]) -> Vec<Chart> {
         ("99th percentile", |sample| sample.latency_p99_ms),
     ];
     vec![
-        window.chart("Throughput", Measure::Rate, throughput),
-        window.chart("Backlog", Measure::Count, backlog),
-        window.chart("Latency", Measure::Latency, latency),
+        window.chart("Throughput", ChartMeasure::Rate, throughput),
+        window.chart("Backlog", ChartMeasure::Count, backlog),
+        window.chart("Latency", ChartMeasure::Latency, latency),
     ]
 }
 
-impl Measure {
+impl ChartMeasure {
     fn unit(self) -> &'static str {
         match self {
             Self::Rate => "messages per second",
@@ -158,7 +158,7 @@ impl Measure {
     }
 }
 
-impl<'a> Window<'a> {
+impl<'a> ChartWindow<'a> {
     fn of(samples: &'a [ActivitySample]) -> Option<Self> {
         let first = samples.first()?;
         let latest = samples.last()?;
@@ -189,7 +189,7 @@ impl<'a> Window<'a> {
         100.0 - (self.last_column - column) as f64 * 100.0 / COLUMNS as f64
     }
 
-    fn chart(&self, title: &'static str, measure: Measure, series: [Series; 2]) -> Chart {
+    fn chart(&self, title: &'static str, measure: ChartMeasure, series: [Series; 2]) -> Chart {
         let points = series.map(|(_, value)| {
             let merged = self.samples.iter().filter_map(|(column, samples)| {
                 let values = samples.iter().filter_map(|sample| value(sample));
@@ -284,10 +284,10 @@ mod tests {
     #[test]
     fn an_axis_ends_at_a_round_value_above_the_peak() {
         for (measure, peak, top, label) in [
-            (Measure::Count, 0.0, 2.0, "2"),
-            (Measure::Rate, 130.0, 200.0, "200"),
-            (Measure::Count, 81_000.0, 100_000.0, "100k"),
-            (Measure::Latency, 300_000.0, 360_000.0, "6 min"),
+            (ChartMeasure::Count, 0.0, 2.0, "2"),
+            (ChartMeasure::Rate, 130.0, 200.0, "200"),
+            (ChartMeasure::Count, 81_000.0, 100_000.0, "100k"),
+            (ChartMeasure::Latency, 300_000.0, 360_000.0, "6 min"),
         ] {
             let (found, ticks) = measure.axis(peak);
             assert_eq!((found.round(), ticks[0].label.as_str()), (top, label));

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::paging::{PAGE_ROWS, Paging};
-use super::{Failure, Page, parse_query, respond};
+use super::{Page, PageFailure, parse_query, respond};
 use crate::session::Visitor;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Query {
+struct ClientsPageQuery {
     kind: Kind,
     offset: u64,
 }
@@ -30,8 +30,8 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, load(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
-    let query: Query = parse_query(uri)?;
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
+    let query: ClientsPageQuery = parse_query(uri)?;
     let kind = match query.kind {
         Kind::Workers => ClientKind::Worker,
         Kind::Consumers => ClientKind::Consumer,
@@ -45,7 +45,7 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     Ok(page(&query, &list.into()))
 }
 
-fn page(query: &Query, list: &ClientList) -> Page {
+fn page(query: &ClientsPageQuery, list: &ClientList) -> Page {
     let total = match query.kind {
         Kind::Workers => list.workers,
         Kind::Consumers => list.consumers,
@@ -85,7 +85,7 @@ mod tests {
         });
         let empty = ClientList::from(ListClientsResponse::default());
         for kind in [Kind::Workers, Kind::Consumers] {
-            let query = Query { kind, offset: 0 };
+            let query = ClientsPageQuery { kind, offset: 0 };
             assert!(render(page(&query, &full)).contains("offset=1"));
             assert!(render(page(&query, &empty)).contains("is connected</h3>"));
         }

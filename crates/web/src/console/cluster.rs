@@ -5,13 +5,13 @@ use ordo_client::proto::Role;
 use ordo_operations::Status;
 use serde_json::json;
 
-use super::{Failure, Page, respond};
+use super::{Page, PageFailure, respond};
 use crate::session::Visitor;
 
 pub(super) async fn show(visitor: Visitor) -> Response {
     let status = ordo_operations::cluster::overview(&visitor.admin()).await;
     let page = status.map(|status| page(&status, visitor.may(Role::Viewer, "")));
-    respond(&visitor, page.map_err(Failure::from))
+    respond(&visitor, page.map_err(PageFailure::from))
 }
 
 fn page(status: &Status, sees_all: bool) -> Page {

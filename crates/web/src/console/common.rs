@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use ordo_client::proto::{DeadLetter, Role};
 use ordo_client::{Admin, CallError};
 
-use crate::console::{Failure, link};
+use crate::console::{PageFailure, link};
 use crate::session::Visitor;
 
 /// Maximum number of exact reason texts that are listed under each group of dead letters or holds. The page of dead
@@ -13,23 +13,27 @@ use crate::session::Visitor;
 pub(super) const EXACT_REASONS_MAX: usize = 5;
 
 /// Returns an admin client whose responses omit message contents, so that ordinary reads write no audit row.
-pub(super) fn masked(visitor: &Visitor) -> Admin {
+pub(super) fn admin_without_contents(visitor: &Visitor) -> Admin {
     visitor.admin().without_contents()
 }
 
 /// Fails with 403 unless the user has `role` on `interface`. This check only gives an early error; the nodes enforce
 /// the roles.
-pub(super) fn require(visitor: &Visitor, role: Role, interface: &str) -> Result<(), Failure> {
+pub(super) fn require_role(
+    visitor: &Visitor,
+    role: Role,
+    interface: &str,
+) -> Result<(), PageFailure> {
     if visitor.may(role, interface) {
         return Ok(());
     }
     let role = ordo_operations::word(role.as_str_name(), "ROLE_");
     let text = format!("This needs the role {role} on interface {interface}.");
-    Err(Failure::new(StatusCode::FORBIDDEN, text))
+    Err(PageFailure::new(StatusCode::FORBIDDEN, text))
 }
 
 /// Redirects to `address`, or renders the error page if `address` is an error.
-pub(super) fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> Response {
+pub(super) fn redirect(visitor: &Visitor, address: Result<String, PageFailure>) -> Response {
     match address {
         Ok(address) => Redirect::to(&address).into_response(),
         Err(failure) => failure.into_page().render(visitor),
@@ -38,11 +42,11 @@ pub(super) fn redirect(visitor: &Visitor, address: Result<String, Failure>) -> R
 
 /// Builds the 410 error for a URL whose id refers to a value that the session does not hold. `what` names the value,
 /// such as "search".
-pub(super) fn expired(what: &str) -> Failure {
+pub(super) fn expired_error(what: &str) -> PageFailure {
     let text = format!(
         "This {what} belongs to another session, or has been replaced by newer ones. Start it again."
     );
-    Failure::new(StatusCode::GONE, text)
+    PageFailure::new(StatusCode::GONE, text)
 }
 
 pub(super) fn message_link(interface: &str, sequence: u64) -> String {

@@ -78,9 +78,9 @@ impl Content {
             ..Self::default()
         };
         let head = &payload[..payload.len().min(TEXT_BYTES_MAX)];
-        if let Some(message) = hl7::Message::of(payload) {
-            let (text, cut) = shortened(&message.decode(payload), payload.len());
-            content.cut = cut || message.cut;
+        if let Some(message) = hl7::Hl7View::of(payload) {
+            let (text, cut) = shorten_long_lines(&message.decode(payload), payload.len());
+            content.cut = cut || message.is_truncated;
             content.format = "HL7";
             content.text = escape::payload(text.as_bytes());
             content.segments = message.segments;
@@ -88,7 +88,10 @@ impl Content {
             content.format = "Empty";
         } else if is_json(payload) {
             content.format = "JSON";
-            let (text, _) = shortened(&indented(&String::from_utf8_lossy(payload)), payload.len());
+            let (text, _) = shorten_long_lines(
+                &indent_json(&String::from_utf8_lossy(payload)),
+                payload.len(),
+            );
             content.text = escape::lines(&text).into_owned();
         } else if is_text(head) {
             content.format = "Text";
@@ -102,7 +105,7 @@ impl Content {
     }
 
     /// Returns the first `lines_max` lines of the formatted text, and whether those lines cover the whole payload.
-    pub(super) fn beginning(&self, lines_max: usize) -> (&str, bool) {
+    pub(super) fn first_lines(&self, lines_max: usize) -> (&str, bool) {
         match self.text.match_indices('\n').nth(lines_max - 1) {
             Some((end, _)) => (&self.text[..end], false),
             None => (&self.text, !self.cut && self.bytes <= TEXT_BYTES_MAX),
@@ -112,7 +115,7 @@ impl Content {
 
 /// Cuts the middle out of the long lines in a large payload's text, so that the lines after an embedded document are
 /// still shown. Returns the text, and true if the end of the text had to be dropped as well.
-fn shortened(text: &str, payload_bytes: usize) -> (String, bool) {
+fn shorten_long_lines(text: &str, payload_bytes: usize) -> (String, bool) {
     if payload_bytes <= TEXT_BYTES_MAX {
         return (text.to_owned(), false);
     }
@@ -150,7 +153,7 @@ fn is_text(head: &[u8]) -> bool {
 
 /// Pretty-prints JSON by scanning the characters. Parsing the JSON into a value would reorder keys, drop duplicate keys
 /// and round numbers.
-fn indented(json: &str) -> String {
+fn indent_json(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut depth = 0_usize;
     let mut in_string = false;

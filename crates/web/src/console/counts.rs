@@ -3,17 +3,17 @@
 use axum::http::Uri;
 use axum::response::Response;
 use ordo_operations::counts::{CountQuery, MessageCounts};
-use ordo_operations::spreadsheet::Format;
+use ordo_operations::spreadsheet::SpreadsheetFormat;
 use serde_json::json;
 
-use super::{Failure, Page, csv, parse_query, respond};
+use super::{Page, PageFailure, csv, parse_query, respond};
 use crate::session::Visitor;
 
 pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, load(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
     let query: CountQuery = parse_query(uri)?;
     // Skip the counting if the URL has no time zone: the page's script then reloads the page with the browser's zone.
     let counts = if query.zone.is_empty() {
@@ -31,12 +31,12 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
 
 pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
     match count(&visitor, &uri).await {
-        Ok(counts) => csv::attachment("counts", Format::Csv, counts.csv()),
+        Ok(counts) => csv::attachment("counts", SpreadsheetFormat::Csv, counts.csv()),
         Err(failure) => csv::download(&visitor, Err(failure)),
     }
 }
 
-async fn count(visitor: &Visitor, uri: &Uri) -> Result<MessageCounts, Failure> {
+async fn count(visitor: &Visitor, uri: &Uri) -> Result<MessageCounts, PageFailure> {
     let query: CountQuery = parse_query(uri)?;
     Ok(query.run(&visitor.admin(), false).await?)
 }

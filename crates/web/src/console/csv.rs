@@ -3,21 +3,21 @@
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 pub(crate) use ordo_operations::iso_time as time;
-use ordo_operations::spreadsheet::{Format, Sheet};
+use ordo_operations::spreadsheet::{CsvExportWriter, SpreadsheetFormat};
 
-use super::{Failure, respond};
+use super::{PageFailure, respond};
 use crate::session::Visitor;
 
 /// A CSV file for download. The file is built in memory, so the caller must limit the number of rows.
 pub(crate) struct Csv {
     name: &'static str,
-    sheet: Sheet,
+    sheet: CsvExportWriter,
 }
 
 impl Csv {
     /// Creates a file named `{name}.csv`, with `columns` as the header row.
     pub(crate) fn new(name: &'static str, columns: &[&str]) -> Self {
-        let sheet = Sheet::new(columns);
+        let sheet = CsvExportWriter::new(columns);
         Self { name, sheet }
     }
 
@@ -28,12 +28,12 @@ impl Csv {
 
 impl IntoResponse for Csv {
     fn into_response(self) -> Response {
-        attachment(self.name, Format::Csv, self.sheet.into_bytes())
+        attachment(self.name, SpreadsheetFormat::Csv, self.sheet.into_bytes())
     }
 }
 
 /// Builds a response that downloads `bytes` as a file called `name` plus the extension of `format`.
-pub(crate) fn attachment(name: &str, format: Format, bytes: Vec<u8>) -> Response {
+pub(crate) fn attachment(name: &str, format: SpreadsheetFormat, bytes: Vec<u8>) -> Response {
     let disposition = format!("attachment; filename=\"{name}.{}\"", format.extension());
     let headers = [
         (CONTENT_TYPE, format.media_type().to_owned()),
@@ -43,7 +43,7 @@ pub(crate) fn attachment(name: &str, format: Format, bytes: Vec<u8>) -> Response
 }
 
 /// Responds with the CSV file, or with an error page if the export failed.
-pub(crate) fn download(visitor: &Visitor, file: Result<Csv, Failure>) -> Response {
+pub(crate) fn download(visitor: &Visitor, file: Result<Csv, PageFailure>) -> Response {
     match file {
         Ok(file) => file.into_response(),
         Err(failure) => respond(visitor, Err(failure.no_retry())),

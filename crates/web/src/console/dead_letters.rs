@@ -4,14 +4,14 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ordo_client::proto::{DeadLetterCause, DeadLetterFilter, Role};
 use ordo_format::values::shell_word;
-use ordo_operations::dead_letters::{self, DeadLetterPlan, Selection, Summary};
+use ordo_operations::dead_letters::{self, DeadLetterCriteria, DeadLetterPlan, Summary};
 use ordo_operations::{DeadLetterRow, command, instance, now_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{EXACT_REASONS_MAX, masked};
+use super::{EXACT_REASONS_MAX, admin_without_contents};
 use crate::console::csv::{self, Csv};
-use crate::console::{Failure, Page, link, number, parse_query, respond};
+use crate::console::{Page, PageFailure, link, number, parse_query, respond};
 use crate::places;
 use crate::session::Visitor;
 
@@ -150,9 +150,9 @@ impl Filter {
         format!("ordo dlq {verb}{options}{more}")
     }
 
-    pub(super) fn selection(&self) -> Result<Selection, Failure> {
+    pub(super) fn selection(&self) -> Result<DeadLetterCriteria, PageFailure> {
         let unknown = |name: &str, value: &str, allowed: Vec<String>| {
-            Failure::invalid(format!(
+            PageFailure::invalid(format!(
                 "{name} is {value:?}; allowed: {}",
                 allowed.join(", ")
             ))
@@ -185,7 +185,7 @@ impl Filter {
                 last_ms.map_err(|_| unknown("as_counted", &self.as_counted, allowed()))?;
             (filter.as_counted, filter.failed_before_ms) = (true, last_ms.saturating_add(1));
         }
-        Ok(Selection {
+        Ok(DeadLetterCriteria {
             prefix: self.prefix.clone(),
             interface: self.interface.clone(),
             names: None,
@@ -206,7 +206,7 @@ fn causes() -> impl Iterator<Item = (DeadLetterCause, String)> {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Position {
+struct CursorQuery {
     cursor: String,
 }
 
@@ -214,10 +214,10 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, load(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
     let filter: Filter = parse_query(uri)?;
-    let Position { cursor } = parse_query(uri)?;
-    let admin = masked(visitor);
+    let CursorQuery { cursor } = parse_query(uri)?;
+    let admin = admin_without_contents(visitor);
     let selection = filter.selection()?;
     // With a time filter, the nodes count by reading dead letters from disk instead of using counters in memory. A
     // single such call takes as long as a page can afford to wait.
@@ -307,22 +307,22 @@ fn page(
 }
 
 pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
-    csv::download(&visitor, exported(&visitor, &uri).await)
+    csv::download(&visitor, build_export(&visitor, &uri).await)
 }
 
 /// Builds the CSV export of the dead letters that match the filter. Refuses a selection that is too large, because a
 /// truncated file would look complete.
-async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
-    let _place = places::take()?;
+async fn build_export(visitor: &Visitor, uri: &Uri) -> Result<Csv, PageFailure> {
+    let _place = places::try_acquire()?;
     let filter: Filter = parse_query(uri)?;
-    let admin = masked(visitor);
+    let admin = admin_without_contents(visitor);
     let selection = filter.selection()?;
     let too_many = || {
         let text = format!(
             "The console exports at most {} dead letters. Narrow the filter, or use `ordo dlq list -o json`.",
             number(EXPORT_ROWS_MAX.into())
         );
-        Failure::new(StatusCode::CONFLICT, text).titled("There are too many to export")
+        PageFailure::new(StatusCode::CONFLICT, text).titled("There are too many to export")
     };
     if selection.summarize(&admin, CALLS_MAX).await?.dead_letters > EXPORT_ROWS_MAX.into() {
         return Err(too_many());

@@ -5,28 +5,32 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ordo_client::proto::Role;
 
-use super::message::{Query, Version};
-use super::require;
-use crate::console::{Failure, parse_query, respond};
-use crate::session::{Posted, Visitor};
+use super::message::{MessagePageQuery, VersionForm};
+use super::require_role;
+use crate::console::{PageFailure, parse_query, respond};
+use crate::session::{PostedForm, Visitor};
 
 /// Maximum number of characters of the interface name in a file name. File systems limit the whole name to 255 bytes.
 const NAME_MAX: usize = 200;
 
-pub(super) async fn send(visitor: Visitor, uri: Uri, Posted(version): Posted<Version>) -> Response {
+pub(super) async fn send(
+    visitor: Visitor,
+    uri: Uri,
+    PostedForm(version): PostedForm<VersionForm>,
+) -> Response {
     let file = read(&visitor, &uri, version).await;
     file.unwrap_or_else(|failure| respond(&visitor, Err(failure.no_retry())))
 }
 
-async fn read(visitor: &Visitor, uri: &Uri, version: Version) -> Result<Response, Failure> {
-    let query: Query = parse_query(uri)?;
-    require(visitor, Role::Reader, &query.interface)?;
+async fn read(visitor: &Visitor, uri: &Uri, version: VersionForm) -> Result<Response, PageFailure> {
+    let query: MessagePageQuery = parse_query(uri)?;
+    require_role(visitor, Role::Reader, &query.interface)?;
     let request = version.part.request(&query, &version.destination);
     let admin = visitor.admin_because("download in the console");
     let read = admin.read_message(request).await?;
     if read.withheld {
         let text = "Downloading needs the role reader.";
-        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        return Err(PageFailure::new(StatusCode::FORBIDDEN, text));
     }
     let name = match version.part.word() {
         "" => query.interface,
@@ -55,7 +59,7 @@ pub(super) fn file_name(interface: &str, sequence: u64, payload: &[u8]) -> Strin
         }
     };
     let name: String = interface.chars().take(NAME_MAX).map(plain).collect();
-    let extension = match ordo_hl7::message::Message::read(payload) {
+    let extension = match ordo_hl7::message::Hl7Message::read(payload) {
         Ok(_) => "hl7",
         Err(_) => "bin",
     };

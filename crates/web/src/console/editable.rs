@@ -20,14 +20,14 @@ const TEXT_BYTES_MAX: usize = 128 * 1024;
 const LINES_MAX: usize = 2_000;
 
 /// A payload split into lines of escaped text for editing, with the information needed to restore the exact bytes.
-pub(super) struct Editable {
+pub(super) struct EditablePayload {
     /// Each line as (escaped text, original line ending). The last line's ending is empty.
     lines: Vec<(String, &'static [u8])>,
     /// The character set in which to encode the characters that the user types; `None` for UTF-8.
     charset: Option<Charset>,
 }
 
-impl Editable {
+impl EditablePayload {
     /// Splits and escapes `payload`. Returns an error message for the user if the payload is too large to edit in a
     /// form.
     pub(super) fn new(payload: &[u8]) -> Result<Self, String> {
@@ -46,7 +46,7 @@ impl Editable {
                 [b'\r', ..] => b"\r",
                 _ => b"\n",
             };
-            lines.push((escaped(line, is_utf_8, &[]), end));
+            lines.push((escape_bytes(line, is_utf_8, &[]), end));
             if end.is_empty() {
                 break;
             }
@@ -90,7 +90,7 @@ impl Editable {
         };
         let mut payload = Vec::new();
         for (number, (line, end)) in (1..).zip(new.iter().zip(ends)) {
-            let bytes = unescaped(line, self.charset);
+            let bytes = unescape_line(line, self.charset);
             payload.extend(bytes.map_err(|text| format!("Line {number} of the payload {text}."))?);
             if number < new.len() {
                 payload.extend(if end.is_empty() { usual_end } else { end });
@@ -103,8 +103,11 @@ impl Editable {
 /// Formats headers as lines of `name=value`.
 pub(super) fn headers_text(headers: &[Header]) -> String {
     let line = |header: &Header| {
-        let name = escaped(header.name.as_bytes(), true, &['=']);
-        format!("{name}={}", escaped(header.value.as_bytes(), true, &[]))
+        let name = escape_bytes(header.name.as_bytes(), true, &['=']);
+        format!(
+            "{name}={}",
+            escape_bytes(header.value.as_bytes(), true, &[])
+        )
     };
     headers.iter().map(line).collect::<Vec<_>>().join("\n")
 }
@@ -120,8 +123,9 @@ pub(super) fn headers(edited: &str) -> Result<Vec<Header>, String> {
     let header = |line: &str| -> Result<Header, String> {
         let named = line.split_once('=').filter(|(name, _)| !name.is_empty());
         let (name, value) = named.ok_or("is not of the form name=value")?;
-        let text =
-            |part| String::from_utf8(unescaped(part, None)?).map_err(|_| "is not UTF-8".to_owned());
+        let text = |part| {
+            String::from_utf8(unescape_line(part, None)?).map_err(|_| "is not UTF-8".to_owned())
+        };
         Ok(Header {
             name: text(name)?,
             value: text(value)?,
@@ -154,7 +158,7 @@ fn check_size(what: &str, bytes: usize, lines: usize) -> Result<(), String> {
 
 /// Converts bytes to editable text, in which invisible characters, invalid UTF-8 and `reserved` characters are escaped
 /// as `«XX»`. If `is_utf_8` is false, all non-ASCII bytes are escaped too.
-fn escaped(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
+fn escape_bytes(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {
@@ -178,7 +182,7 @@ fn escaped(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
 
 /// Converts one edited line back to bytes. An error is a phrase that completes a sentence such as "Line 3 of the
 /// payload ...", and never quotes the line.
-fn unescaped(line: &str, charset: Option<Charset>) -> Result<Vec<u8>, String> {
+fn unescape_line(line: &str, charset: Option<Charset>) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(line.len());
     let mut characters = line.chars();
     while let Some(character) = characters.next() {
@@ -220,7 +224,7 @@ mod tests {
 
     /// Edits a payload as a browser does.
     fn edited(payload: &[u8], from: &str, to: &str) -> Result<Vec<u8>, String> {
-        let editable = Editable::new(payload)?;
+        let editable = EditablePayload::new(payload)?;
         editable.payload(&editable.text().replace(from, to).replace('\n', "\r\n"))
     }
 
@@ -228,7 +232,7 @@ mod tests {
     fn an_edit_keeps_line_ends_and_bytes_that_are_not_text() {
         let payload = b"MSH|^~\\&\rPID|1|M\xfcller|x\r\nOBR|1\nNTE|\0\r";
         assert_eq!(
-            Editable::new(payload).unwrap().text(),
+            EditablePayload::new(payload).unwrap().text(),
             "MSH|^~\\&\nPID|1|M«FC»ller|x\nOBR|1\nNTE|«00»\n"
         );
         assert_eq!(

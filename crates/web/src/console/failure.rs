@@ -11,7 +11,7 @@ use crate::problem::Problem;
 /// An error that prevents a console page from being shown. Used directly as a response, it renders an error page
 /// without the navigation.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
+pub(crate) struct PageFailure {
     status: StatusCode,
     title: &'static str,
     detail: String,
@@ -21,7 +21,7 @@ pub(crate) struct Failure {
     link: Option<(&'static str, &'static str)>,
 }
 
-impl Failure {
+impl PageFailure {
     /// Creates a failure whose title and retry behavior follow from `status`. `detail` tells the user what happened and
     /// what to do.
     pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
@@ -100,7 +100,7 @@ impl Failure {
     }
 }
 
-impl From<Problem> for Failure {
+impl From<Problem> for PageFailure {
     fn from(problem: Problem) -> Self {
         let failure = Self::new(problem.status, problem.detail);
         match problem.reason {
@@ -110,13 +110,13 @@ impl From<Problem> for Failure {
     }
 }
 
-impl From<CallError> for Failure {
+impl From<CallError> for PageFailure {
     fn from(error: CallError) -> Self {
         Problem::from(error).into()
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for PageFailure {
     fn into_response(self) -> Response {
         self.into_page().into_response()
     }
@@ -129,22 +129,22 @@ mod tests {
 
     #[test]
     fn only_a_page_that_can_recover_retries() {
-        let no_leader = Failure::new(StatusCode::SERVICE_UNAVAILABLE, MARKUP);
+        let no_leader = PageFailure::new(StatusCode::SERVICE_UNAVAILABLE, MARKUP);
         assert!(render(no_leader.clone().into_page()).contains("data-retry"));
         assert!(!render(no_leader.no_retry().into_page()).contains("data-retry"));
-        let denied = render(Failure::new(StatusCode::FORBIDDEN, MARKUP).into_page());
+        let denied = render(PageFailure::new(StatusCode::FORBIDDEN, MARKUP).into_page());
         assert!(denied.contains("Your role does not allow this"));
         assert!(!denied.contains("data-retry"));
     }
 
     #[test]
     fn a_failure_may_link_to_the_page_that_helps() {
-        let failure = Failure::invalid(MARKUP).with_link("Show holds", "/holds");
+        let failure = PageFailure::invalid(MARKUP).with_link("Show holds", "/holds");
         assert!(render(failure.into_page()).contains("holds\">Show holds</a>"));
     }
 
     #[test]
     fn a_failure_needs_no_visitor() {
-        assert_eq!(Failure::not_found("").into_response().status(), 404);
+        assert_eq!(PageFailure::not_found("").into_response().status(), 404);
     }
 }

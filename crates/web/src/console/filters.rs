@@ -6,7 +6,7 @@ use ordo_operations::command;
 use ordo_wire::units::plural;
 use url::form_urlencoded::Serializer;
 
-use super::typed_time::instant;
+use super::typed_time::parse_instant;
 use super::{assets, icons};
 
 pub(super) fn add_to(environment: &mut Environment<'static>) {
@@ -17,7 +17,7 @@ pub(super) fn add_to(environment: &mut Environment<'static>) {
     environment.add_filter("bytes", ordo_operations::bytes);
     environment.add_filter("time", ordo_operations::time);
     environment.add_filter("iso", ordo_operations::iso_time);
-    environment.add_filter("instant", |text: &str| instant(text).unwrap_or(0));
+    environment.add_filter("instant", |text: &str| parse_instant(text).unwrap_or(0));
     environment.add_filter("ago", |unix_ms: u64| {
         ago(unix_ms, ordo_operations::now_ms())
     });

@@ -7,15 +7,15 @@ use ordo_client::proto::{self, ListHeldRequest, ListHeldResponse, ListProblemsRe
 use ordo_client::{Admin, CallError};
 use ordo_operations::attention::without_outage;
 use ordo_operations::holds::{
-    HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, is_outage,
+    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage,
 };
 use ordo_operations::resume::PlanError;
-use ordo_operations::{HeldRow, Selection, reasons, release_command, word};
+use ordo_operations::{HeldRow, InterfaceSelector, reasons, release_command, word};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{EXACT_REASONS_MAX, masked};
-use crate::console::{Failure, Page, parse_query, respond};
+use super::{EXACT_REASONS_MAX, admin_without_contents};
+use crate::console::{Page, PageFailure, parse_query, respond};
 use crate::places;
 use crate::session::Visitor;
 
@@ -48,10 +48,10 @@ impl Query {
 
 /// The data for the summary above the list of holds, which groups the holds by problem or by reason.
 #[derive(Default)]
-struct Groups {
+struct HoldGroups {
     problems: Vec<proto::Problem>,
     /// True if the leader has more problems than it returned.
-    is_cut: bool,
+    is_truncated: bool,
     /// If the URL selects one problem: that problem's holds, grouped by reason. Otherwise empty.
     reasons: Vec<HoldReason>,
 }
@@ -60,17 +60,19 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, load(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
     let query: Query = parse_query(uri)?;
-    let admin = masked(visitor);
-    let _place = (!query.problem.is_empty()).then(places::take).transpose()?;
+    let admin = admin_without_contents(visitor);
+    let _place = (!query.problem.is_empty())
+        .then(places::try_acquire)
+        .transpose()?;
     let (groups, list) = match query.problem.as_str() {
         "" => (groups(&admin, &query).await?, list(&admin, &query).await?),
         _ => match query.selection().read(&admin, HOLDS_MAX).await {
             Ok(holds) => of_problem(holds, &query),
             Err(PlanError::NotFound(_)) => Default::default(),
             Err(PlanError::Call(error)) => return Err(error.into()),
-            Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+            Err(PlanError::WrongKind(text)) => return Err(PageFailure::invalid(text)),
         },
     };
     Ok(page(&query, &groups, list, &|role, interface| {
@@ -78,15 +80,15 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     }))
 }
 
-async fn groups(admin: &Admin, query: &Query) -> Result<Groups, CallError> {
-    let mut groups = Groups::default();
+async fn groups(admin: &Admin, query: &Query) -> Result<HoldGroups, CallError> {
+    let mut groups = HoldGroups::default();
     if query.interface.is_empty() {
         let request = ListProblemsRequest {
             prefix: query.prefix.clone(),
             ..ListProblemsRequest::default()
         };
         let listed = admin.list_problems(request).await?;
-        groups.is_cut = listed.total > listed.problems.len() as u64;
+        groups.is_truncated = listed.total > listed.problems.len() as u64;
         groups.problems = listed.problems;
         return Ok(groups);
     }
@@ -115,11 +117,11 @@ async fn list(admin: &Admin, query: &Query) -> Result<ListHeldResponse, CallErro
 
 /// Returns the summary by reason of one problem's holds, and the page of those holds that follows the cursor in
 /// `query`. Because keys are withheld, the holds are ordered by interface, generation and sequence.
-fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
-    let groups = Groups {
+fn of_problem(holds: SelectedHolds, query: &Query) -> (HoldGroups, ListHeldResponse) {
+    let groups = HoldGroups {
         reasons: holds.reasons(),
         problems: vec![holds.problem],
-        is_cut: false,
+        is_truncated: false,
     };
     let after = (&query.after, query.after_generation, query.after_sequence);
     let held = holds.held.into_iter();
@@ -134,7 +136,7 @@ fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
 
 /// Builds the rows of the summary table: one for each problem, or, if a problem is selected, one for each of its
 /// reasons.
-fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
+fn group_rows(groups: &HoldGroups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
     let mut rows = Vec::new();
     for problem in groups
         .problems
@@ -185,7 +187,10 @@ fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_js
 
 /// Builds one summary row for each problem of the kind `OperatorHold`. Operator holds need separate rows because the
 /// nodes' list of holds omits them.
-fn operator_hold_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
+fn operator_hold_rows(
+    groups: &HoldGroups,
+    may: &dyn Fn(Role, &str) -> bool,
+) -> Vec<serde_json::Value> {
     let row = |problem: &proto::Problem| {
         let mut examples = problem.examples.iter();
         let only = if problem.interfaces == 1 {
@@ -211,13 +216,13 @@ fn operator_hold_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<
 
 fn page(
     query: &Query,
-    groups: &Groups,
+    groups: &HoldGroups,
     mut list: ListHeldResponse,
     may: &dyn Fn(Role, &str) -> bool,
 ) -> Page {
     let mut release = None;
     if query.interface.is_empty() {
-        let selection = Selection::Prefix(&query.prefix);
+        let selection = InterfaceSelector::Prefix(&query.prefix);
         release = release_command(selection, list.ingest_held > 0, list.delivery_held > 0);
     } else {
         // The request used the interface name as a prefix, so drop the holds of other interfaces. The exact name sorts
@@ -239,7 +244,7 @@ fn page(
     let values = json!({
         "query": query,
         "groups": group_rows(groups, may),
-        "is_cut": groups.is_cut,
+        "is_cut": groups.is_truncated,
         "rows": rows.collect::<Vec<_>>(),
         "next": next,
         "release": release,
@@ -297,7 +302,7 @@ mod tests {
     #[test]
     fn each_role_gets_the_decisions_that_it_may_take() {
         let html = |may: &dyn Fn(Role, &str) -> bool| {
-            render(page(&Query::default(), &Groups::default(), list(), may))
+            render(page(&Query::default(), &HoldGroups::default(), list(), may))
         };
         let all = html(&|_, _| true);
         assert_eq!(all.matches(">Edit<").count(), 3);
@@ -322,7 +327,7 @@ mod tests {
     #[test]
     fn each_group_of_holds_has_its_filter_and_for_an_operator_its_actions() {
         use ProblemKind::{DeadLetters, DestinationHeld, HeadHeld, KeysHeld, OperatorHold};
-        let groups = Groups {
+        let groups = HoldGroups {
             problems: [
                 HeadHeld,
                 DestinationHeld,
@@ -332,7 +337,7 @@ mod tests {
             ]
             .map(problem)
             .into(),
-            is_cut: true,
+            is_truncated: true,
             reasons: Vec::new(),
         };
         let html = |may| render(page(&Query::default(), &groups, list(), &|_, _| may));
@@ -351,7 +356,7 @@ mod tests {
             ..Held::default()
         };
         let html = |after_generation| {
-            let holds = Holds {
+            let holds = SelectedHolds {
                 problem: problem(ProblemKind::KeysHeld),
                 held: (1..=60).map(key).collect(),
                 omitted: 0,
@@ -376,7 +381,7 @@ mod tests {
             interface: MARKUP[..2].to_owned(),
             ..Query::default()
         };
-        let html = render(page(&query, &Groups::default(), list(), &|_, _| true));
+        let html = render(page(&query, &HoldGroups::default(), list(), &|_, _| true));
         assert!(html.contains("Nothing is held") && !html.contains("rel=\"next\""));
     }
 }

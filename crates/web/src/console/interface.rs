@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::problems::{self, ProblemView};
-use super::{Failure, Page, parse_query, respond};
+use super::{Page, PageFailure, parse_query, respond};
 use crate::session::Visitor;
 
 const RECENT_MESSAGES: u32 = 10;
 
 #[derive(Deserialize)]
-struct Query {
+struct InterfacePageQuery {
     name: String,
 }
 
@@ -33,7 +33,7 @@ struct Mark {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Place<'a> {
+enum PipelineStep<'a> {
     Ingest,
     Stage(&'a str),
     Release,
@@ -44,8 +44,8 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, load(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
-    let Query { name } = parse_query(uri)?;
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
+    let InterfacePageQuery { name } = parse_query(uri)?;
     // The page shows no message contents, so request none. Viewing the page then writes no audit rows.
     let admin = visitor.admin().without_contents();
     let (pipeline, why) = tokio::try_join!(admin.pipeline(&name), admin.explain_interface(&name))?;
@@ -83,10 +83,10 @@ fn page(
     let stages = pipeline.stages.iter();
     let destinations = pipeline.destinations.iter();
     let marks = json!({
-        "ingest": mark_at(Place::Ingest),
-        "stages": stages.map(|stage| mark_at(Place::Stage(&stage.name))).collect::<Vec<_>>(),
-        "release": mark_at(Place::Release),
-        "destinations": destinations.map(|destination| mark_at(Place::Destination(&destination.name))).collect::<Vec<_>>(),
+        "ingest": mark_at(PipelineStep::Ingest),
+        "stages": stages.map(|stage| mark_at(PipelineStep::Stage(&stage.name))).collect::<Vec<_>>(),
+        "release": mark_at(PipelineStep::Release),
+        "destinations": destinations.map(|destination| mark_at(PipelineStep::Destination(&destination.name))).collect::<Vec<_>>(),
     });
     let recent = recent.into_iter().rev();
     let recent = recent.map(|message| ListedMessage::new(message, true, ""));
@@ -113,7 +113,7 @@ fn page(
 
 /// Returns the badge for the most severe problem that blocks messages at `place`, if any. `problems` must be sorted
 /// with the most severe first.
-fn mark(problems: &[Problem], place: Place) -> Option<Mark> {
+fn mark(problems: &[Problem], place: PipelineStep) -> Option<Mark> {
     let problem = problems
         .iter()
         .find(|problem| place_of(problem) == Some(place))?;
@@ -123,15 +123,15 @@ fn mark(problems: &[Problem], place: Place) -> Option<Mark> {
     })
 }
 
-fn place_of(problem: &Problem) -> Option<Place<'_>> {
+fn place_of(problem: &Problem) -> Option<PipelineStep<'_>> {
     Some(match problem.kind.as_str() {
         "dead_letters" | "failed_in_outage" | "many_rejections" => return None,
-        "keys_held" if problem.destination.is_empty() => Place::Release,
-        _ if !problem.stage.is_empty() => Place::Stage(&problem.stage),
-        _ if !problem.destination.is_empty() => Place::Destination(&problem.destination),
-        "dead_letter_cap" => Place::Release,
-        "restore_hold" if problem.reason == restore_hold::DELIVERY => Place::Release,
-        _ => Place::Ingest,
+        "keys_held" if problem.destination.is_empty() => PipelineStep::Release,
+        _ if !problem.stage.is_empty() => PipelineStep::Stage(&problem.stage),
+        _ if !problem.destination.is_empty() => PipelineStep::Destination(&problem.destination),
+        "dead_letter_cap" => PipelineStep::Release,
+        "restore_hold" if problem.reason == restore_hold::DELIVERY => PipelineStep::Release,
+        _ => PipelineStep::Ingest,
     })
 }
 
@@ -231,8 +231,8 @@ mod tests {
     fn dead_letters_do_not_mark_a_place_as_stuck() {
         let problems = [ProblemKind::DeadLetters, ProblemKind::NoConsumer]
             .map(|kind| Problem::new(samples::problem(kind, 1), "", 0));
-        let found = mark(&problems, Place::Destination(MARKUP));
+        let found = mark(&problems, PipelineStep::Destination(MARKUP));
         assert_eq!(found.map(|it| it.label).as_deref(), Some("No consumer"));
-        assert_eq!(mark(&problems, Place::Ingest), None);
+        assert_eq!(mark(&problems, PipelineStep::Ingest), None);
     }
 }

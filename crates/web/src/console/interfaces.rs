@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::csv::{self, Csv};
 use super::paging::{PAGE_ROWS, Paging};
-use super::{Failure, Page, link, number, parse_query, problems, respond};
+use super::{Page, PageFailure, link, number, parse_query, problems, respond};
 use crate::session::Visitor;
 
 const EXPORT_ROWS_MAX: usize = 100_000;
@@ -91,7 +91,7 @@ pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
     csv::download(&visitor, file(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
     let query: Query = parse_query(uri)?;
     let found = visitor.admin().query_interfaces(query.request()?).await?;
     Ok(page(&query, found))
@@ -139,7 +139,7 @@ fn page(query: &Query, found: QueryInterfacesResponse) -> Page {
     Page::new("interfaces.html", values).section("interfaces")
 }
 
-async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
+async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, PageFailure> {
     let request = QueryInterfacesRequest {
         offset: 0,
         ..parse_query::<Query>(uri)?.request()?
@@ -150,7 +150,7 @@ async fn file(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
         let limit = number(EXPORT_ROWS_MAX as u64);
         let detail =
             format!("{total} interfaces match, and an export takes {limit}. Add a filter.");
-        return Err(Failure::invalid(detail));
+        return Err(PageFailure::invalid(detail));
     }
     let columns = [
         "name",
@@ -208,8 +208,8 @@ impl Query {
         })
     }
 
-    fn request(&self) -> Result<QueryInterfacesRequest, Failure> {
-        let invalid = |name: &str, error: String| Failure::invalid(format!("{name}: {error}"));
+    fn request(&self) -> Result<QueryInterfacesRequest, PageFailure> {
+        let invalid = |name: &str, error: String| PageFailure::invalid(format!("{name}: {error}"));
         let sort = query::named(&SORTS, self.sort()).map_err(|error| invalid("sort", error))?;
         let state = match self.state.as_str() {
             "" => proto::InterfaceState::Unspecified,

@@ -15,15 +15,15 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::revealed::{Part, Revealed};
-use super::{dead_letters_of, masked, redirect, require, timeline};
-use crate::console::{Failure, Page, link, parse_query, respond};
-use crate::session::{Posted, REFRESH, Visitor, digest};
+use super::{admin_without_contents, dead_letters_of, redirect, require_role, timeline};
+use crate::console::{Page, PageFailure, link, parse_query, respond};
+use crate::session::{PostedForm, REFRESH, Visitor, digest};
 
 /// Maximum number of messages with the same origin that the timeline covers.
 const RELATED_MAX: u32 = 50;
 
 #[derive(Deserialize)]
-pub(super) struct Query {
+pub(super) struct MessagePageQuery {
     pub(super) interface: String,
     pub(super) sequence: u64,
     /// The destination whose version of the contents is shown; empty for the version that all destinations share.
@@ -36,7 +36,7 @@ pub(super) struct Query {
     reveal: String,
 }
 
-impl Query {
+impl MessagePageQuery {
     /// Returns a token that proves that this session requested these contents. A link received from someone else
     /// therefore reveals nothing.
     fn ticket(&self, visitor: &Visitor) -> String {
@@ -46,7 +46,7 @@ impl Query {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Version {
+pub(super) struct VersionForm {
     /// Selects the version of the message that was edited for this destination; empty for the shared version.
     #[serde(default)]
     pub(super) destination: String,
@@ -55,7 +55,7 @@ pub(super) struct Version {
 }
 
 /// Everything that the message page shows apart from the message's contents.
-struct Found {
+struct MessagePageData {
     interface: Interface,
     message: Message,
     dead_letters: Vec<DeadLetter>,
@@ -76,10 +76,10 @@ pub(super) async fn show(visitor: Visitor, uri: Uri, headers: HeaderMap) -> Resp
 pub(super) async fn reveal(
     visitor: Visitor,
     uri: Uri,
-    Posted(version): Posted<Version>,
+    PostedForm(version): PostedForm<VersionForm>,
 ) -> Response {
-    let address = parse_query(&uri).and_then(|mut query: Query| {
-        require(&visitor, Role::Reader, &query.interface)?;
+    let address = parse_query(&uri).and_then(|mut query: MessagePageQuery| {
+        require_role(&visitor, Role::Reader, &query.interface)?;
         (query.destination, query.part) = (version.destination, version.part);
         let sequence = query.sequence.to_string();
         let ticket = query.ticket(&visitor);
@@ -95,9 +95,9 @@ pub(super) async fn reveal(
     redirect(&visitor, address)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, Failure> {
-    let query: Query = parse_query(uri)?;
-    let found = find(&masked(visitor), &query).await?;
+async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, PageFailure> {
+    let query: MessagePageQuery = parse_query(uri)?;
+    let found = find(&admin_without_contents(visitor), &query).await?;
     let is_asked = !is_refresh && digest(&query.reveal) == digest(&query.ticket(visitor));
     let revealed = if is_asked && visitor.may(Role::Reader, &query.interface) {
         let keeps_original = found
@@ -118,7 +118,7 @@ async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, Fa
     ))
 }
 
-async fn find(admin: &Admin, query: &Query) -> Result<Found, CallError> {
+async fn find(admin: &Admin, query: &MessagePageQuery) -> Result<MessagePageData, CallError> {
     let name = query.interface.as_str();
     let sequence = query.sequence;
     let (interface, dead_letters, message) = tokio::join!(
@@ -144,7 +144,7 @@ async fn find(admin: &Admin, query: &Query) -> Result<Found, CallError> {
     found.messages.retain(|other| other.sequence != sequence);
     found.messages.push(message.clone());
     found.messages.sort_by_key(|other| other.sequence);
-    Ok(Found {
+    Ok(MessagePageData {
         interface,
         message,
         dead_letters,
@@ -175,8 +175,13 @@ async fn from_dead_letter(admin: &Admin, dead_letter: &DeadLetter) -> Result<Mes
     })
 }
 
-fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: bool) -> Page {
-    let Found {
+fn page(
+    found: MessagePageData,
+    revealed: Option<Revealed>,
+    may_operate: bool,
+    may_read: bool,
+) -> Page {
+    let MessagePageData {
         interface, message, ..
     } = found;
     let outcome = Outcome::of(&message);
@@ -236,7 +241,7 @@ mod tests {
     use super::*;
     use crate::console::testing::{MARKUP, render};
 
-    fn found(status: MessageStatus, released: bool) -> Found {
+    fn found(status: MessageStatus, released: bool) -> MessagePageData {
         let text = || MARKUP.to_owned();
         let message = Message {
             interface: text(),
@@ -285,7 +290,7 @@ mod tests {
             parked,
             ..DeadLetter::default()
         };
-        Found {
+        MessagePageData {
             interface: Interface {
                 destinations: [2, 16, 17].map(destination).into(),
                 ..Interface::default()

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::filters::counted;
 use super::problems::{MayOperate, ProblemView};
-use super::{Failure, Page, chart, number, respond};
+use super::{Page, PageFailure, chart, number, respond};
 use crate::session::Visitor;
 
 /// A short summary of the cluster's health, such as "2 warnings", with the color tone for displaying it.
@@ -39,7 +39,7 @@ fn health_page(attention: Option<&Attention>) -> Page {
     Page::new("health.html", json!({ "health": health }))
 }
 
-async fn load(visitor: &Visitor) -> Result<Page, Failure> {
+async fn load(visitor: &Visitor) -> Result<Page, PageFailure> {
     let admin = visitor.admin();
     let attention = attention::fetch(&admin, "").await?;
     let sees_all = visitor.may(Role::Viewer, "");

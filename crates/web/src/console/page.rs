@@ -8,7 +8,7 @@ use ordo_client::proto::{Role, RoleGrant};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Failure, templates};
+use super::{PageFailure, templates};
 use crate::session::Visitor;
 
 /// A template and its values, ready to be rendered. Used directly as a response, the page has no sidebar or top bar.
@@ -152,17 +152,17 @@ fn role_text(grant: &RoleGrant) -> String {
 }
 
 /// Renders `page`, or an error page if loading it failed, with the sidebar and top bar.
-pub(crate) fn respond(visitor: &Visitor, page: Result<Page, Failure>) -> Response {
-    page.unwrap_or_else(Failure::into_page).render(visitor)
+pub(crate) fn respond(visitor: &Visitor, page: Result<Page, PageFailure>) -> Response {
+    page.unwrap_or_else(PageFailure::into_page).render(visitor)
 }
 
 /// Parses the query string of `uri`. Empty parameters, which forms send for blank fields, count as absent.
-pub(crate) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Failure> {
+pub(crate) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, PageFailure> {
     let pairs = url::form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
     let query = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(pairs.filter(|(_, value)| !value.is_empty()))
         .finish();
     let pairs = url::form_urlencoded::parse(query.as_bytes());
     serde_path_to_error::deserialize(serde_urlencoded::Deserializer::new(pairs))
-        .map_err(|error| Failure::invalid(format!("The address has an invalid query: {error}")))
+        .map_err(|error| PageFailure::invalid(format!("The address has an invalid query: {error}")))
 }

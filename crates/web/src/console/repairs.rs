@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::http::Uri;
 use axum::response::Response;
 use ordo_client::proto::{Interface, Role};
-use ordo_operations::browse::Filter;
+use ordo_operations::browse::MessageListFilter;
 use ordo_operations::repairs::OpenRepairs;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::console::{Failure, Page, link, parse_query, respond};
+use crate::console::{Page, PageFailure, link, parse_query, respond};
 use crate::places;
 use crate::session::Visitor;
 
@@ -30,11 +30,11 @@ impl Scope {
         self.interface.is_empty() && self.prefix.is_empty()
     }
 
-    pub(super) fn filter(&self) -> Filter {
-        Filter {
+    pub(super) fn filter(&self) -> MessageListFilter {
+        MessageListFilter {
             interface: self.interface.clone(),
             prefix: self.prefix.clone(),
-            ..Filter::default()
+            ..MessageListFilter::default()
         }
     }
 
@@ -47,13 +47,13 @@ impl Scope {
 }
 
 pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
-    respond(&visitor, shown(&visitor, &uri).await)
+    respond(&visitor, load_page(&visitor, &uri).await)
 }
 
-async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+async fn load_page(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
     let scope: Scope = parse_query(uri)?;
     let admin = visitor.admin();
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let mut open = OpenRepairs::read(&admin, &scope.filter()).await?;
     open.add_last(&admin, &scope.filter()).await?;
     let interfaces = if scope.is_empty() {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::content::Content;
 use super::diff;
-use super::message::Query;
+use super::message::MessagePageQuery;
 
 /// Maximum number of lines of each payload that the diff compares.
 const COMPARED_LINES_MAX: usize = 2_000;
@@ -34,7 +34,7 @@ impl Part {
         }
     }
 
-    pub(super) fn request(self, query: &Query, destination: &str) -> ReadMessageRequest {
+    pub(super) fn request(self, query: &MessagePageQuery, destination: &str) -> ReadMessageRequest {
         let (part, destination) = match self {
             Self::Final => (MessagePart::Unspecified, destination),
             Self::Original => (MessagePart::Original, ""),
@@ -88,7 +88,7 @@ impl Revealed {
     /// Reads the contents that `query` selects. Each version that is read writes an audit row.
     pub(super) async fn read(
         admin: &Admin,
-        query: &Query,
+        query: &MessagePageQuery,
         keeps_original: bool,
     ) -> Result<Self, CallError> {
         let parts: &[Part] = match query.part {
@@ -138,7 +138,7 @@ impl Revealed {
 }
 
 impl Version {
-    async fn read(admin: &Admin, query: &Query, part: Part) -> Result<Self, CallError> {
+    async fn read(admin: &Admin, query: &MessagePageQuery, part: Part) -> Result<Self, CallError> {
         let request = part.request(query, &query.destination);
         let mut version = Self {
             part,
@@ -187,8 +187,8 @@ impl Version {
 
 impl Difference {
     fn of(old: &Version, new: &Version) -> Option<Self> {
-        let (before, is_whole_before) = old.content.as_ref()?.beginning(COMPARED_LINES_MAX);
-        let (after, is_whole_after) = new.content.as_ref()?.beginning(COMPARED_LINES_MAX);
+        let (before, is_whole_before) = old.content.as_ref()?.first_lines(COMPARED_LINES_MAX);
+        let (after, is_whole_after) = new.content.as_ref()?.first_lines(COMPARED_LINES_MAX);
         let payload = diff::lines(before, after);
         let is_same_payload = old.payload == new.payload;
         Some(Self {

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
 
-use super::{expired, masked, redirect};
-use crate::console::{Failure, Page, link, parse_query, respond};
-use crate::session::{Posted, Visitor};
+use super::{admin_without_contents, expired_error, redirect};
+use crate::console::{Page, PageFailure, link, parse_query, respond};
+use crate::session::{PostedForm, Visitor};
 
 /// Number of hits that a search fetches initially, and again each time the user asks for more.
 const PAGE_HITS: usize = 50;
@@ -24,7 +24,7 @@ const HITS_MAX: usize = 500;
 /// with another request.
 const CALLS_MAX: usize = 2;
 /// Maximum number of concurrent calls while the hits of earlier requests are refreshed.
-const REFRESHED_AT_ONCE: usize = 16;
+const CONCURRENT_REFRESHES_MAX: usize = 16;
 /// Maximum size of a search text, which is the limit that the nodes enforce.
 const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -36,19 +36,19 @@ pub(super) struct Form {
 }
 
 /// A message search and its results so far, stored in the session.
-struct Search {
+struct StoredSearch {
     form: Form,
     /// The hits so far; `None` until a node has first responded.
     results: Mutex<Option<SearchResults>>,
 }
 
 #[derive(Deserialize)]
-struct Query {
+struct SearchPageQuery {
     id: Option<String>,
     limit: Option<usize>,
 }
 
-pub(super) async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Response {
+pub(super) async fn start(visitor: Visitor, PostedForm(form): PostedForm<Form>) -> Response {
     let form = Form {
         q: form.q.trim().to_owned(),
         prefix: form.prefix.trim().to_owned(),
@@ -60,10 +60,10 @@ pub(super) async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Respo
             let results = Mutex::new(None);
             Ok(link(
                 "/search",
-                &[("id", &visitor.keep(Search { form, results }))],
+                &[("id", &visitor.store(StoredSearch { form, results }))],
             ))
         }
-        bytes => Err(Failure::invalid(format!(
+        bytes => Err(PageFailure::invalid(format!(
             "The search has {bytes} bytes; at most {TEXT_BYTES_MAX} are allowed."
         ))),
     };
@@ -74,16 +74,16 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
     respond(&visitor, load(&visitor, &uri).await)
 }
 
-async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
-    let Query { id, limit } = parse_query(uri)?;
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
+    let SearchPageQuery { id, limit } = parse_query(uri)?;
     let limit = limit.unwrap_or(PAGE_HITS).clamp(1, HITS_MAX);
     let Some(id) = id else {
         return Ok(page("", &Form::default(), None, limit));
     };
     let search = visitor
-        .kept::<Search>(&id)
-        .ok_or_else(|| expired("search"))?;
-    let admin = masked(visitor);
+        .get_stored::<StoredSearch>(&id)
+        .ok_or_else(|| expired_error("search"))?;
+    let admin = admin_without_contents(visitor);
     let mut results = search.results.lock().await;
     if let Some(results) = &mut *results {
         refresh(&admin, results).await?;
@@ -128,7 +128,10 @@ async fn refresh(admin: &Admin, results: &mut SearchResults) -> Result<(), CallE
             }
         }
     });
-    let read: Vec<_> = reads.buffered(REFRESHED_AT_ONCE).try_collect().await?;
+    let read: Vec<_> = reads
+        .buffered(CONCURRENT_REFRESHES_MAX)
+        .try_collect()
+        .await?;
     for (at, message) in read.into_iter().rev() {
         let old = &mut results.hits[at].message;
         let message = message.map(|message| ordo_operations::Message::new(message, true));

@@ -5,25 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordo_client::proto::{Interface, Role};
 
 use super::actions::require_instance;
-use super::require;
-use crate::console::Failure;
+use super::require_role;
+use crate::console::PageFailure;
 use crate::session::Visitor;
 
 const MESSAGES_MAX: usize = 100;
 
 /// The messages selected in the message browser, keyed by interface name.
 #[derive(Debug, PartialEq)]
-pub(super) struct Selection(BTreeMap<String, Ticked>);
+pub(super) struct BrowserSelection(BTreeMap<String, SelectedOnInterface>);
 
 #[derive(Debug, Default, PartialEq)]
-struct Ticked {
+struct SelectedOnInterface {
     /// The instances of the interface that the page showed for the selected messages. An empty string matches any
     /// instance.
     instances: BTreeSet<String>,
     sequences: BTreeSet<u64>,
 }
 
-impl Selection {
+impl BrowserSelection {
     pub(super) fn parse(form: &[(String, String)]) -> Result<Self, String> {
         let values = form.iter().filter(|(field, _)| field == "message");
         match values.clone().count() {
@@ -35,7 +35,7 @@ impl Selection {
                 ));
             }
         }
-        let mut selection = BTreeMap::<String, Ticked>::new();
+        let mut selection = BTreeMap::<String, SelectedOnInterface>::new();
         for (_, value) in values {
             let wrong = "The field message is not of the form INTERFACE:SEQUENCE:INSTANCE.";
             let (interface, rest) = value.split_once(':').ok_or(wrong)?;
@@ -55,10 +55,10 @@ impl Selection {
         self,
         visitor: &Visitor,
         role: Role,
-    ) -> Result<Vec<(Interface, Vec<u64>)>, Failure> {
+    ) -> Result<Vec<(Interface, Vec<u64>)>, PageFailure> {
         let mut read = Vec::new();
         for (name, ticked) in self.0 {
-            require(visitor, role, &name)?;
+            require_role(visitor, role, &name)?;
             let interface = visitor.admin().get_interface(&name).await?;
             for instance in &ticked.instances {
                 require_instance(instance, &interface)?;
@@ -74,13 +74,14 @@ mod tests {
 
     use super::*;
 
-    fn parsed(form: &str) -> Result<Selection, String> {
-        Selection::parse(&serde_urlencoded::from_str::<Vec<_>>(form).unwrap())
+    fn parsed(form: &str) -> Result<BrowserSelection, String> {
+        BrowserSelection::parse(&serde_urlencoded::from_str::<Vec<_>>(form).unwrap())
     }
 
     #[test]
     fn a_selection_is_bounded_and_has_each_message_once_in_order() {
-        let Selection(ticked) = parsed("message=a:10:i&message=a:9:i&message=a:10:i").unwrap();
+        let BrowserSelection(ticked) =
+            parsed("message=a:10:i&message=a:9:i&message=a:10:i").unwrap();
         assert_eq!(ticked["a"].sequences.iter().collect::<Vec<_>>(), [&9, &10]);
         assert!(parsed("other=1").unwrap_err().contains("No message"));
         assert!(parsed("message=a:x:").unwrap_err().contains("SEQUENCE"));

@@ -7,7 +7,7 @@ use ordo_client::proto::GetCallerResponse;
 use ordo_format::values::shell_word;
 use serde::Serialize;
 
-use crate::console::{Failure, Page};
+use crate::console::{Page, PageFailure};
 use crate::problem::Problem;
 
 #[derive(Serialize)]
@@ -83,13 +83,13 @@ impl IntoResponse for LoginPage {
 
 /// Renders the error page for a posted form that was refused, for example because of a wrong CSRF token.
 pub(crate) fn problem(problem: Problem) -> Response {
-    let failure = Failure::from(problem).no_retry();
+    let failure = PageFailure::from(problem).no_retry();
     failure.titled("This form was not accepted").into_response()
 }
 
 /// Renders the error page for a request without a session when no node can be asked whether a login is required.
 pub(crate) fn unreachable(error: CallError) -> Response {
-    Failure::from(error).into_response()
+    PageFailure::from(error).into_response()
 }
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_client::Secret;
-use ordo_server::config::Problem;
-use ordo_server::oidc::{Metadata, ProviderClient};
+use ordo_server::config::InvalidSetting;
+use ordo_server::oidc::{DiscoveryDocument, ProviderClient};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
@@ -26,11 +26,11 @@ use crate::config::OidcConfig;
 use crate::session::{digest, random_id};
 
 /// Time within which a user must complete a login at the identity provider.
-const PENDING_FOR: Duration = Duration::from_secs(10 * 60);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of logins in progress. At the limit, the oldest login is evicted.
 const PENDING_MAX: usize = 10_000;
 /// How long the provider's discovery document is cached.
-const METADATA_FOR: Duration = Duration::from_secs(10 * 60);
+const METADATA_TTL: Duration = Duration::from_secs(10 * 60);
 /// Upper bound on the lifetime assumed for an ID token. No session lasts this long, and a larger duration could
 /// overflow an `Instant`.
 const VALID_FOR_MAX: Duration = Duration::from_secs(86_400);
@@ -45,13 +45,13 @@ pub(crate) struct Provider {
     config: OidcConfig,
     client_secret: Option<String>,
     client: ProviderClient,
-    metadata: Mutex<Option<(Arc<Metadata>, Instant)>>,
+    metadata: Mutex<Option<(Arc<DiscoveryDocument>, Instant)>>,
     /// The logins in progress, oldest first.
-    pending: Mutex<VecDeque<Pending>>,
+    pending: Mutex<VecDeque<PendingLogin>>,
 }
 
 /// A login for which the browser has been redirected to the provider and has not returned yet.
-pub(super) struct Pending {
+pub(super) struct PendingLogin {
     /// The lookup key: a hash of the OAuth `state` parameter and the id of the browser that started the login.
     key: String,
     nonce: String,
@@ -63,7 +63,7 @@ pub(super) struct Pending {
 }
 
 /// The result of redeeming a login's authorization code at the provider.
-pub(super) enum Finished {
+pub(super) enum CodeExchangeResult {
     Tokens(Tokens),
     /// The provider dropped the scope `offline_access` and sent no refresh token, so the login must be repeated with
     /// `prompt=consent`.
@@ -95,10 +95,10 @@ struct TokenResponse {
 impl Provider {
     /// Creates the provider's client, and reads the secret and CA files that `config` names. The provider need not be
     /// reachable yet.
-    pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
+    pub(crate) fn new(config: &OidcConfig) -> Result<Self, InvalidSetting> {
         let unusable = |why: &str| {
             let allowed = "a file that contains the client's secret";
-            Problem::new(
+            InvalidSetting::new(
                 "oidc.client_secret_file",
                 format!("unusable: {why}"),
                 allowed,
@@ -151,10 +151,11 @@ impl Provider {
             url.query_pairs_mut().append_pair("prompt", "consent");
         }
         let mut pending = self.pending.lock();
-        while pending.len() >= PENDING_MAX || pending.front().is_some_and(Pending::has_expired) {
+        while pending.len() >= PENDING_MAX || pending.front().is_some_and(PendingLogin::has_expired)
+        {
             pending.pop_front();
         }
-        pending.push_back(Pending {
+        pending.push_back(PendingLogin {
             key: key(browser, &state),
             nonce,
             verifier,
@@ -167,7 +168,7 @@ impl Provider {
 
     /// Removes and returns the pending login with this OAuth `state`. Returns `None` if the login is unknown, has
     /// expired, or was started by another browser.
-    pub(super) fn take(&self, browser: &str, state: &str) -> Option<Pending> {
+    pub(super) fn take(&self, browser: &str, state: &str) -> Option<PendingLogin> {
         let key = key(browser, state);
         let mut pending = self.pending.lock();
         let at = pending.iter().rposition(|login| login.key == key)?;
@@ -177,10 +178,10 @@ impl Provider {
     /// Completes a login by exchanging the authorization code in `callback` for tokens.
     pub(super) async fn finish(
         &self,
-        login: &Pending,
+        login: &PendingLogin,
         callback: &Callback,
         redirect: &Url,
-    ) -> Result<Finished, String> {
+    ) -> Result<CodeExchangeResult, String> {
         if callback
             .iss
             .as_ref()
@@ -208,10 +209,10 @@ impl Provider {
             && response.refresh_token.is_none()
             && response.scope.as_ref().is_some_and(lacks_scope);
         if is_dropped && !login.asks_consent {
-            Ok(Finished::NeedsConsent)
+            Ok(CodeExchangeResult::NeedsConsent)
         } else {
             self.accept(response, Some(&login.nonce))
-                .map(Finished::Tokens)
+                .map(CodeExchangeResult::Tokens)
         }
     }
 
@@ -296,9 +297,9 @@ impl Provider {
         Ok(Tokens::renewable(bearer, valid_for, response.refresh_token))
     }
 
-    async fn metadata(&self) -> Result<Arc<Metadata>, String> {
+    async fn metadata(&self) -> Result<Arc<DiscoveryDocument>, String> {
         let cached = self.metadata.lock().clone();
-        if let Some((metadata, _)) = cached.filter(|(_, at)| at.elapsed() < METADATA_FOR) {
+        if let Some((metadata, _)) = cached.filter(|(_, at)| at.elapsed() < METADATA_TTL) {
             return Ok(metadata);
         }
         let metadata = Arc::new(self.client.discover().await?);
@@ -307,9 +308,9 @@ impl Provider {
     }
 }
 
-impl Pending {
+impl PendingLogin {
     fn has_expired(&self) -> bool {
-        self.began_at.elapsed() >= PENDING_FOR
+        self.began_at.elapsed() >= LOGIN_TIMEOUT
     }
 }
 

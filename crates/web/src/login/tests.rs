@@ -11,8 +11,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::StreamExt as _;
 use ordo_client::proto::{GetCallerResponse, Role, RoleGrant};
-use ordo_server::http::{Shutdown, accept, serve};
-use ordo_test_support::scripted_node::Node;
+use ordo_server::http::{HttpShutdown, accept, serve};
+use ordo_test_support::scripted_node::ScriptedNode;
 use ordo_wire::status::Failure;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
@@ -20,7 +20,7 @@ use tower::ServiceExt as _;
 
 use super::*;
 use crate::config::{Config, OidcConfig};
-use crate::session::{Posted, Visitor, cookies};
+use crate::session::{PostedForm, Visitor, cookies};
 
 type Form = BTreeMap<String, String>;
 
@@ -38,11 +38,11 @@ struct Answer {
 }
 
 impl Browser {
-    fn new(node: &Node, config: Config) -> Self {
+    fn new(node: &ScriptedNode, config: Config) -> Self {
         let cluster = vec![node.address.clone()];
         let app = App::for_test(Config { cluster, ..config });
         let page = async |visitor: Visitor| format!("{} {}", visitor.name(), visitor.csrf());
-        let act = async |Posted(form): Posted<Form>| format!("{form:?}");
+        let act = async |PostedForm(form): PostedForm<Form>| format!("{form:?}");
         let router = routes().route("/page", get(page).post(act));
         Self {
             router: router.layer(from_fn(cookies::send_new)).with_state(app),
@@ -116,7 +116,7 @@ fn with_login() -> Config {
 }
 
 /// Makes the node know a token, as that of a viewer.
-fn know(node: &Node, token: &str, name: &str) {
+fn know(node: &ScriptedNode, token: &str, name: &str) {
     let caller = GetCallerResponse {
         identity: format!("token:{name}"),
         display_name: name.to_owned(),
@@ -132,7 +132,7 @@ fn know(node: &Node, token: &str, name: &str) {
 
 #[tokio::test]
 async fn a_token_logs_in_until_it_is_revoked() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let token = "a".repeat(32);
     know(&node, &token, "ann");
     let mut browser = Browser::new(&node, with_login());
@@ -165,7 +165,7 @@ async fn a_token_logs_in_until_it_is_revoked() {
 
 #[tokio::test]
 async fn a_token_without_an_identity_or_a_role_begins_no_session() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let token = "a".repeat(32);
     let mut browser = Browser::new(&node, with_login());
     assert_eq!(
@@ -185,7 +185,7 @@ async fn a_token_without_an_identity_or_a_role_begins_no_session() {
 
 #[tokio::test]
 async fn an_outage_ends_no_session_and_a_logout_does() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let token = "a".repeat(32);
     know(&node, &token, "ann");
     let mut browser = Browser::new(&node, with_login());
@@ -205,7 +205,7 @@ async fn an_outage_ends_no_session_and_a_logout_does() {
 
 #[tokio::test]
 async fn without_a_login_forms_are_protected_too_and_the_nodes_decide() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let mut browser = Browser::new(&node, Config::default());
     let mut other = browser.clone();
     let (name, csrf) = browser.visit().await;
@@ -275,7 +275,7 @@ impl Issuer {
             incoming,
             router,
             std::future::pending(),
-            Shutdown::Immediate,
+            HttpShutdown::Immediate,
         ));
         Self { url, exchange }
     }
@@ -295,7 +295,7 @@ impl Issuer {
     }
 
     /// Prepares an ID token that is valid for an hour, unless `changes` say otherwise, and makes the node know it.
-    fn issue(&self, node: &Node, name: &str, changes: Value) -> String {
+    fn issue(&self, node: &ScriptedNode, name: &str, changes: Value) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let mut claims =
             json!({"iss": self.url, "aud": "ordo", "sub": name, "exp": now.as_secs() + 3_600});
@@ -319,7 +319,7 @@ impl Issuer {
 
 #[tokio::test]
 async fn a_code_is_redeemed_once_and_only_by_the_browser_that_asked_for_it() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let issuer = Issuer::start().await;
     let mut browser = Browser::new(&node, issuer.config());
     let mut other = browser.clone();
@@ -347,7 +347,7 @@ async fn a_code_is_redeemed_once_and_only_by_the_browser_that_asked_for_it() {
 
 #[tokio::test]
 async fn an_id_token_for_another_login_or_client_is_refused() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let issuer = Issuer::start().await;
     let mut browser = Browser::new(&node, issuer.config());
     for claim in ["nonce", "iss", "aud", "azp", "exp"] {
@@ -364,7 +364,7 @@ async fn an_id_token_for_another_login_or_client_is_refused() {
 
 #[tokio::test]
 async fn an_id_token_is_renewed_but_never_by_that_of_someone_else() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let issuer = Issuer::start().await;
     let mut browser = Browser::new(&node, issuer.config());
     let asked = browser.begin().await;
@@ -386,7 +386,7 @@ async fn an_id_token_is_renewed_but_never_by_that_of_someone_else() {
 
 #[tokio::test]
 async fn consent_is_asked_for_only_after_the_provider_has_dropped_offline_access() {
-    let node = Node::start().await;
+    let node = ScriptedNode::start().await;
     let issuer = Issuer::start().await;
     let mut config = issuer.config();
     config

@@ -15,7 +15,7 @@ const ID_BYTES: usize = 43;
 
 /// Identifies one of the console's two cookies.
 #[derive(Clone, Copy)]
-pub(crate) enum Purpose {
+pub(crate) enum CookieKind {
     Session,
     /// The cookie that ties a login in progress to the browser that started it.
     Login,
@@ -37,7 +37,7 @@ pub(crate) async fn send_new(mut request: Request, next: Next) -> Response {
     response
 }
 
-impl Purpose {
+impl CookieKind {
     /// Returns the id in this cookie of a request, or `None` if the cookie is missing or malformed. `url` is the
     /// server's own URL, which determines the cookie's name.
     pub(crate) fn read(self, url: &Url, headers: &HeaderMap) -> Option<String> {
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn under_https_a_cookie_is_secure_and_tied_to_its_host() {
-        let set = |url: &str| Purpose::Session.set(&url.parse().unwrap(), Some("id"));
+        let set = |url: &str| CookieKind::Session.set(&url.parse().unwrap(), Some("id"));
         assert_eq!(
             set("https://ordo.example"),
             "__Host-ordo_session=id; HttpOnly; SameSite=Lax; Secure; Path=/"
@@ -114,7 +114,7 @@ mod tests {
         let line =
             format!("a=é; b; ordo_session_7481={id}; ordo_session_7480=; ordo_login_7480={id}");
         let headers = HeaderMap::from_iter([(COOKIE, line.parse().unwrap())]);
-        assert_eq!(Purpose::Session.read(&url, &headers), None);
-        assert_eq!(Purpose::Login.read(&url, &headers), Some(id));
+        assert_eq!(CookieKind::Session.read(&url, &headers), None);
+        assert_eq!(CookieKind::Login.read(&url, &headers), Some(id));
     }
 }

@@ -21,9 +21,9 @@ const FORM_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Extractor for a posted form whose CSRF token matches the session's. `T` receives all fields except `csrf`. For a
 /// form with repeated fields, use `Vec<(String, String)>`.
-pub(crate) struct Posted<T>(pub(crate) T);
+pub(crate) struct PostedForm<T>(pub(crate) T);
 
-impl<T: DeserializeOwned> FromRequest<App> for Posted<T> {
+impl<T: DeserializeOwned> FromRequest<App> for PostedForm<T> {
     type Rejection = Response;
 
     async fn from_request(request: Request, app: &App) -> Result<Self, Response> {

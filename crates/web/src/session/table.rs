@@ -18,21 +18,21 @@ const PER_IDENTITY_MAX: usize = 50;
 /// Maximum number of sessions without a login.
 const ANONYMOUS_MAX: usize = 1_000;
 /// Minimum interval between two sweeps that remove expired sessions.
-const SWEEP_EVERY: Duration = Duration::from_secs(60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Sessions {
     idle_max: Duration,
-    table: Mutex<Table>,
+    table: Mutex<SessionTable>,
 }
 
 #[derive(Default)]
-struct Table {
+struct SessionTable {
     /// The sessions, keyed by the hash of the session id.
-    entries: HashMap<String, Entry>,
+    entries: HashMap<String, SessionEntry>,
     swept_at: Option<Instant>,
 }
 
-struct Entry {
+struct SessionEntry {
     session: Arc<Session>,
     began_at: Instant,
     used_at: Instant,
@@ -58,7 +58,7 @@ impl Sessions {
         };
         table.evict_if_full(own_max, |other| other.identity == session.identity);
         table.evict_if_full(SESSIONS_MAX, |_| true);
-        let entry = Entry {
+        let entry = SessionEntry {
             session,
             began_at: now,
             used_at: now,
@@ -71,7 +71,10 @@ impl Sessions {
     /// refresh (`is_refresh`) does not reset the timer of a logged-in session.
     pub(crate) fn find(&self, id: &str, is_refresh: bool) -> Option<Arc<Session>> {
         let mut table = self.table.lock();
-        if table.swept_at.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
+        if table
+            .swept_at
+            .is_none_or(|at| at.elapsed() >= SWEEP_INTERVAL)
+        {
             table.swept_at = Some(Instant::now());
             table.entries.retain(|_, entry| self.is_alive(entry));
         }
@@ -87,13 +90,13 @@ impl Sessions {
         self.table.lock().entries.remove(&digest(id));
     }
 
-    fn is_alive(&self, entry: &Entry) -> bool {
+    fn is_alive(&self, entry: &SessionEntry) -> bool {
         let is_old = entry.session.is_logged_in() && entry.began_at.elapsed() >= LIFETIME_MAX;
         !is_old && entry.used_at.elapsed() < self.idle_max
     }
 }
 
-impl Table {
+impl SessionTable {
     /// If at least `max` sessions satisfy the predicate `counts`, removes the least recently used of them.
     fn evict_if_full(&mut self, max: usize, counts: impl Fn(&Session) -> bool) {
         let counted = || {

@@ -14,7 +14,7 @@ use ordo_wire::access::role_of;
 use tonic::Code;
 
 use super::Session;
-use super::cookies::{NewCookie, Purpose};
+use super::cookies::{CookieKind, NewCookie};
 use crate::app::App;
 use crate::login::{self, page};
 
@@ -24,7 +24,7 @@ pub(crate) const REFRESH: &str = "ordo-refresh";
 const ACTOR: &str = "console";
 /// Timeout for asking a node for the user's identity and roles. The timeout is short because every page waits for this
 /// call.
-const CALLER_WITHIN: Duration = Duration::from_secs(4);
+const CALLER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Extractor for the user who requests a console page. A node confirms the user's identity and roles on every request.
 /// Without a valid session, the request is redirected to the login page.
@@ -89,19 +89,19 @@ impl Visitor {
 
     /// Stores a value in the session, and returns a random id for it that is safe to put in a URL. The session retains
     /// only the most recently used values.
-    pub(crate) fn keep<T: Any + Send + Sync>(&self, value: T) -> String {
-        self.session.keep(value)
+    pub(crate) fn store<T: Any + Send + Sync>(&self, value: T) -> String {
+        self.session.store(value)
     }
 
     /// Among the session's stored values of type `T` that satisfy `counts`, keeps the `most` most recently used ones
     /// and evicts the rest.
-    pub(crate) fn limit<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
-        self.session.limit(most, counts);
+    pub(crate) fn limit_stored<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
+        self.session.limit_stored(most, counts);
     }
 
     /// Returns the value that was stored under `id`, or `None` if the session does not have it.
-    pub(crate) fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
-        self.session.kept(id)
+    pub(crate) fn get_stored<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
+        self.session.get_stored(id)
     }
 
     fn new(app: &App, session: Arc<Session>, cluster: Cluster) -> Self {
@@ -123,7 +123,7 @@ impl FromRequestParts<App> for Visitor {
             return Ok(visitor.clone());
         }
         let is_refresh = parts.headers.contains_key(REFRESH);
-        let id = Purpose::Session.read(&app.url, &parts.headers);
+        let id = CookieKind::Session.read(&app.url, &parts.headers);
         let session = id.as_ref().and_then(|id| app.sessions.find(id, is_refresh));
         let had_login = session
             .as_ref()
@@ -162,7 +162,7 @@ async fn resume(app: &App, session: Arc<Session>) -> Option<Visitor> {
         // changed identity therefore ends the session.
         Ok(caller) if caller.identity != session.identity => return None,
         Ok(caller) => *session.caller.lock() = Arc::new(caller),
-        Err(error) if is_refused(&error) => return None,
+        Err(error) if is_unauthenticated(&error) => return None,
         // Keep the session during an outage. The page's own calls will fail too, and the page will explain the outage.
         Err(_) => {}
     }
@@ -176,11 +176,11 @@ async fn begin_anonymous(app: &App, cookie: NewCookie) -> Result<Option<Visitor>
     };
     let session = match ask_caller(app, &cluster).await {
         Ok(caller) => Session::new(caller, None),
-        Err(error) if is_refused(&error) || is_limited(&error) => return Ok(None),
+        Err(error) if is_unauthenticated(&error) || is_rate_limited(&error) => return Ok(None),
         Err(error) => return Err(error),
     };
     let id = app.sessions.insert(Arc::clone(&session));
-    let _ = cookie.0.set(Purpose::Session.set(&app.url, Some(&id)));
+    let _ = cookie.0.set(CookieKind::Session.set(&app.url, Some(&id)));
     Ok(Some(Visitor::new(app, session, cluster)))
 }
 
@@ -191,7 +191,7 @@ pub(crate) async fn ask_caller(
 ) -> Result<GetCallerResponse, CallError> {
     let admin = cluster
         .admin()
-        .timeout(app.config.timeout.min(CALLER_WITHIN));
+        .timeout(app.config.timeout.min(CALLER_TIMEOUT));
     match admin.caller().await {
         Err(CallError::Refused(refusal)) if refusal.code == Code::Unimplemented => {
             Ok(GetCallerResponse {
@@ -204,12 +204,12 @@ pub(crate) async fn ask_caller(
     }
 }
 
-fn is_refused(error: &CallError) -> bool {
+fn is_unauthenticated(error: &CallError) -> bool {
     matches!(error, CallError::Refused(refusal) if refusal.code == Code::Unauthenticated)
 }
 
 /// Returns true if the nodes rate-limited the call, as they do after many failed authentications from one address.
-fn is_limited(error: &CallError) -> bool {
+fn is_rate_limited(error: &CallError) -> bool {
     matches!(error, CallError::Unsent(last) if last.reason == Reason::RateLimited)
 }
 

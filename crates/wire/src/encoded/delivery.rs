@@ -1,6 +1,6 @@
 //! Encoders for the deliveries that a node sends on the Deliver stream.
 
-use super::Encoded;
+use super::EncodedMessage;
 use crate::tags::v1 as tags;
 use crate::v1::SkipReason;
 use ordo_core::{Epoch, Header};
@@ -10,10 +10,10 @@ use uuid::Uuid;
 /// [`BorrowedDelivery::write`].
 #[inline]
 pub fn write_deliveries<T>(
-    response: &mut Encoded,
+    response: &mut EncodedMessage,
     subscription: u32,
     epoch: Epoch,
-    write: impl FnOnce(&mut Encoded) -> T,
+    write: impl FnOnce(&mut EncodedMessage) -> T,
 ) -> T {
     response.message(tags::deliver_response::DELIVERIES, 0, |to| {
         to.number(tags::deliveries::SUBSCRIPTION, subscription);
@@ -24,10 +24,10 @@ pub fn write_deliveries<T>(
 
 /// A [`Delivery`](crate::v1::Delivery) that borrows its fields.
 #[allow(missing_docs, reason = "the fields are documented in proto/")]
-pub struct Delivery<'a> {
+pub struct BorrowedDelivery<'a> {
     pub sequence: u64,
     pub attempts: u32,
-    pub content: Content<'a>,
+    pub content: BorrowedContent<'a>,
     pub repeats: u32,
     pub last_acknowledged: u64,
     pub resent_from: u64,
@@ -36,7 +36,7 @@ pub struct Delivery<'a> {
 
 /// The content of a [`BorrowedDelivery`]: a message or a skip marker.
 #[allow(missing_docs, reason = "the fields are documented in proto/")]
-pub enum Content<'a> {
+pub enum BorrowedContent<'a> {
     /// A [`DeliveredMessage`](crate::v1::DeliveredMessage).
     Message {
         message_id: Uuid,
@@ -58,13 +58,13 @@ pub enum Content<'a> {
     },
 }
 
-impl Delivery<'_> {
+impl BorrowedDelivery<'_> {
     /// Appends the delivery to a `Deliveries` message.
     #[inline]
-    pub fn write(&self, deliveries: &mut Encoded) {
+    pub fn write(&self, deliveries: &mut EncodedMessage) {
         let payload_bytes = match self.content {
-            Content::Message { payload, .. } => payload.len(),
-            Content::Skip { .. } => 0,
+            BorrowedContent::Message { payload, .. } => payload.len(),
+            BorrowedContent::Skip { .. } => 0,
         };
         deliveries.message(tags::deliveries::DELIVERIES, payload_bytes, |to| {
             to.number(tags::delivery::SEQUENCE, self.sequence);
@@ -78,9 +78,9 @@ impl Delivery<'_> {
     }
 }
 
-impl Content<'_> {
+impl BorrowedContent<'_> {
     #[inline]
-    fn write(&self, delivery: &mut Encoded) {
+    fn write(&self, delivery: &mut EncodedMessage) {
         match *self {
             Self::Message {
                 message_id,

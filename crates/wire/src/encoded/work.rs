@@ -2,7 +2,7 @@
 //!
 //! Fields are written in the order of their numbers, which the fast path of [`codec`](crate::codec) expects.
 
-use super::Encoded;
+use super::EncodedMessage;
 use crate::tags::v1 as tags;
 use crate::v1::WorkUnavailable;
 use crate::v1::work_report::Outcome;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 /// A [`WorkAssignment`](crate::v1::WorkAssignment) that borrows its fields.
 #[allow(missing_docs, reason = "the fields are documented in proto/")]
-pub struct Assignment<'a> {
+pub struct BorrowedAssignment<'a> {
     pub interface_id: Uuid,
     pub interface: &'a str,
     pub incarnation: u32,
@@ -41,12 +41,12 @@ pub struct ChainedStage<'a> {
     pub stage_generation: u32,
 }
 
-impl Assignment<'_> {
+impl BorrowedAssignment<'_> {
     /// Appends the assignment, with the chained stages that follow it, to a `WorkResponse`.
     #[inline]
     pub fn write<'a>(
         &self,
-        response: &mut Encoded,
+        response: &mut EncodedMessage,
         chain: impl IntoIterator<Item = ChainedStage<'a>>,
     ) {
         use tags::work_assignment as tag;
@@ -83,7 +83,7 @@ impl Assignment<'_> {
 
 /// A [`WorkReport`](crate::v1::WorkReport) that borrows its fields.
 #[allow(missing_docs, reason = "the fields are documented in proto/")]
-pub struct Report<'a> {
+pub struct BorrowedReport<'a> {
     pub interface_id: Uuid,
     pub sequence: u64,
     pub stage: &'a str,
@@ -107,12 +107,12 @@ pub struct ChainedOutcome<'a> {
     pub stage_generation: u32,
 }
 
-impl Report<'_> {
+impl BorrowedReport<'_> {
     /// Appends the report, with the outcomes of the chained stages that ran, to a `WorkRequest`.
     #[inline]
     pub fn write<'a>(
         &self,
-        request: &mut Encoded,
+        request: &mut EncodedMessage,
         chain: impl Iterator<Item = ChainedOutcome<'a>> + Clone,
     ) {
         use tags::work_chained_outcome as chained;
@@ -140,7 +140,7 @@ impl Report<'_> {
 /// Appends the outcome field of a `WorkReport` or a `WorkChainedOutcome`. Both messages use the same field numbers for
 /// outcomes.
 #[inline]
-fn write_outcome(to: &mut Encoded, outcome: Option<&Outcome>, stage_generation: u32) {
+fn write_outcome(to: &mut EncodedMessage, outcome: Option<&Outcome>, stage_generation: u32) {
     match outcome {
         None => to.message(tags::work_report::COMPLETE, 0, |_| {}),
         Some(Outcome::Unavailable(unavailable)) => {

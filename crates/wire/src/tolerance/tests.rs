@@ -2,7 +2,7 @@
 
 use super::*;
 
-const PROOF: Proof = Proof {
+const PROOF: LivenessProof = LivenessProof {
     index: 100,
     age_ms: 50,
 };
@@ -58,8 +58,8 @@ fn status(members: &[State]) -> Status {
     }
 }
 
-fn obstacle_to(change: Change, status: &Status) -> Option<Obstacle> {
-    assess(status, &Answers::new(), Some(change), Some(PROOF)).obstacle
+fn obstacle_to(change: PlannedMemberChange, status: &Status) -> Option<Obstacle> {
+    assess(status, &NodeStatusResults::new(), Some(change), Some(PROOF)).obstacle
 }
 
 fn check_all_changes(members: &[State]) {
@@ -82,19 +82,22 @@ fn check_all_changes(members: &[State]) {
         let node_id = place as u64 + 1;
         let mut after = voters.to_vec();
         after[place] = Dead;
-        expect(Change::Stop(node_id), is_healthy(&after));
+        expect(PlannedMemberChange::Stop(node_id), is_healthy(&after));
         after.remove(place);
         let restores_health = !matches!(state, Healthy | JustDied) && commits(&after);
         expect(
-            Change::Remove(node_id),
+            PlannedMemberChange::Remove(node_id),
             commits(voters) && (is_healthy(&after) || restores_health),
         );
     }
     let node_id = members.len() as u64;
-    expect(Change::Stop(node_id), is_healthy(voters));
-    expect(Change::Remove(node_id), true);
+    expect(PlannedMemberChange::Stop(node_id), is_healthy(voters));
+    expect(PlannedMemberChange::Remove(node_id), true);
     let is_fit = *learner == Healthy || *learner == Diverged && is_healthy(members);
-    expect(Change::Promote(node_id), commits(voters) && is_fit);
+    expect(
+        PlannedMemberChange::Promote(node_id),
+        commits(voters) && is_fit,
+    );
 }
 
 #[test]
@@ -122,7 +125,7 @@ fn a_refused_removal_names_its_obstacle() {
     ] {
         let status = status(&[voters, &[Healthy]].concat());
         assert_eq!(
-            obstacle_to(Change::Remove(node_id), &status),
+            obstacle_to(PlannedMemberChange::Remove(node_id), &status),
             expected,
             "{voters:?}"
         );
@@ -135,7 +138,7 @@ fn the_only_voter_that_reaches_both_others_cannot_be_removed() {
         let mut status = status(&[Healthy; 4]);
         status.nodes[from - 1].unreached_node_ids.push(to);
         for node_id in [2, 3, between] {
-            let found = obstacle_to(Change::Remove(node_id), &status);
+            let found = obstacle_to(PlannedMemberChange::Remove(node_id), &status);
             assert_eq!(
                 found.is_some(),
                 node_id == between,

@@ -1,12 +1,12 @@
 //! Simulates a disaster, and the restore or recovery that creates the first node of the next cluster.
 
-use super::script::Rescue;
-use super::{Disasters, OLD_NODES_MAX};
+use super::script::RescueMethod;
+use super::{DisasterRun, OLD_NODES_MAX};
 use crate::archive::Archive;
-use crate::checker::Watch;
-use crate::drill::Step;
-use crate::machine::Offline;
-use crate::points::Down;
+use crate::checker::ClusterChecker;
+use crate::drill::DrillInstruction;
+use crate::machine::OfflineCommand;
+use crate::points::NodeCrashKind;
 use ordo_backup::ClusterDirectory;
 use ordo_node::restore::LossReport;
 use ordo_oracle::disaster::Loss;
@@ -18,19 +18,19 @@ use uuid::Uuid;
 const QUIET_MS: u64 = 500;
 
 /// The first node of a new cluster, as produced by a restore or a recovery.
-struct Rescued {
+struct RescuedNode {
     at: usize,
     report: LossReport,
     /// The log index through which the node must have the old cluster's committed log.
     kept_index: u64,
 }
 
-impl Disasters<'_> {
+impl DisasterRun<'_> {
     /// Destroys the cluster, starts the first node of a new one, and begins to release the restore holds. A restore
     /// does not go back before `earliest_index`. Returns the host indexes of the old nodes that will come back.
     pub(super) fn replace_cluster(
         &mut self,
-        rescue: Rescue,
+        rescue: RescueMethod,
         directory: &ClusterDirectory,
         earliest_index: u64,
     ) -> Option<Vec<usize>> {
@@ -39,8 +39,8 @@ impl Disasters<'_> {
         let learner = self.learner.take();
         let voter = old_nodes.iter().copied().find(|at| Some(*at) != learner);
         let survivors: Vec<usize> = match rescue {
-            Rescue::RecoverVoter => voter.into_iter().chain(learner).collect(),
-            Rescue::RecoverLearner => learner.into_iter().collect(),
+            RescueMethod::RecoverVoter => voter.into_iter().chain(learner).collect(),
+            RescueMethod::RecoverLearner => learner.into_iter().collect(),
             _ => Vec::new(),
         };
         self.world.notes.line(format_args!("DISASTER {rescue:?}"));
@@ -53,7 +53,7 @@ impl Disasters<'_> {
         } else {
             0
         });
-        let Rescued {
+        let RescuedNode {
             at,
             report,
             kept_index,
@@ -77,15 +77,15 @@ impl Disasters<'_> {
         self.world
             .notes
             .line(format_args!("restored through {index}: {loss:?}"));
-        self.world.watch = Watch::new(self.world.notes.clone());
-        self.world.workload.send(Step::Restored {
+        self.world.watch = ClusterChecker::new(self.world.notes.clone());
+        self.world.workload.send(DrillInstruction::Restored {
             loss: loss.clone(),
             kept_index,
             watch: self.world.watch.clone(),
         });
         self.wait_for_drill()?;
         self.start_node(at);
-        self.world.workload.send(Step::Release(loss));
+        self.world.workload.send(DrillInstruction::Release(loss));
         Some(old_nodes)
     }
 
@@ -94,12 +94,12 @@ impl Disasters<'_> {
     fn destroy(&mut self, survivors: &[usize]) -> Option<()> {
         let members = self.world.members().into_iter();
         for at in members.filter(|at| !survivors.contains(at)) {
-            self.retire(at, Down::PowerLost);
+            self.retire(at, NodeCrashKind::PowerLost);
         }
         let ms = self.world.rng.random_range(0..1_500);
         self.wait(ms)?;
         for at in survivors {
-            self.retire(*at, Down::Killed);
+            self.retire(*at, NodeCrashKind::Killed);
         }
         self.heal();
         self.wait(QUIET_MS)
@@ -110,24 +110,24 @@ impl Disasters<'_> {
     fn restore(
         &mut self,
         at: usize,
-        rescue: Rescue,
+        rescue: RescueMethod,
         (cluster_id, archive): (Uuid, &Archive),
         earliest_index: u64,
-    ) -> Option<Rescued> {
+    ) -> Option<RescuedNode> {
         let notes = self.world.notes.clone();
         let mut targets = match rescue {
-            Rescue::RestoreUntilIndex => archive.indexes(),
-            Rescue::RestoreUntilTime => archive.times(),
+            RescueMethod::RestoreUntilIndex => archive.indexes(),
+            RescueMethod::RestoreUntilTime => archive.times(),
             _ => Vec::new(),
         };
         targets.retain(|(_, index)| *index >= earliest_index);
         let chosen = targets.choose(&mut self.world.rng).copied();
-        notes.count(chosen.map_or(Rescue::Restore, |_| rescue).name());
+        notes.count(chosen.map_or(RescueMethod::Restore, |_| rescue).name());
         let Some((until, kept_index)) = chosen.or_else(|| archive.latest()) else {
             notes.violation("restore_succeeds", "the last backup is gone");
             return None;
         };
-        let command = Offline::Restore(cluster_id, until);
+        let command = OfflineCommand::Restore(cluster_id, until);
         let failures = self.bucket.failures();
         if self.world.rng.random_ratio(1, 3) {
             self.bucket.degrade();
@@ -149,7 +149,7 @@ impl Disasters<'_> {
                 format_args!("until {until} is through {kept_index}, but it stopped at {index}"),
             );
         }
-        Some(Rescued {
+        Some(RescuedNode {
             at,
             report,
             kept_index,
@@ -157,7 +157,7 @@ impl Disasters<'_> {
     }
 
     /// Runs `ordo cluster recover` on the survivor with the most advanced log.
-    fn recover(&mut self, survivors: &[usize], learner: Option<usize>) -> Option<Rescued> {
+    fn recover(&mut self, survivors: &[usize], learner: Option<usize>) -> Option<RescuedNode> {
         let notes = self.world.notes.clone();
         let failed =
             |error: anyhow::Error| notes.violation("recovery_succeeds", format_args!("{error:#}"));
@@ -169,7 +169,7 @@ impl Disasters<'_> {
         let kept_index = self.world.watch.committed_on(&self.world.hosts[at]);
         let report = self
             .world
-            .run_offline(at, &self.machines[at], Offline::Recover)?
+            .run_offline(at, &self.machines[at], OfflineCommand::Recover)?
             .map_err(failed)
             .ok()?;
         if report.restored_index < kept_index {
@@ -180,11 +180,11 @@ impl Disasters<'_> {
             );
         }
         notes.count(if Some(at) == learner {
-            Rescue::RecoverLearner.name()
+            RescueMethod::RecoverLearner.name()
         } else {
-            Rescue::RecoverVoter.name()
+            RescueMethod::RecoverVoter.name()
         });
-        Some(Rescued {
+        Some(RescuedNode {
             at,
             report,
             kept_index,

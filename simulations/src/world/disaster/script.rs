@@ -1,7 +1,7 @@
 //! The plan of a run with disasters. The kinds of disaster rotate by seed, so that a short sweep covers them all.
 
 use crate::{bucket, drill};
-use ordo_backup::Retention;
+use ordo_backup::BackupRetention;
 use ordo_node::config::BackupConfig;
 use ordo_oracle::disaster::DrillPlan;
 use rand::RngExt;
@@ -14,11 +14,11 @@ pub(super) const GAPS: &str = "gaps in the archive";
 
 /// The counters that must be nonzero after a full sweep of the disaster scenario.
 pub(crate) const COVERAGE: &[&str] = &[
-    Rescue::Restore.name(),
-    Rescue::RestoreUntilIndex.name(),
-    Rescue::RestoreUntilTime.name(),
-    Rescue::RecoverVoter.name(),
-    Rescue::RecoverLearner.name(),
+    RescueMethod::Restore.name(),
+    RescueMethod::RestoreUntilIndex.name(),
+    RescueMethod::RestoreUntilTime.name(),
+    RescueMethod::RecoverVoter.name(),
+    RescueMethod::RecoverLearner.name(),
     SECOND_DISASTERS,
     OLD_NODES,
     GAPS,
@@ -30,7 +30,7 @@ pub(crate) const COVERAGE: &[&str] = &[
 
 /// The kind of disaster, and the way in which the operator creates a new cluster afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Rescue {
+pub(super) enum RescueMethod {
     /// All nodes are destroyed, and as much as possible is restored.
     Restore,
     /// All nodes are destroyed, and the cluster is restored up to a random log index.
@@ -43,7 +43,7 @@ pub(super) enum Rescue {
     RecoverLearner,
 }
 
-impl Rescue {
+impl RescueMethod {
     const fn nth(n: u64) -> Self {
         match n % 5 {
             0 => Self::Restore,
@@ -69,7 +69,7 @@ impl Rescue {
 #[derive(Clone, Debug)]
 pub(super) struct Script {
     /// The run's disasters, in order.
-    pub(super) rescues: Vec<Rescue>,
+    pub(super) rescues: Vec<RescueMethod>,
     /// Whether the bucket is down for longer than the first cluster keeps its log, which leaves a gap in the archive.
     pub(super) has_gap: bool,
     /// Whether nodes of the old cluster come back after each release of the restore holds.
@@ -82,8 +82,11 @@ pub(super) struct Script {
 
 impl Script {
     pub(super) fn draw(seed: u64, interfaces: Option<u32>, rng: &mut StdRng) -> Self {
-        let mut rescues = vec![Rescue::nth(seed)];
-        rescues.extend(seed.is_multiple_of(3).then(|| Rescue::nth(seed / 3 + 1)));
+        let mut rescues = vec![RescueMethod::nth(seed)];
+        rescues.extend(
+            seed.is_multiple_of(3)
+                .then(|| RescueMethod::nth(seed / 3 + 1)),
+        );
         let has_gap = seed % 4 == 1;
         let unarchived_bytes = if has_gap { 64 << 10 } else { 1 << 30 };
         Self {
@@ -97,7 +100,7 @@ impl Script {
                 archive_bytes: rng.random_range(4 << 10..=unarchived_bytes.min(256 << 10) / 2),
                 unarchived_bytes,
                 rate_bytes: rng.random_range(256 << 10..4 << 20),
-                retention: Retention {
+                retention: BackupRetention {
                     keep: rng.random_ratio(1, 3).then_some(2),
                     keep_for_ms: None,
                 },

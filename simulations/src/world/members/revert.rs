@@ -1,11 +1,11 @@
 //! Reverts one node's disk to an older image. A second node may lag behind. The third node, the witness, has the newer
 //! entries but may be unreachable at the time of the revert.
 
-use super::{Members, VOTERS};
-use crate::faults::{Way, Who};
+use super::{MembersRun, VOTERS};
+use crate::faults::{CutDirection, FaultTarget};
 use crate::ledger::label;
 use crate::operator::Job;
-use crate::points::Down;
+use crate::points::NodeCrashKind;
 use rand::RngExt;
 
 pub(super) const REFUSED: &str = "reverted nodes refused";
@@ -14,12 +14,12 @@ pub(super) const TWO_HISTORIES: &str = "reverts that gave two histories";
 const NOTICED_WITHIN_MS: u64 = 20_000;
 const FOR_EVER_MS: u64 = 3_600_000;
 
-impl Members<'_> {
+impl MembersRun<'_> {
     pub(super) fn revert(&mut self) -> Option<()> {
         // Stop consuming, because the loss of an already delivered message would go unnoticed.
         self.restart_client(false);
         self.settle()?;
-        let reverted = self.world.pick(Who::Any);
+        let reverted = self.world.pick(FaultTarget::Any);
         let lagging = (reverted + self.world.rng.random_range(1..VOTERS)) % VOTERS;
         let witness = VOTERS - reverted - lagging;
         let image = self.world.hosts[reverted].image();
@@ -27,7 +27,7 @@ impl Members<'_> {
             self.pass(0..2_000)?;
         }
         if self.world.rng.random_ratio(3, 4) {
-            self.world.switch_off(lagging, Down::Killed);
+            self.world.switch_off(lagging, NodeCrashKind::Killed);
         }
         self.pass(100..4_000)?;
         for _ in 0..self.world.rng.random_range(0..5_u32).saturating_sub(2) {
@@ -36,13 +36,15 @@ impl Members<'_> {
         }
         match self.world.rng.random_range(0..5) {
             0 => {}
-            1 | 2 => self.world.cut_off(witness, Way::Both, true, FOR_EVER_MS),
+            1 | 2 => self
+                .world
+                .cut_off(witness, CutDirection::Both, true, FOR_EVER_MS),
             _ => {
                 // Pause the traffic before the witness loses power. Otherwise the crash would destroy the only evidence
                 // that the latest entries were committed.
                 self.world.workload.is_paused.set(true);
-                self.world.pass(5_000)?;
-                self.world.switch_off(witness, Down::PowerLost);
+                self.world.run_for(5_000)?;
+                self.world.switch_off(witness, NodeCrashKind::PowerLost);
                 self.world.workload.is_paused.set(false);
             }
         }
@@ -51,7 +53,7 @@ impl Members<'_> {
             "FAULT {} is reverted",
             world.hosts[reverted].name
         ));
-        world.switch_off(reverted, Down::PowerLost);
+        world.switch_off(reverted, NodeCrashKind::PowerLost);
         world.hosts[reverted].revert(image);
         world.watch.reverted();
         world.switch_on(reverted);
@@ -65,7 +67,7 @@ impl Members<'_> {
         }
         self.world.switch_on(witness);
         self.world.heal();
-        self.world.pass(NOTICED_WITHIN_MS)?;
+        self.world.run_for(NOTICED_WITHIN_MS)?;
         self.judge(reverted)
     }
 
@@ -93,9 +95,9 @@ impl Members<'_> {
         world.notes.count(TWO_HISTORIES);
         world.workload.is_paused.set(true);
         for at in 0..VOTERS {
-            world.take_down(&world.hosts[at].clone(), Down::PowerLost, 100);
+            world.take_down(&world.hosts[at].clone(), NodeCrashKind::PowerLost, 100);
         }
-        world.pass(NOTICED_WITHIN_MS / 2)?;
+        world.run_for(NOTICED_WITHIN_MS / 2)?;
         world.operate(Job::Status)?;
         world.require(
             "two_histories_stay_critical",

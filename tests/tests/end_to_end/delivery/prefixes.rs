@@ -3,7 +3,7 @@
 use futures_util::future::{join_all, select_all};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig};
 use ordo_client::{Answer, Consumer, Delivery, Position, PositionStore, SubscribeTo, Uuid};
-use ordo_operations::changes::{ChangePlan, Options};
+use ordo_operations::changes::{ChangePlan, ChangePlanOptions};
 use ordo_operations::controls::{self, Control, ControlSelection};
 use ordo_operations::resume::{self, ResumeSelection};
 use ordo_tests::clients::{create, message};
@@ -154,8 +154,8 @@ async fn a_hold_and_its_end_cover_interfaces_that_come_after_the_plan_and_name_t
         });
         Ok(())
     };
-    let options = Options::default();
-    let plan = ChangePlan::edited(admin.all_interfaces("").await.unwrap(), &options, add);
+    let options = ChangePlanOptions::default();
+    let plan = ChangePlan::from_edit(admin.all_interfaces("").await.unwrap(), &options, add);
     create(&cluster, "in/d", &[]).await;
     let mut report = plan.carry_out(&admin, false, &|_| {}).await.unwrap();
     let changed = admin

@@ -2,7 +2,7 @@
 
 use super::{ARCHIVE_INTERVAL_MS, KEY, MIB, light_load, list, loss_in, number, passes, text};
 use crate::support::shell::Shell;
-use ordo_oracle::disaster::{Drill, DrillPlan, Findings};
+use ordo_oracle::disaster::{Drill, DrillFindings, DrillPlan};
 use ordo_tests::s3::{LOCATION, S3Server, User};
 use ordo_tests::{PATIENCE, eventually};
 use serde_json::Value;
@@ -33,7 +33,7 @@ impl Site {
     async fn kill_leader(&mut self, drill: &Drill) {
         let leader = self.shell.nodes.leader().await;
         self.shell.nodes.nodes[leader].kill().unwrap();
-        drill.goes_on(10).await.unwrap();
+        drill.wait_for_deliveries(10).await.unwrap();
         self.shell.serve(leader).await;
     }
 
@@ -53,7 +53,7 @@ impl Site {
         stuck.await;
         drill.resume_work();
         drill.restart_receivers();
-        drill.goes_on(10).await.unwrap();
+        drill.wait_for_deliveries(10).await.unwrap();
         drill.hold_work().await.unwrap();
         self.shell.kill_all();
         self.s3.suspend(false).unwrap();
@@ -103,7 +103,7 @@ impl Site {
         })
         .await;
         drill.release(&loss_in(&report)).await.unwrap();
-        drill.goes_on(10).await.unwrap();
+        drill.wait_for_deliveries(10).await.unwrap();
         let status = self.shell.nodes.wait_status(0).await;
         let members: Vec<_> = status.nodes.iter().map(|node| node.node_id).collect();
         assert_eq!((members, status.held_interfaces), (vec![1, 2, 4], 0));
@@ -116,7 +116,7 @@ impl Site {
 }
 
 #[track_caller]
-fn reached_every_case(findings: &Findings, receivers_ahead: u64) {
+fn reached_every_case(findings: &DrillFindings, receivers_ahead: u64) {
     assert!(
         findings.lost > 0 && findings.repeated > 0 && findings.keys_kept > 0,
         "{findings:?}"
@@ -159,10 +159,10 @@ async fn a_busy_cluster_with_frequent_backups_survives_two_disasters() {
         ..light_load()
     };
     let mut drill = site.shell.start_drill(plan).await;
-    drill.goes_on(50).await.unwrap();
+    drill.wait_for_deliveries(50).await.unwrap();
     let first = site.survive(&mut drill).await;
 
-    drill.goes_on(50).await.unwrap();
+    drill.wait_for_deliveries(50).await.unwrap();
     site.kill_leader(&drill).await;
     site.disaster(&drill).await;
     site.shell.destroy();
@@ -184,7 +184,7 @@ async fn a_deleted_interface_is_restored_to_the_moment_before() {
     let mut site = Site::start("").await;
     let mut drill = site.shell.start_drill(light_load()).await;
     site.shell.wait_archived().await;
-    drill.goes_on(50).await.unwrap();
+    drill.wait_for_deliveries(50).await.unwrap();
     drill.archived(drill.mark());
     site.shell
         .ok("ordo interface delete drill/1 --discard")
@@ -269,7 +269,7 @@ async fn a_dead_s3_server_leaves_a_gap_and_a_full_backup_follows() {
         .unwrap();
     let (_, shown, _) = shell.run("ordo cluster status").await;
     assert!(shown.contains("the log archive has a gap"), "{shown}");
-    drill.goes_on(50).await.unwrap();
+    drill.wait_for_deliveries(50).await.unwrap();
 
     s3.start().await.unwrap();
     s3.wait_writable().await.unwrap();

@@ -31,7 +31,7 @@ async fn a_learner_in_another_site_is_recovered_and_clients_refuse_the_old_clust
     let before = contents(&shell.path("node4"));
     shell.says(&confirmed, 4, "a quorum of cluster").await;
     drill.resume_work();
-    drill.goes_on(10).await.unwrap();
+    drill.wait_for_deliveries(10).await.unwrap();
     drill.hold_work().await.unwrap();
     shell.kill_all();
 

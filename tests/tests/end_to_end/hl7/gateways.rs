@@ -5,7 +5,8 @@ use bytes::Bytes;
 use ordo_client::Message;
 use ordo_demo::lab::{Lab, LabAnswer, LabConfig};
 use ordo_gateway::config::{
-    Connections, GatewayConfig, InboundConfig, ListenConfig, OutboundConfig, SendConfig, Unknown,
+    Connections, GatewayConfig, InboundConfig, ListenConfig, OnUnknownInterface, OutboundConfig,
+    SendConfig,
 };
 use ordo_gateway::gateway::Gateway;
 use ordo_tests::clients::{create, staged};
@@ -196,7 +197,7 @@ async fn many(nodes: &Nodes, prefix: &str, lab: &Lab, connections: Connections) 
         "127.0.0.1:0".parse().unwrap(),
         format!("{prefix}{{MSH-4}}.{{MSH-6}}"),
     );
-    listen.unknown = Unknown::Create {
+    listen.unknown = OnUnknownInterface::Create {
         template: format!("{prefix}like"),
         cap: 4,
     };

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use ordo_client::{Message, Producer};
 use ordo_gateway::mllp::MllpCodec;
-use ordo_hl7::ack::{Outcome, acknowledge};
+use ordo_hl7::ack::{AckOutcome, acknowledge};
 use ordo_hl7::msh::Msh;
 use ordo_hl7::time::Hl7Time;
 use ordo_tests::clients::create;
@@ -115,7 +115,7 @@ async fn converse(place: usize, stream: TcpStream, seen: &Mutex<Vec<Seen>>, sile
         }
         let msh = Msh::scan(&message).unwrap();
         let now = Hl7Time::from_unix_ms(0);
-        let reply = acknowledge(&msh, &Outcome::Accepted, now, "1").unwrap();
+        let reply = acknowledge(&msh, &AckOutcome::Accepted, now, "1").unwrap();
         if connection.send(reply).await.is_err() {
             return;
         }

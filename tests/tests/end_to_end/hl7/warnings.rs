@@ -4,7 +4,7 @@ use crate::support::shell::Shell;
 use ordo_tests::PATIENCE;
 use ordo_tests::eventually;
 use ordo_tests::mllp::{RawSender, field, framed, gateway, next_frame};
-use ordo_tls::issue::{Authority, Subject};
+use ordo_tls::issue::{Authority, CertificateSubject};
 use ordo_tls::{Connector, Io, Protocol, Settings};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -75,7 +75,7 @@ async fn warnings_about_senders_outlast_the_gateway_and_end_when_the_senders_get
     let (authority, ca) = Authority::create("site", now - 400 * DAY..now + 400 * DAY).unwrap();
     ca.write(directory, "ca").unwrap();
     let issue = |name: &str, days_used: u32, days_left: u32| {
-        let subject = Subject {
+        let subject = CertificateSubject {
             name: name.to_owned(),
             hosts: vec![HOST.to_owned()],
         };

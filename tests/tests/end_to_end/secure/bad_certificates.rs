@@ -4,7 +4,7 @@ use super::{DENIED, listeners, s_client};
 use crate::support::shell::Shell;
 use ordo_tests::secure::DAY;
 use ordo_tests::{Nodes, PATIENCE, eventually, free_addresses, get, listening, until};
-use ordo_tls::issue::{Issued, Subject, valid_for};
+use ordo_tls::issue::{CertificateSubject, IssuedCertificate, valid_for};
 use std::time::SystemTime;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,13 +13,16 @@ use tokio::net::TcpStream;
 fn write_bad_certificates(nodes: &Nodes) {
     let authority = nodes.authority().unwrap();
     let now = SystemTime::now();
-    let node = Subject::node(1, &["127.0.0.1"]);
-    let elsewhere = Subject::node(1, &["elsewhere.invalid"]);
+    let node = CertificateSubject::node(1, &["127.0.0.1"]);
+    let elsewhere = CertificateSubject::node(1, &["elsewhere.invalid"]);
     for (stem, issued) in [
         ("expired", authority.issue(&node, now - 2 * DAY..now - DAY)),
         ("early", authority.issue(&node, now + DAY..now + 2 * DAY)),
         ("wrong-host", authority.issue(&elsewhere, valid_for(DAY))),
-        ("self-signed", Issued::self_signed(&node, valid_for(DAY))),
+        (
+            "self-signed",
+            IssuedCertificate::self_signed(&node, valid_for(DAY)),
+        ),
     ] {
         issued.unwrap().write(nodes.directory(), stem).unwrap();
     }

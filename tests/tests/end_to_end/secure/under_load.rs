@@ -7,7 +7,7 @@ use ordo_tests::secure::{DAY, handshake};
 use ordo_tests::traffic::Traffic;
 use ordo_tests::{Nodes, eventually, until};
 use ordo_tls::issue::{Authority, valid_for};
-use ordo_tls::{Cause, HandshakeError};
+use ordo_tls::{HandshakeError, HandshakeFailureCause};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// Waits until every gRPC port accepts a node's certificate from `directory`, or refuses it for the given cause.
-async fn until_handshakes(nodes: &Nodes, directory: &str, refusal: Option<Cause>) {
+async fn until_handshakes(nodes: &Nodes, directory: &str, refusal: Option<HandshakeFailureCause>) {
     let ca = nodes.directory().join("both.crt");
     let own = nodes.directory().join(directory).join("node-1");
     for address in nodes.nodes.iter().flat_map(|node| [node.public, node.peer]) {
@@ -106,7 +106,7 @@ async fn a_ca_is_rotated_by_replacing_files_and_open_connections_stay() {
             .await;
         }
     }
-    until_handshakes(&shell.nodes, "old", Some(Cause::UnknownCa)).await;
+    until_handshakes(&shell.nodes, "old", Some(HandshakeFailureCause::UnknownCa)).await;
     shell
         .says("ordo interface list --ca old/ca.crt", DENIED, "unknown CA")
         .await;

@@ -13,7 +13,7 @@ use crate::args::Global;
 use crate::commands::now_ms;
 use crate::commands::shutdown::Signals;
 use crate::commands::token::{SecretTarget, new_secret};
-use crate::exit::{Conflict, Unavailable, UsageError};
+use crate::exit::{ConflictError, UnavailableError, UsageError};
 use crate::output::Output;
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let path = submitted.map_err(|error| {
         UsageError(format!("cannot put the request into {data_dir:?}: {error}"))
     })?;
-    wait(&request, &path, global.call_timeout(), signals.arrived()).await?;
+    wait(&request, &path, global.call_timeout(), signals.recv()).await?;
     writer.write(
         Output::new(global.output),
         &request.identity,
@@ -70,9 +70,9 @@ async fn wait(
     interrupted: impl Future<Output = ()>,
 ) -> Result<()> {
     let error = tokio::select! {
-        waited = timeout(time_max, removed(request, path)) => match waited {
+        waited = timeout(time_max, wait_until_removed(request, path)) => match waited {
             Ok(result) => return result,
-            Err(_) => Unavailable(NO_ANSWER.to_owned()).into(),
+            Err(_) => UnavailableError(NO_ANSWER.to_owned()).into(),
         },
         () = interrupted => anyhow!("interrupted; the request was withdrawn"),
     };
@@ -85,14 +85,14 @@ async fn wait(
 }
 
 /// Polls until the request file is gone. Fails if another recovery has overwritten the file.
-async fn removed(request: &Request, path: &Path) -> Result<()> {
+async fn wait_until_removed(request: &Request, path: &Path) -> Result<()> {
     loop {
         let bytes = match std::fs::read(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             read => read.with_context(|| format!("reading {path:?}"))?,
         };
         if serde_json::from_slice::<Request>(&bytes).ok().as_ref() != Some(request) {
-            bail!(Conflict(
+            bail!(ConflictError(
                 "another recovery has replaced this request".to_owned()
             ));
         }

@@ -11,9 +11,9 @@ use ordo_client::proto::{self, ListAuditRowsResponse};
 use ordo_client::{Admin, CallError, Reason};
 use tokio::time::sleep;
 
-use super::Pages;
+use super::AuditPager;
 use crate::commands::shutdown::Signals;
-use crate::exit::{Conflict, Exit, NotFound, UsageError};
+use crate::exit::{ConflictError, Exit, NotFoundError, UsageError};
 use crate::staged_file::StagedFile;
 use crate::views::{AuditCursor, ExportedAuditRow};
 use crate::{escape, input, output};
@@ -63,7 +63,7 @@ pub async fn run(admin: &Admin, args: Args) -> Result<()> {
     // between the two.
     tokio::select! {
         failed = export => failed,
-        () = signals.arrived() => Ok(()),
+        () = signals.recv() => Ok(()),
     }
 }
 
@@ -77,7 +77,7 @@ fn is_temporary(error: &anyhow::Error) -> bool {
 }
 
 async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> Result<()> {
-    let mut pages = Pages::after(cursor.map_or(0, |cursor| cursor.number));
+    let mut pages = AuditPager::after(cursor.map_or(0, |cursor| cursor.number));
     pages.incarnation = cursor.map_or(0, |cursor| cursor.incarnation);
     let mut waits_after = None;
     let mut saved = None;
@@ -144,7 +144,7 @@ fn stored_cursor(path: &Path) -> Result<Option<AuditCursor>> {
 /// Fails if the cursor is beyond the last audit row, or if rows between the cursor and this page have expired.
 fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
     if cursor > page.last_number {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "the cursor {cursor} is beyond the last audit row, {}; check that it belongs to this cluster",
             page.last_number
         )));
@@ -160,7 +160,7 @@ fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
         .map_or(0, |row| row.number.saturating_sub(1))
         .max(page.anchor_number);
     if cursor < gone {
-        bail!(NotFound(format!(
+        bail!(NotFoundError(format!(
             "audit rows {} to {gone} are no longer kept; to accept this gap, continue from the cursor {}",
             cursor + 1,
             AuditCursor::new(page.incarnation, gone)

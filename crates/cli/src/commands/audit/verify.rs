@@ -5,11 +5,11 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ordo_client::Admin;
-use ordo_operations::Account;
+use ordo_operations::InterfaceReconciliation;
 use ordo_operations::query::no_such_prefix;
 use ordo_wire::units::counted;
 
-use crate::exit::NotFound;
+use crate::exit::NotFoundError;
 use crate::output::{self, Output};
 
 /// Maximum number of problems to print.
@@ -40,14 +40,17 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         bar.set_length(total);
         bar.set_position(done);
     };
-    let accounts = Account::of_all(admin, &args.prefix, progress).await?;
+    let accounts = InterfaceReconciliation::fetch_all(admin, &args.prefix, progress).await?;
     bar.finish_and_clear();
     if accounts.is_empty() && !args.prefix.is_empty() {
-        bail!(NotFound(no_such_prefix(&args.prefix)));
+        bail!(NotFoundError(no_such_prefix(&args.prefix)));
     }
     let mut printed = Ok(());
     if args.verbose || output.is_json() {
-        let rows: Vec<_> = accounts.iter().flat_map(Account::rows).collect();
+        let rows: Vec<_> = accounts
+            .iter()
+            .flat_map(InterfaceReconciliation::rows)
+            .collect();
         // Defer any print error: a closed pipe counts as success and would hide a failed verification.
         printed = output.rows(&rows, "no interfaces");
     }
@@ -56,7 +59,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     });
     let problems: Vec<_> = broken
         .into_iter()
-        .chain(accounts.iter().filter_map(Account::problem))
+        .chain(accounts.iter().filter_map(InterfaceReconciliation::problem))
         .collect();
     match &problems[..] {
         [] if output.is_json() => printed,
@@ -64,7 +67,13 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
             output::line(&format!(
                 "OK: {} audit rows verified, and {} of {} accounted for",
                 checked.rows,
-                counted(accounts.iter().map(Account::sequences).sum(), "sequence"),
+                counted(
+                    accounts
+                        .iter()
+                        .map(InterfaceReconciliation::sequences)
+                        .sum(),
+                    "sequence"
+                ),
                 counted(accounts.len() as u64, "interface"),
             ))
         }),

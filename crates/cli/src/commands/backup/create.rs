@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use ordo_backup::{
-    ArchiveInfo, BackupOptions, ClusterDirectory, Created, Recipients, SnapshotFile, SnapshotInfo,
-    SnapshotSource, SourceError, Writer,
+    ArchiveInfo, BackupOptions, BackupResult, ClusterDirectory, Recipients, RepositoryWriter,
+    SnapshotFile, SnapshotInfo, SnapshotSource, SourceError,
 };
 use ordo_cli_support::shutdown::Signals;
 use ordo_client::{Admin, BackupReader, Uuid};
@@ -21,7 +21,7 @@ use super::progress;
 use super::repository::S3;
 use crate::args::{self, Global};
 use crate::commands::now_ms;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{Output, note};
 use crate::views::CreatedBackup;
 
@@ -77,12 +77,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let cluster_id = Uuid::from_slice(&reader.snapshot().cluster_id)
         .context("the node sent an invalid cluster id")?;
     let directory = repository.cluster(cluster_id).find_history(None).await?;
-    let directory = own_history(&admin, directory, reader.snapshot().index).await?;
+    let directory = fork_if_reverted(&admin, directory, reader.snapshot().index).await?;
     if recipients.is_empty()
         && !args.unencrypted
         && let Some(reason) = directory.encryption().await?
     {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "{reason}, but this backup would not be; pass the public key with --recipients-file or --recipient, or \
              pass --unencrypted"
         )));
@@ -109,7 +109,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 /// If the newest backup contains log entries beyond the end of the cluster's log, the nodes were reverted or cloned,
 /// and this function starts a new history. Otherwise that older backup, with its higher index, would still count as the
 /// newest.
-async fn own_history(
+async fn fork_if_reverted(
     admin: &Admin,
     directory: ClusterDirectory,
     index: u64,
@@ -140,7 +140,11 @@ async fn own_history(
 
 /// Uploads the snapshot. A termination signal makes the snapshot source fail, so that the writer deletes the partial
 /// backup.
-async fn upload(writer: &Writer, reader: BackupReader, options: &BackupOptions) -> Result<Created> {
+async fn upload(
+    writer: &RepositoryWriter,
+    reader: BackupReader,
+    options: &BackupOptions,
+) -> Result<BackupResult> {
     let snapshot = reader.snapshot();
     let info = SnapshotInfo {
         index: snapshot.index,
@@ -160,7 +164,7 @@ async fn upload(writer: &Writer, reader: BackupReader, options: &BackupOptions) 
     let mut backup = pin!(writer.backup(&mut source, info, now_ms(), options));
     tokio::select! {
         created = &mut backup => return Ok(created?),
-        () = signals.arrived() => is_interrupted.store(true, Ordering::Relaxed),
+        () = signals.recv() => is_interrupted.store(true, Ordering::Relaxed),
     }
     match tokio::time::timeout(CLEAN_UP_WITHIN, backup).await {
         Ok(Ok(created)) => Ok(created),

@@ -4,12 +4,16 @@ use std::pin::pin;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use ordo_backup::Progress;
+use ordo_backup::TransferProgress;
 
 const REDRAW_EVERY: Duration = Duration::from_millis(100);
 
 /// Awaits `work`, and draws a progress bar meanwhile if standard error is a terminal.
-pub async fn show<T>(label: &'static str, progress: &Progress, work: impl Future<Output = T>) -> T {
+pub async fn show<T>(
+    label: &'static str,
+    progress: &TransferProgress,
+    work: impl Future<Output = T>,
+) -> T {
     let template = "{msg} {wide_bar} {bytes}/{total_bytes}  {bytes_per_sec}  {eta}";
     let bar = ProgressBar::no_length()
         .with_style(ProgressStyle::with_template(template).expect("the template is well formed"))

@@ -14,12 +14,12 @@ use crate::output::note;
 /// The backups of one cluster.
 #[derive(Debug, clap::Args)]
 #[group(id = "repository")]
-pub struct Source {
+pub struct BackupSourceArgs {
     /// Location of the backups: a directory, or s3://bucket/prefix.
     #[arg(long, value_name = "LOCATION")]
     from: String,
     #[command(flatten)]
-    directory: Directory,
+    directory: ClusterDirectoryArgs,
 }
 
 /// The backups of one cluster, by default at the location in a node's configuration.
@@ -30,12 +30,12 @@ pub struct ConfiguredSource {
     #[arg(long, value_name = "LOCATION")]
     from: Option<String>,
     #[command(flatten)]
-    directory: Directory,
+    directory: ClusterDirectoryArgs,
 }
 
 /// How to find a cluster's directory at a location.
 #[derive(Debug, clap::Args)]
-struct Directory {
+struct ClusterDirectoryArgs {
     /// The cluster whose backups to use. Needed if the location has those of several clusters, unless one of them has
     /// superseded the others.
     #[arg(long, value_name = "ID")]
@@ -72,13 +72,13 @@ pub struct S3 {
 /// The key that opens encrypted backups.
 #[derive(Debug, clap::Args)]
 #[group(id = "backup_key")]
-pub struct Key {
+pub struct BackupKeyArgs {
     /// File with the private key of encrypted backups, from `ordo backup keygen`.
     #[arg(long, value_name = "FILE")]
     identity_file: Option<PathBuf>,
 }
 
-impl Source {
+impl BackupSourceArgs {
     /// Opens the repository, and finds the selected cluster's directory in it.
     pub async fn open(&self) -> Result<(Repository, ClusterDirectory)> {
         self.directory
@@ -130,7 +130,7 @@ impl ConfiguredSource {
     }
 }
 
-impl Directory {
+impl ClusterDirectoryArgs {
     async fn find(&self, repository: Repository) -> Result<(Repository, ClusterDirectory)> {
         let cluster = repository.find_cluster(self.cluster_id).await?;
         let directory = cluster.find_history(self.history).await?;
@@ -152,7 +152,7 @@ impl S3 {
     /// Opens the repository at `location`. The location is parsed here and not by clap, whose error message would echo
     /// a URL that may contain a password.
     pub fn open(&self, location: &str) -> Result<Repository> {
-        let settings = self.over(S3Settings::default());
+        let settings = self.merge_with_defaults(S3Settings::default());
         Ok(Repository::open_for_command(
             &location.parse::<Location>()?,
             &settings,
@@ -167,7 +167,7 @@ impl S3 {
     ) -> Result<Repository> {
         match (from, configured) {
             (Some(from), _) => self.open(from),
-            (None, Some(backup)) => Ok(Repository::open_for_command(&backup.to, &self.over(backup.s3.clone()))?),
+            (None, Some(backup)) => Ok(Repository::open_for_command(&backup.to, &self.merge_with_defaults(backup.s3.clone()))?),
             (None, None) => bail!(UsageError(
                 "the location of the backups is missing; pass --from, or a --config that has a [backup] section"
                     .to_owned()
@@ -176,7 +176,7 @@ impl S3 {
     }
 
     /// Returns `defaults`, overridden by the `--s3-*` options that were given.
-    fn over(&self, defaults: S3Settings) -> S3Settings {
+    fn merge_with_defaults(&self, defaults: S3Settings) -> S3Settings {
         S3Settings {
             endpoint: self.s3_endpoint.clone().or(defaults.endpoint),
             region: self.s3_region.clone().or(defaults.region),
@@ -187,7 +187,7 @@ impl S3 {
     }
 }
 
-impl Key {
+impl BackupKeyArgs {
     /// Reads the private keys from `--identity-file`. Returns an empty set if the option was not given.
     pub fn identities(&self) -> Result<Identities> {
         let identities = self.identity_file.as_deref().map(Identities::read);

@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use super::repository::S3;
 use crate::commands::now_ms;
-use crate::commands::restore::failed;
-use crate::exit::NotFound;
+use crate::commands::restore::classify_restore_error;
+use crate::exit::NotFoundError;
 use crate::output::Output;
 
 /// Timeout for writing the superseded mark to the repository.
@@ -54,7 +54,7 @@ pub async fn run(output: Output, args: Args) -> Result<()> {
         .map(|file| Config::load(Some(&file), &Overrides::default()));
     let config = config
         .transpose()
-        .map_err(|errors| failed(RestoreError::Config(errors)))?;
+        .map_err(|errors| classify_restore_error(RestoreError::Config(errors)))?;
     let configured = config.and_then(|config| config.backup);
     let repository = args
         .s3
@@ -113,8 +113,8 @@ pub fn describe(repository: &Repository, marked: &[Uuid]) -> String {
 }
 
 async fn require_known(repository: &Repository, cluster_id: Uuid) -> Result<()> {
-    if !repository.knows(cluster_id).await? {
-        bail!(NotFound(format!(
+    if !repository.has_cluster(cluster_id).await? {
+        bail!(NotFoundError(format!(
             "{repository} has no backups of cluster {cluster_id}; check the id, and that the location is mounted. If \
              the cluster's nodes do use it, add --force to `ordo backup supersede`"
         )));

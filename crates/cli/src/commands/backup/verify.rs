@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use ordo_node::restore;
 use tempfile::TempDir;
 
-use super::repository::{Key, Source};
-use crate::commands::restore::{failed, watched};
+use super::repository::{BackupKeyArgs, BackupSourceArgs};
+use crate::commands::restore::{classify_restore_error, run_with_watch};
 use crate::exit::UsageError;
 use crate::output::{Output, note};
 use crate::views;
@@ -18,9 +18,9 @@ use crate::views;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    source: Source,
+    source: BackupSourceArgs,
     #[command(flatten)]
-    key: Key,
+    key: BackupKeyArgs,
     /// The backup to verify, as `ordo backup list` shows it. Default: the newest.
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
@@ -39,12 +39,12 @@ pub async fn run(output: Output, args: Args) -> Result<()> {
     let reader = directory.reader(identities);
     let parent = args.work_dir.unwrap_or_else(std::env::temp_dir);
     // Install the signal handlers before creating the temporary directory, so that a signal cannot leave it behind.
-    let found = watched(async |watch| {
+    let found = run_with_watch(async |watch| {
         let scratch = scratch_in(&parent)?;
         let path = scratch.path().to_owned();
         let found = restore::verify(&reader, args.backup.as_deref(), &path, watch).await;
         let removed = scratch.close();
-        let found = found.map_err(failed)?;
+        let found = found.map_err(classify_restore_error)?;
         removed.with_context(|| format!("removing {path:?}, which has the unencrypted state"))?;
         Ok(found)
     });

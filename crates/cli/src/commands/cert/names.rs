@@ -1,6 +1,6 @@
 //! Validation of the names and hosts in certificates.
 
-use ordo_tls::issue::Subject;
+use ordo_tls::issue::CertificateSubject;
 use ordo_tls::{NODE_NAME_DEFAULT, node_name};
 
 use crate::escape;
@@ -15,7 +15,7 @@ const NODE_STEM: &str = "node-{id}";
 pub struct Leaf {
     /// File name of the certificate and its key, without the extension.
     pub stem: String,
-    pub subject: Subject,
+    pub subject: CertificateSubject,
 }
 
 impl Leaf {
@@ -26,22 +26,22 @@ impl Leaf {
         let others: Vec<&str> = others
             .filter(|host| !host.eq_ignore_ascii_case(&own))
             .collect();
-        others.iter().copied().try_for_each(not_a_node)?;
+        others.iter().copied().try_for_each(refuse_node_name)?;
         Ok(Self {
             stem: node_name(NODE_STEM, node_id),
-            subject: Subject::node(node_id, &others),
+            subject: CertificateSubject::node(node_id, &others),
         })
     }
 
     pub fn client(name: &str) -> Self {
         Self {
             stem: name.to_owned(),
-            subject: Subject::client(name),
+            subject: CertificateSubject::client(name),
         }
     }
 
     pub fn server(name: &str, hosts: Vec<String>) -> Result<Self, String> {
-        hosts.iter().try_for_each(|host| not_a_node(host))?;
+        hosts.iter().try_for_each(|host| refuse_node_name(host))?;
         let mut leaf = Self::client(name);
         leaf.subject.hosts = hosts;
         Ok(leaf)
@@ -77,7 +77,7 @@ pub fn name(text: &str) -> Result<String, String> {
 }
 
 /// Refuses a host that has the form of a node's name, because the certificate could then impersonate that node.
-fn not_a_node(host: &str) -> Result<(), String> {
+fn refuse_node_name(host: &str) -> Result<(), String> {
     if is_numbered(NODE_NAME_DEFAULT, host.trim_end_matches('.')) {
         Err(format!(
             "the host {host:?} is a node's name, and would let this certificate act as that node; choose another host"

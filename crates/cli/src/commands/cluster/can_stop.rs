@@ -9,9 +9,9 @@ use ordo_operations::refused;
 use ordo_wire::status::Failure;
 use tokio::time::Instant;
 
-use super::Waiting;
+use super::RetryPacer;
 use crate::args;
-use crate::exit::{Conflict, Exit, NotFound, Unavailable};
+use crate::exit::{ConflictError, Exit, NotFoundError, UnavailableError};
 use crate::output::{Output, note};
 
 #[derive(Debug, clap::Args)]
@@ -32,7 +32,7 @@ pub struct Args {
 
 pub async fn run(admin: &Admin, named: &[String], args: Args, output: Output) -> Result<()> {
     let began = Instant::now();
-    let mut waiting = Waiting::default();
+    let mut waiting = RetryPacer::default();
     loop {
         let result = can_stop(admin, named, args.node_id).await;
         let may_wait = args.wait.is_some_and(|wait| began.elapsed() < wait);
@@ -57,9 +57,9 @@ fn report(result: &CanStop, output: Output) -> Result<()> {
     let text = text(result);
     let error = match result.verdict {
         StopVerdict::Safe => return output.done(&text, result),
-        StopVerdict::NotNow => Error::from(Unavailable(text)),
-        StopVerdict::TooFewVoters => Conflict(text).into(),
-        StopVerdict::NotMember => NotFound(text).into(),
+        StopVerdict::NotNow => Error::from(UnavailableError(text)),
+        StopVerdict::TooFewVoters => ConflictError(text).into(),
+        StopVerdict::NotMember => NotFoundError(text).into(),
         StopVerdict::Hidden => refused(Failure::new(Reason::PermissionDenied, text)).into(),
     };
     if output.is_json() {

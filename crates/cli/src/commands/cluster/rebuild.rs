@@ -9,8 +9,8 @@ use ordo_client::{Admin, CallError};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Waiting, of_version_0_1};
-use crate::exit::{Exit, Unavailable};
+use super::{RetryPacer, explain_unimplemented};
+use crate::exit::{Exit, UnavailableError};
 use crate::output::Output;
 
 /// Time limit for a whole rebuild, unless `--timeout` is longer. The node has to receive the entire state.
@@ -40,7 +40,7 @@ pub async fn run(admin: &Admin, args: Args, timeout: Duration, output: Output) -
         continue_only: false,
         peer_address: args.peer.unwrap_or_default(),
     };
-    let voter = complete(admin, &mut request, timeout).await.map_err(|error| {
+    let voter = poll_until_rebuilt(admin, &mut request, timeout).await.map_err(|error| {
         if request.continue_only {
 error.context(format!(
                 "the rebuild is not finished; run `ordo cluster rebuild {node_id}` again to continue it"
@@ -58,7 +58,7 @@ error
 
 /// Polls the leader until the rebuild is done, and prints each new reason for waiting. Returns true if the rebuilt node
 /// is a voter.
-async fn complete(
+async fn poll_until_rebuilt(
     admin: &Admin,
     request: &mut RebuildNodeRequest,
     timeout: Duration,
@@ -67,7 +67,7 @@ async fn complete(
     let began = Instant::now();
     let time_max = timeout.max(REBUILT_WITHIN);
     let mut retry_until = began + timeout;
-    let mut waiting = Waiting::default();
+    let mut waiting = RetryPacer::default();
     while began.elapsed() < time_max {
         let reason = match admin.rebuild_node(request.clone()).await {
             Ok(response) => {
@@ -84,7 +84,8 @@ async fn complete(
             Err(error) => {
                 let is_unknown = matches!(error, CallError::OutcomeUnknown(_));
                 let text = error.refusal().text.clone();
-                let error = of_version_0_1(error, "the leader runs version 0.1; upgrade it first");
+                let error =
+                    explain_unimplemented(error, "the leader runs version 0.1; upgrade it first");
                 let may_pass = is_unknown || Exit::of(&error) == Exit::Unavailable;
                 if !may_pass || Instant::now() >= retry_until {
                     return Err(error);
@@ -99,5 +100,5 @@ async fn complete(
         time_max.as_secs(),
         waiting.reason
     );
-    Err(Error::from(Unavailable(text)))
+    Err(Error::from(UnavailableError(text)))
 }

@@ -4,20 +4,20 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Result, bail};
 use ordo_node::Seams;
-use ordo_node::restore::{LossReport, Options, Prepared, Recovery, Watch};
+use ordo_node::restore::{LossReport, PreparedRecovery, Recovery, RestoreMonitor, RestoreOptions};
 use tokio::sync::oneshot;
 
 use crate::args::Global;
 use crate::commands::backup::repository::S3;
-use crate::commands::restore::{Target, failed, watched};
-use crate::exit::{Conflict, UsageError};
+use crate::commands::restore::{RestoreTargetArgs, classify_restore_error, run_with_watch};
+use crate::exit::{ConflictError, UsageError};
 use crate::output::note;
 use crate::views;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    target: Target,
+    target: RestoreTargetArgs,
     /// Accept that acknowledged messages and changes may be lost. Required.
     #[arg(long)]
     force: bool,
@@ -56,15 +56,15 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .supersede
         .then(|| args.s3.open_either(None, config.backup.as_ref()));
     let publisher = args.target.publisher(global, &config)?;
-    let report = watched(async |watch| {
-        let options = Options {
+    let report = run_with_watch(async |watch| {
+        let options = RestoreOptions {
             allow_diverged: args.allow_diverged,
             ..args.target.options(global, watch)
         };
         let prepared = Recovery::prepare(&config, &options, Seams::default()).await;
-        match prepared.map_err(failed)? {
-            Prepared::Ready(recovery) => recover(*recovery, &args, watch).await,
-            Prepared::Finished(report) => {
+        match prepared.map_err(classify_restore_error)? {
+            PreparedRecovery::Ready(recovery) => recover(*recovery, &args, watch).await,
+            PreparedRecovery::Finished(report) => {
                 note("an earlier recovery was interrupted in its last step, and is finished now");
                 Ok(*report)
             }
@@ -79,8 +79,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     marked.and(published)
 }
 
-async fn recover(mut recovery: Recovery<'_>, args: &Args, watch: &Watch) -> Result<LossReport> {
-    if let Some(earlier) = recovery.earlier()
+async fn recover(
+    mut recovery: Recovery<'_>,
+    args: &Args,
+    watch: &RestoreMonitor,
+) -> Result<LossReport> {
+    if let Some(earlier) = recovery.earlier_report()
         && !args.again
     {
         if args.target.supersede {
@@ -90,7 +94,7 @@ async fn recover(mut recovery: Recovery<'_>, args: &Args, watch: &Watch) -> Resu
                 earlier.old_cluster_id, earlier.cluster_id
             ));
         }
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "this node was already recovered or restored at {}, and is the only voter of cluster {}: start it with \
              `ordo serve`. To replace that cluster too, which holds all interfaces again, add --again",
             views::time(earlier.created_at_ms),
@@ -105,12 +109,15 @@ async fn recover(mut recovery: Recovery<'_>, args: &Args, watch: &Watch) -> Resu
     }
     if !args.yes {
         confirm(&recovery.others(), watch).await?;
-        recovery.check_quorum().await.map_err(failed)?;
+        recovery
+            .check_quorum()
+            .await
+            .map_err(classify_restore_error)?;
     }
-    recovery.run().await.map_err(failed)
+    recovery.run().await.map_err(classify_restore_error)
 }
 
-async fn confirm(others: &[u64], watch: &Watch) -> Result<()> {
+async fn confirm(others: &[u64], watch: &RestoreMonitor) -> Result<()> {
     let nodes = match others {
         [] => "all other nodes of the old cluster".to_owned(),
         others => format!("the old cluster's other nodes {others:?}"),
@@ -125,7 +132,11 @@ async fn confirm(others: &[u64], watch: &Watch) -> Result<()> {
     // Read on a plain thread. Runtime shutdown waits for blocking tasks, but after a signal the process must exit
     // without waiting for input.
     std::thread::spawn(move || answered.send(io::stdin().lines().next()));
-    match watch.until_stopped(answer).await.map_err(failed)? {
+    match watch
+        .until_stopped(answer)
+        .await
+        .map_err(classify_restore_error)?
+    {
         Ok(Some(Ok(line))) if line.trim().eq_ignore_ascii_case("yes") => Ok(()),
         _ => bail!("not confirmed; nothing was changed"),
     }

@@ -97,7 +97,7 @@ impl PortSettings {
             ("name", node_name.to_owned()),
             ("denied_serials", self.denied_serials.join(" ")),
         ];
-        listed(self.mode, &values)
+        format_settings(self.mode, &values)
     }
 }
 
@@ -140,7 +140,7 @@ impl OidcSettings {
             ("oidc.ca", path(&self.ca)),
             ("oidc.jwks_file", path(&self.jwks_file)),
         ];
-        listed(&self.issuer, &values)
+        format_settings(&self.issuer, &values)
     }
 }
 
@@ -169,12 +169,12 @@ impl AccessSettings {
                     .unwrap_or_default(),
             ),
         ];
-        listed(self.mode, &values)
+        format_settings(self.mode, &values)
     }
 }
 
 /// Formats `mode`, followed by `, NAME VALUE` for each value that is not empty.
-fn listed(mode: &str, values: &[(&str, String)]) -> String {
+fn format_settings(mode: &str, values: &[(&str, String)]) -> String {
     let set = values.iter().filter(|(_, value)| !value.is_empty());
     set.fold(mode.to_owned(), |text, (name, value)| {
         format!("{text}, {name} {value}")

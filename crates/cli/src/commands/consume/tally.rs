@@ -6,17 +6,17 @@ use ordo_client::proto::Interface;
 use ordo_client::{Answer, Delivery};
 use ordo_wire::units::counted;
 
-use super::wait::Waiter;
+use super::wait::DeliveryWaiter;
 use crate::output;
 
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct FailureTally {
     has_acknowledged: bool,
     has_used_up_attempts: bool,
     dead_letters: u64,
     /// Sequence of the latest message, if that message was rejected or failed on the last attempt. The message is
     /// counted as a dead letter once the destination's checkpoint passes this sequence.
-    failed: Option<u64>,
+    failed_sequence: Option<u64>,
     /// True if the message in `failed_sequence` failed on its last allowed attempt. The circuit breaker may still
     /// excuse that attempt.
     was_last_attempt: bool,
@@ -24,14 +24,19 @@ pub(super) struct Tally {
     max_attempts: u32,
 }
 
-impl Tally {
-    pub(super) async fn add(&mut self, waiter: &Waiter, delivery: &Delivery, answer: &Answer) {
-        self.pass(delivery.sequence() - 1);
+impl FailureTally {
+    pub(super) async fn add(
+        &mut self,
+        waiter: &DeliveryWaiter,
+        delivery: &Delivery,
+        answer: &Answer,
+    ) {
+        self.settle_failure(delivery.sequence() - 1);
         match answer {
             Answer::Ack => self.has_acknowledged |= delivery.message().is_some(),
-            Answer::Reject { .. } => self.failed = Some(delivery.sequence()),
+            Answer::Reject { .. } => self.failed_sequence = Some(delivery.sequence()),
             Answer::Retry { .. } => {
-                let config = read(waiter).await.config.unwrap_or_default();
+                let config = fetch_interface(waiter).await.config.unwrap_or_default();
                 if let Some(own) = config
                     .destinations
                     .iter()
@@ -42,7 +47,7 @@ impl Tally {
                 if delivery.attempts() + 1 >= self.max_attempts {
                     self.has_used_up_attempts |= !delivery.has_breaker();
                     self.was_last_attempt = true;
-                    self.failed = Some(delivery.sequence());
+                    self.failed_sequence = Some(delivery.sequence());
                 }
             }
             Answer::Unavailable { .. } => {}
@@ -51,15 +56,15 @@ impl Tally {
 
     /// Prints how many dead letters this run left. Fails if the program used up some message's attempts and accepted no
     /// message, which suggests that the program is broken.
-    pub(super) async fn finish(mut self, waiter: &Waiter) -> Result<()> {
-        if self.failed.is_some() {
-            let states = read(waiter).await.destinations;
+    pub(super) async fn finish(mut self, waiter: &DeliveryWaiter) -> Result<()> {
+        if self.failed_sequence.is_some() {
+            let states = fetch_interface(waiter).await.destinations;
             let own = states.iter().find(|state| state.name == waiter.destination);
             // A held destination has not passed the message, but its attempt count shows whether the attempts were used
             // up.
             self.has_used_up_attempts |= self.was_last_attempt
                 && own.is_some_and(|state| state.attempts >= self.max_attempts);
-            self.pass(own.map_or(u64::MAX, |state| state.checkpoint));
+            self.settle_failure(own.map_or(u64::MAX, |state| state.checkpoint));
         }
         if self.dead_letters > 0 {
             output::note(&format!(
@@ -75,9 +80,9 @@ impl Tally {
     }
 
     /// Counts the failed message as a dead letter if `checkpoint` has passed it, and then forgets the message.
-    fn pass(&mut self, checkpoint: u64) {
+    fn settle_failure(&mut self, checkpoint: u64) {
         if self
-            .failed
+            .failed_sequence
             .take()
             .is_some_and(|failed| failed <= checkpoint)
         {
@@ -89,7 +94,7 @@ impl Tally {
 }
 
 /// Fetches the interface. If the call fails, returns an empty default, for which the tally assumes the worse outcome.
-async fn read(waiter: &Waiter) -> Interface {
+async fn fetch_interface(waiter: &DeliveryWaiter) -> Interface {
     waiter
         .admin
         .get_interface(&waiter.interface)

@@ -9,19 +9,19 @@ use ordo_wire::request::destination_or_default;
 use tokio::time::{Instant, timeout};
 
 use crate::commands::is_refused_handshake;
-use crate::exit::Unavailable;
+use crate::exit::UnavailableError;
 use crate::output;
-use crate::views::is_of_key;
+use crate::views::is_key_hold;
 
 /// How long to wait for a delivery before finding out and printing why none arrives.
-const PATIENCE: Duration = Duration::from_secs(1);
+const EXPLAIN_WAIT_AFTER: Duration = Duration::from_secs(1);
 /// Interval at which the cluster is polled for holds while no delivery arrives.
-const ASK_EVERY: Duration = Duration::from_secs(10);
+const HOLD_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which the state of the grant is checked while no delivery arrives.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// Waits for one destination's deliveries, enforces `--idle`, and prints the reason for a long wait.
-pub struct Waiter {
+pub struct DeliveryWaiter {
     pub admin: Admin,
     pub interface: String,
     pub destination: String,
@@ -30,32 +30,32 @@ pub struct Waiter {
     /// Minimum time to wait for the grant before failing. Applies only if `idle` is set.
     pub grant_timeout: Duration,
     /// The most recently printed reason for waiting, kept so that it is not printed again.
-    pub printed: Option<String>,
+    pub last_printed_cause: Option<String>,
     /// Whether to call `ListHeld`. Cleared once that call is denied, so that polling does not fill the audit trail with
     /// denials.
     pub may_list_held: bool,
 }
 
-impl Waiter {
+impl DeliveryWaiter {
     /// Returns the next delivery, or `None` if the subscription has ended or the `--idle` timeout has expired. Prints
     /// the reason for waiting whenever it changes.
     pub async fn next(&mut self, subscription: &mut Subscription) -> Result<Option<Delivery>> {
         let began = Instant::now();
         let mut idle_since = began;
-        let mut ask_at = began + PATIENCE;
+        let mut ask_at = began + EXPLAIN_WAIT_AFTER;
         loop {
             if let Ok(next) = timeout(CHECK_EVERY, subscription.next()).await {
                 return Ok(next.transpose()?);
             }
-            let Some(cause) = without_grant(&subscription.state()) else {
+            let Some(cause) = describe_missing_grant(&subscription.state()) else {
                 let is_idle = self.idle.is_some_and(|idle| idle_since.elapsed() >= idle);
                 if is_idle || Instant::now() >= ask_at {
                     tokio::select! {
                         biased;
                         next = subscription.next() => return Ok(next.transpose()?),
-                        hold = self.hold() => self.tell(hold),
+                        hold = self.describe_hold() => self.print_if_changed(hold),
                     }
-                    ask_at = Instant::now() + ASK_EVERY;
+                    ask_at = Instant::now() + HOLD_POLL_INTERVAL;
                 }
                 if is_idle {
                     return Ok(None);
@@ -67,13 +67,13 @@ impl Waiter {
             idle_since = Instant::now();
             let limit = self.idle.map(|idle| idle.max(self.grant_timeout));
             if limit.is_some_and(|limit| began.elapsed() >= limit) {
-                bail!(Unavailable(format!(
+                bail!(UnavailableError(format!(
                     "stopped waiting for {}: still {cause}",
                     self.interface
                 )));
             }
-            if began.elapsed() >= PATIENCE {
-                self.tell(Some(cause));
+            if began.elapsed() >= EXPLAIN_WAIT_AFTER {
+                self.print_if_changed(Some(cause));
             }
         }
     }
@@ -90,16 +90,16 @@ impl Waiter {
         }
     }
 
-    fn tell(&mut self, cause: Option<String>) {
+    fn print_if_changed(&mut self, cause: Option<String>) {
         if let Some(text) = cause.as_ref()
-            && cause != self.printed
+            && cause != self.last_printed_cause
         {
             output::note(text);
         }
-        self.printed = cause;
+        self.last_printed_cause = cause;
     }
 
-    async fn operator_hold(&self) -> Option<String> {
+    async fn describe_operator_or_repair_hold(&self) -> Option<String> {
         let name = destination_or_default(&self.destination);
         let states = self
             .admin
@@ -121,8 +121,8 @@ impl Waiter {
 
     /// Describes a hold that blocks delivery to this destination, if there is one. Errors are ignored, because the
     /// description is only informative.
-    async fn hold(&mut self) -> Option<String> {
-        if let Some(text) = self.operator_hold().await {
+    async fn describe_hold(&mut self) -> Option<String> {
+        if let Some(text) = self.describe_operator_or_repair_hold().await {
             return Some(text);
         }
         if !self.may_list_held {
@@ -141,7 +141,7 @@ impl Waiter {
             let is_for_this = held.destination.is_empty() || held.destination == self.destination;
             held.interface == self.interface && held.expired_orders == 0 && is_for_this
         })?;
-        let what = if !is_of_key(&held) {
+        let what = if !is_key_hold(&held) {
             "messages"
         } else {
             "messages with its key"
@@ -153,7 +153,7 @@ impl Waiter {
     }
 }
 
-fn without_grant(state: &GrantState) -> Option<String> {
+fn describe_missing_grant(state: &GrantState) -> Option<String> {
     match state {
         GrantState::Connecting => Some("waiting for a leader to accept this consumer".to_owned()),
         GrantState::Waiting { holder } => Some(format!(
@@ -170,12 +170,12 @@ mod tests {
     #[test]
     fn a_consumer_without_the_grant_says_who_has_it() {
         let holder = "lab-1".to_owned();
-        let text = without_grant(&GrantState::Waiting { holder });
+        let text = describe_missing_grant(&GrantState::Waiting { holder });
         assert!(text.is_some_and(|text| text.contains("lab-1")));
         let granted = GrantState::Granted {
             epoch: 1,
             checkpoint: 0,
         };
-        assert_eq!(without_grant(&granted), None);
+        assert_eq!(describe_missing_grant(&granted), None);
     }
 }

@@ -11,9 +11,9 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 
 use crate::commands::expected::ExpectedPlan;
-use crate::exit::{Conflict, NotFound};
+use crate::exit::{ConflictError, NotFoundError};
 use crate::output::Output;
-use crate::views::{Selection, instance};
+use crate::views::{InterfaceSelector, instance};
 
 /// Maximum number of calls in flight. The leader batches concurrent changes into one commit.
 const CALLS_MAX: usize = 256;
@@ -36,17 +36,17 @@ struct Counts {
 pub async fn run(
     admin: &Admin,
     output: Output,
-    selection: Selection<'_>,
+    selection: InterfaceSelector<'_>,
     expected: &ExpectedPlan,
     dry_run: bool,
 ) -> Result<()> {
-    let mut held = held_in(admin, selection).await?;
+    let mut held = list_holds(admin, selection).await?;
     held.retain(|held| held.ahead.is_some());
     let all = held.iter_mut();
     let all = all
         .map(|held| (held.interface.as_str(), &mut held.instance))
         .collect();
-    instance::complete(admin, all).await?;
+    instance::fill_missing(admin, all).await?;
     let plan_id = instance::plan_id(held.iter().map(|held| {
         let mark = (
             &held.destination,
@@ -83,21 +83,21 @@ pub async fn run(
 }
 
 /// Lists the holds on the selected interfaces. Fails if the name or prefix matches no interface.
-async fn held_in(admin: &Admin, selection: Selection<'_>) -> Result<Vec<Held>> {
+async fn list_holds(admin: &Admin, selection: InterfaceSelector<'_>) -> Result<Vec<Held>> {
     match selection {
-        Selection::Name(name) => {
+        InterfaceSelector::Name(name) => {
             admin.get_interface(name).await?;
             let mut held = admin.all_held(name).await?;
             held.retain(|held| held.interface == name);
             Ok(held)
         }
-        Selection::Prefix(prefix) => {
+        InterfaceSelector::Prefix(prefix) => {
             let held = admin.all_held(prefix).await?;
             if held.is_empty()
                 && !prefix.is_empty()
                 && admin.all_interfaces(prefix).await?.is_empty()
             {
-                bail!(NotFound(no_such_prefix(prefix)));
+                bail!(NotFoundError(no_such_prefix(prefix)));
             }
             Ok(held)
         }
@@ -152,7 +152,7 @@ impl Counts {
     fn check_unrelated(&self) -> Result<()> {
         ensure!(
             self.unrelated == 0,
-            Conflict(format!(
+            ConflictError(format!(
                 "still held: {} whose position is from another restore, a revert or a clone, so the cluster cannot tell \
                  which messages it has; send everything after the checkpoint with `ordo delivery resume`. Only after \
                  another restore may you instead check at the receiver, and give the sequence with --through",

@@ -90,7 +90,7 @@ impl Dismiss {
         };
         let answer = self
             .expected
-            .on(admin, &interface)
+            .pin_if_given(admin, &interface)
             .dismiss_rejections(request)
             .await?;
         let dismissed = answer.dismissed;

@@ -4,10 +4,10 @@ use anyhow::Result;
 use clap::ArgGroup;
 use ordo_client::Admin;
 use ordo_operations::controls::{Control, ControlSelection};
-use ordo_operations::names::Names;
+use ordo_operations::names::InterfaceNameSet;
 
 use crate::args;
-use crate::commands::controls::{Request, WithGateways, await_gateways};
+use crate::commands::controls::{ControlCommand, WithGateways, await_gateways};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::names::NamesFrom;
 use crate::output::{self, Output};
@@ -55,14 +55,15 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         && !args.dry_run
         && !args.plan.is_given()
     {
-        let admin = args.expected.on(admin, name);
+        let admin = args.expected.pin_if_given(admin, name);
         let held = admin.hold_delivery(name, &destination, &reason).await?;
         if held.destinations.is_empty() {
             output::note(
                 "nothing changed: a hold with this reason is already there, or below feature level 5 one with any reason",
             );
         }
-        let not_stopped = Some(await_gateways(&admin, Names([name.clone()].into())).await?);
+        let not_stopped =
+            Some(await_gateways(&admin, InterfaceNameSet([name.clone()].into())).await?);
         let result = Interface::from(held.interface.unwrap_or_default());
         if output.is_json() {
             return output.done(
@@ -75,7 +76,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         }
         return output.card(&result);
     }
-    let request = Request {
+    let request = ControlCommand {
         control: Control::Hold { reason },
         selection: ControlSelection {
             interface: args.interface,

@@ -9,19 +9,19 @@ use ordo_client::Admin;
 use ordo_client::proto::{FindMessagesRequest, Interface};
 
 use super::received::CONTROL_ID;
-use crate::commands::message::found;
+use crate::commands::message::find_messages;
 use crate::views::Message;
 
 /// Maximum number of skipped messages to list individually.
 const NAMED_MAX: u32 = 100;
 
 #[derive(Default)]
-pub struct PassedOver {
+pub struct PassedOverMessages {
     pub count: u64,
     first: Vec<Message>,
 }
 
-impl PassedOver {
+impl PassedOverMessages {
     /// Finds the messages after `checkpoint`, up to `through`, that were accepted after the restore. If `is_named`, the
     /// operator identified message `through` by control id, so the receiver is known to have that message, which is
     /// therefore excluded.
@@ -49,7 +49,7 @@ impl PassedOver {
             limit: NAMED_MAX,
             ..FindMessagesRequest::default()
         };
-        let (mut first, _) = found(admin, request).await?;
+        let (mut first, _) = find_messages(admin, request).await?;
         first.retain(|message| message.sequence <= last);
         let count = last - after_sequence;
         Ok(Self { count, first })

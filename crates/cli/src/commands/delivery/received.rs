@@ -11,13 +11,13 @@ use ordo_wire::status::Failure;
 use serde_json::json;
 
 use super::ahead;
-use super::passed_over::PassedOver;
+use super::passed_over::PassedOverMessages;
 use crate::args;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
-use crate::commands::message::found;
-use crate::exit::{Conflict, NotFound, UsageError};
+use crate::commands::message::find_messages;
+use crate::exit::{ConflictError, NotFoundError, UsageError};
 use crate::output::{Output, note};
-use crate::views::Selection;
+use crate::views::InterfaceSelector;
 
 /// The message header in which a gateway stores the HL7 control id.
 pub(super) const CONTROL_ID: &str = "MSH-10";
@@ -67,13 +67,13 @@ pub struct Args {
 
 pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     let selection = match &args.interface {
-        Some(name) => Selection::Name(name),
-        None => Selection::Prefix(args.prefix.as_deref().unwrap_or_default()),
+        Some(name) => InterfaceSelector::Name(name),
+        None => InterfaceSelector::Prefix(args.prefix.as_deref().unwrap_or_default()),
     };
-    let (Selection::Name(interface), false) = (selection, args.ahead) else {
+    let (InterfaceSelector::Name(interface), false) = (selection, args.ahead) else {
         let admin = match selection {
-            Selection::Name(name) => args.expected.on(admin, name),
-            Selection::Prefix(_) => args.expected.forbid().map(|()| admin.clone())?,
+            InterfaceSelector::Name(name) => args.expected.pin_if_given(admin, name),
+            InterfaceSelector::Prefix(_) => args.expected.forbid().map(|()| admin.clone())?,
         };
         return ahead::run(&admin, output, selection, &args.plan, args.dry_run).await;
     };
@@ -96,7 +96,8 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         let text = format!("sequence {through} is not known; the last one is {last}");
         bail!(refused(Failure::new(Reason::UnknownMessage, text)));
     }
-    let passed = PassedOver::find(admin, &before, state.checkpoint, through, is_named).await?;
+    let passed =
+        PassedOverMessages::find(admin, &before, state.checkpoint, through, is_named).await?;
     if let Some(warning) = passed.warning(destination) {
         note(&warning);
     }
@@ -150,9 +151,11 @@ async fn sequence_of(admin: &Admin, interface: &str, control_id: String) -> Resu
         limit: LISTED_MAX,
         ..FindMessagesRequest::default()
     };
-    let (messages, more) = found(admin, request).await.map_err(explain_missing_index)?;
+    let (messages, more) = find_messages(admin, request)
+        .await
+        .map_err(explain_missing_index)?;
     let sequences: Vec<u64> = messages.iter().map(|message| message.sequence).collect();
-    the_only(interface, &sequences, more.is_some())
+    require_single_match(interface, &sequences, more.is_some())
 }
 
 fn explain_missing_index(error: Error) -> Error {
@@ -172,9 +175,9 @@ fn explain_missing_index(error: Error) -> Error {
     UsageError(text).into()
 }
 
-fn the_only(interface: &str, sequences: &[u64], more: bool) -> Result<u64> {
+fn require_single_match(interface: &str, sequences: &[u64], more: bool) -> Result<u64> {
     match sequences {
-        [] => bail!(NotFound(format!(
+        [] => bail!(NotFoundError(format!(
             "no indexed message of {interface:?} has this control id. If the restore lost it, release ingest, have \
              the sender resend, and repeat this command before you release delivery. Otherwise give its sequence \
              with --through"
@@ -182,7 +185,7 @@ fn the_only(interface: &str, sequences: &[u64], more: bool) -> Result<u64> {
         [sequence] if !more => Ok(*sequence),
         _ => {
             let listed: Vec<String> = sequences.iter().map(u64::to_string).collect();
-            bail!(Conflict(format!(
+            bail!(ConflictError(format!(
                 "several messages of {interface:?} have this control id: sequences {}{}; compare them with `ordo \
                  message show`, and give the right one with --through",
                 listed.join(", "),
@@ -227,7 +230,8 @@ mod tests {
     #[test]
     fn a_control_id_must_belong_to_exactly_one_message() {
         let only = |sequences: &[u64], more| {
-            the_only("rad", sequences, more).map_err(|error| (Exit::of(&error), error.to_string()))
+            require_single_match("rad", sequences, more)
+                .map_err(|error| (Exit::of(&error), error.to_string()))
         };
         assert_eq!(only(&[7], false), Ok(7));
         assert!(

@@ -13,12 +13,12 @@ use ordo_wire::units::counted;
 use serde_json::json;
 
 use crate::args;
-use crate::commands::controls::{Request, no_such_hold, preview, report_failures};
+use crate::commands::controls::{ControlCommand, no_such_hold, preview, report_failures};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::held::plan_error;
 use crate::commands::names::NamesFrom;
 use crate::commands::repair;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{self, Output};
 use crate::views::Interface;
 
@@ -80,7 +80,7 @@ pub struct Args {
 }
 
 pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
-    let scope = repair::Scope {
+    let scope = repair::RepairScopeArgs {
         interface: args.interface.clone(),
         prefix: args.prefix.clone(),
     };
@@ -94,7 +94,7 @@ async fn resume(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
     if let Some(interface) = &args.interface {
         args.plan.forbid()?;
         return resume_one(
-            &args.expected.on(admin, interface),
+            &args.expected.pin_if_given(admin, interface),
             output,
             interface,
             &args,
@@ -102,7 +102,7 @@ async fn resume(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
         .await;
     }
     if args.operator_holds {
-        let request = Request {
+        let request = ControlCommand {
             control: Control::EndHold {
                 reason: args.reason,
             },
@@ -196,7 +196,7 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
         && !args.operator_holds
         && !args.keep_operator_hold
     {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "nothing was changed: {} has an operator hold and another hold; end the first with --operator-holds, or \
              the second with --keep-operator-hold",
             state.name

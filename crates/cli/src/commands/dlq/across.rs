@@ -5,14 +5,14 @@ use indicatif::ProgressBar;
 use ordo_client::Admin;
 use ordo_format::table;
 use ordo_operations::dead_letters::{
-    Action, DeadLetterGroup, DeadLetterPlan, Outcome, RowWithInterface, Selection, Summary,
+    Action, DeadLetterCriteria, DeadLetterGroup, DeadLetterPlan, Outcome, RowWithInterface, Summary,
 };
 use ordo_wire::units::counted;
 
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::require_interfaces;
 use crate::escape;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{self, Output};
 
 /// Maximum number of interfaces in a result table, and of errors to print.
@@ -23,7 +23,7 @@ const TABLE_ROWS: usize = 1_000;
 /// Maximum number of extra calls that a summary makes to count the exact reasons within its groups.
 const CALLS_FOR_REASONS: usize = 10;
 
-pub async fn summary(admin: &Admin, output: Output, selection: Selection) -> Result<()> {
+pub async fn summary(admin: &Admin, output: Output, selection: DeadLetterCriteria) -> Result<()> {
     let mut summary = selection.summarize(admin, usize::MAX).await?;
     selection
         .count_reasons(admin, &mut summary, CALLS_FOR_REASONS)
@@ -60,7 +60,7 @@ fn extent(summary: &Summary) -> String {
 pub async fn list(
     admin: &Admin,
     output: Output,
-    selection: Selection,
+    selection: DeadLetterCriteria,
     limit: Option<u32>,
 ) -> Result<()> {
     let default = if output.is_json() {
@@ -140,12 +140,17 @@ pub async fn change(
     admin: &Admin,
     output: Output,
     action: Action,
-    selection: &super::filter::Selection,
+    selection: &super::filter::DeadLetterSelectionArgs,
     dry_run: bool,
 ) -> Result<()> {
     let plan_id = selection.plan.id();
-    let mut plan =
-        DeadLetterPlan::confirmed(admin, action, selection.across(), plan_id.as_deref()).await?;
+    let mut plan = DeadLetterPlan::confirmed(
+        admin,
+        action,
+        selection.to_bulk_selection(),
+        plan_id.as_deref(),
+    )
+    .await?;
     let outcome = if dry_run {
         plan.count_reasons(admin).await?;
         plan.preview(admin, usize::MAX).await
@@ -185,7 +190,7 @@ pub async fn change(
 /// Fails if a redrive or discard left out any dead letters because their key is held.
 pub fn require_no_held_key(left_out: u64) -> Result<()> {
     if left_out > 0 {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "left out {} whose key is held; `ordo held` lists the commands that resolve the keys",
             counted(left_out, "dead letter")
         )));

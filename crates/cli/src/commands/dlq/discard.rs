@@ -6,8 +6,8 @@ use ordo_client::proto::{DiscardDeadLetterRequest, DiscardDeadLettersRequest};
 use ordo_operations::dead_letters::Action;
 use serde_json::json;
 
-use super::filter::Selection;
-use super::{Discard, across, in_order, name_of, note_left, rows};
+use super::filter::DeadLetterSelectionArgs;
+use super::{Discard, across, in_order, name_of, note_left_out, rows};
 use crate::output::Output;
 
 pub async fn run(admin: &Admin, output: Output, discard: Discard) -> Result<()> {
@@ -53,7 +53,7 @@ pub async fn run(admin: &Admin, output: Output, discard: Discard) -> Result<()> 
 async fn discard_many(
     admin: &Admin,
     output: Output,
-    selection: Selection,
+    selection: DeadLetterSelectionArgs,
     dry_run: bool,
 ) -> Result<()> {
     let needs_all = selection.has_group();
@@ -67,7 +67,7 @@ async fn discard_many(
     let mut answer = admin.discard_dead_letters(request.clone()).await?;
     if dry_run {
         rows(output, answer.dead_letters, answer.withheld)?;
-        note_left(answer.more, answer.being_redriven, answer.key_held);
+        note_left_out(answer.more, answer.being_redriven, answer.key_held);
         return Ok(());
     }
     let mut discarded = answer.dead_letters.len();
@@ -82,7 +82,7 @@ async fn discard_many(
         &format!("discarded {discarded} dead letters of {interface}"),
         &object,
     );
-    note_left(answer.more, answer.being_redriven, answer.key_held);
+    note_left_out(answer.more, answer.being_redriven, answer.key_held);
     if needs_all {
         across::require_no_held_key(answer.key_held)?;
     }

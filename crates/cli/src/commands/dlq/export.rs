@@ -4,8 +4,8 @@ use anyhow::Result;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::{Admin, CallError, Reason};
 
-use super::filter::all;
-use super::{Export, LISTED_AT_ONCE, for_reading};
+use super::filter::fetch_dead_letters;
+use super::{Export, LISTED_AT_ONCE, read_only_filter};
 use crate::commands::{needs_reader, require_interfaces};
 use crate::output::Output;
 use crate::views::{DeadLetter, DeadLetterRow};
@@ -14,9 +14,11 @@ use crate::views::{DeadLetter, DeadLetterRow};
 const FETCHED_AT_ONCE: usize = 8;
 
 pub async fn run(admin: &Admin, output: Output, export: Export) -> Result<()> {
-    let selection = export.interfaces.with(for_reading(&export.filter));
+    let selection = export
+        .interfaces
+        .with_filter(read_only_filter(&export.filter));
     if !selection.interface.is_empty() {
-        let (found, withheld) = all(
+        let (found, withheld) = fetch_dead_letters(
             admin,
             &selection.interface,
             &selection.filter,

@@ -18,7 +18,7 @@ use crate::values;
 
 /// Selects dead letters: every option that is given has to fit.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
-pub struct Filter {
+pub struct DeadLetterFilterArgs {
     /// Match messages that failed in this stage.
     #[arg(long, value_name = "NAME")]
     stage: Option<String>,
@@ -52,7 +52,7 @@ pub struct Filter {
 
 /// One interface, or many.
 #[derive(Debug, clap::Args)]
-pub struct Interfaces {
+pub struct InterfaceScopeArgs {
     /// The interface's name.
     #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "names_from", "all"])]
     pub interface: Option<String>,
@@ -66,10 +66,10 @@ pub struct Interfaces {
     all: bool,
 }
 
-impl Interfaces {
+impl InterfaceScopeArgs {
     /// Combines these interfaces with `filter` into a selection of dead letters.
-    pub fn with(self, filter: DeadLetterFilter) -> dead_letters::Selection {
-        dead_letters::Selection {
+    pub fn with_filter(self, filter: DeadLetterFilter) -> dead_letters::DeadLetterCriteria {
+        dead_letters::DeadLetterCriteria {
             prefix: self.prefix.unwrap_or_default(),
             interface: self.interface.unwrap_or_default(),
             names: self.names.names_from,
@@ -115,7 +115,7 @@ impl From<Cause> for DeadLetterCause {
     }
 }
 
-impl Filter {
+impl DeadLetterFilterArgs {
     /// Returns the name of a filter option whose value is blank, usually because of an unset shell variable. A blank
     /// value would match every dead letter.
     pub fn blank_option(&self) -> Option<&'static str> {
@@ -157,7 +157,7 @@ impl Filter {
 }
 
 /// The clap ids of the options that select many dead letters, and therefore conflict with a single sequence.
-pub const OF_MANY: [&str; 11] = [
+pub const BULK_OPTIONS: [&str; 11] = [
     "stage",
     "cause",
     "older_than",
@@ -173,7 +173,7 @@ pub const OF_MANY: [&str; 11] = [
 
 /// One dead letter, or all that fit.
 #[derive(Debug, clap::Args)]
-pub struct Selection {
+pub struct DeadLetterSelectionArgs {
     /// The interface's name. Without it, --prefix, --names-from or --all selects many interfaces.
     #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "names_from", "all"], conflicts_with = "names_from")]
     pub interface: Option<String>,
@@ -181,7 +181,7 @@ pub struct Selection {
     /// With a sequence, --destination is needed only if several destinations rejected the message.
     #[arg(
         value_parser = clap::value_parser!(u64).range(1..),
-        conflicts_with_all = OF_MANY
+        conflicts_with_all = BULK_OPTIONS
     )]
     pub sequence: Option<u64>,
     /// Act only if the message is still at this turn, as shown by `ordo dlq show`.
@@ -190,11 +190,11 @@ pub struct Selection {
         value_parser = clap::value_parser!(u32).range(1..),
         requires = "sequence",
         conflicts_with = "dry_run",
-        conflicts_with_all = OF_MANY
+        conflicts_with_all = BULK_OPTIONS
     )]
     pub turn: Option<u32>,
     #[command(flatten)]
-    pub filter: Filter,
+    pub filter: DeadLetterFilterArgs,
     /// Select the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank, conflicts_with = "interface")]
     prefix: Option<String>,
@@ -209,7 +209,7 @@ pub struct Selection {
     pub plan: ExpectedPlan,
 }
 
-impl Selection {
+impl DeadLetterSelectionArgs {
     /// Returns the admin client for the command. If the selection names one interface, the client is pinned to one
     /// instance of that interface. Fails if `--instance` or `--plan-id` does not suit the selection.
     pub async fn admin(&self, admin: &Admin, dry_run: bool) -> Result<Admin> {
@@ -228,7 +228,9 @@ impl Selection {
                 "{option} is empty; give it a value, or use --all alone for all dead letters of the interface"
             )));
         }
-        let none = self.sequence.is_none() && !self.is_scoped() && self.filter == Filter::default();
+        let none = self.sequence.is_none()
+            && !self.is_scoped()
+            && self.filter == DeadLetterFilterArgs::default();
         if none && !self.all {
             Err(UsageError(
                 "specify a sequence, a filter, or --all for all dead letters of the interface"
@@ -261,8 +263,8 @@ impl Selection {
     }
 
     /// Converts the interfaces and the filter into a bulk selection, ignoring any sequence.
-    pub fn across(&self) -> dead_letters::Selection {
-        dead_letters::Selection {
+    pub fn to_bulk_selection(&self) -> dead_letters::DeadLetterCriteria {
+        dead_letters::DeadLetterCriteria {
             prefix: self.prefix.clone().unwrap_or_default(),
             interface: self.interface.clone().unwrap_or_default(),
             names: self.names.names_from.clone(),
@@ -273,7 +275,7 @@ impl Selection {
 
 /// Identifies a dead letter.
 #[derive(Debug, clap::Args)]
-pub struct Name {
+pub struct DeadLetterIdArgs {
     /// The interface's name.
     pub interface: String,
     /// The message's sequence.
@@ -284,7 +286,7 @@ pub struct Name {
     pub destination: Option<String>,
 }
 
-impl Name {
+impl DeadLetterIdArgs {
     /// Returns the dead letter's destination: `--destination` if given, and otherwise the result of a lookup. An empty
     /// name means a dead letter of a stage. Fails if several destinations have a dead letter for the sequence.
     pub async fn destination(&self, admin: &Admin) -> Result<String> {
@@ -321,7 +323,7 @@ fn only_destination(
 
 /// Fetches up to `limit` dead letters that match `filter` and follow sequence `after`. The returned flag is true if the
 /// node withheld their contents.
-pub async fn all(
+pub async fn fetch_dead_letters(
     admin: &Admin,
     interface: &str,
     filter: &DeadLetterFilter,
@@ -388,11 +390,11 @@ mod tests {
 
     #[test]
     fn ages_are_counted_from_now() {
-        let filter = Filter {
+        let filter = DeadLetterFilterArgs {
             older_than: Some(Duration::from_secs(60)),
             newer_than: Some(Duration::from_secs(3_600)),
             cause: Some(Cause::DeliveryRejected),
-            ..Filter::default()
+            ..DeadLetterFilterArgs::default()
         };
         let wire = filter.at(Duration::from_secs(10_000));
         assert_eq!(
@@ -400,7 +402,7 @@ mod tests {
             (6_400_000, 9_940_000)
         );
         assert_eq!(wire.cause(), DeadLetterCause::DeliveryRejected);
-        let any = Filter::default().at(Duration::from_secs(10_000));
+        let any = DeadLetterFilterArgs::default().at(Duration::from_secs(10_000));
         assert_eq!(any, DeadLetterFilter::default());
         let before_1970 = filter.at(Duration::from_secs(10));
         assert_eq!(before_1970.failed_before_ms, 1, "0 would match everything");

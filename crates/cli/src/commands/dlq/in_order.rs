@@ -7,26 +7,26 @@ use ordo_client::Admin;
 use ordo_client::proto::{MessageEdit, RepairKind};
 use ordo_operations::dead_letters::from_original;
 use ordo_operations::instance;
-use ordo_operations::resend::{Repair, RepairPlan, Selected, has_checked_repairs};
+use ordo_operations::resend::{RepairOptions, RepairPlan, SelectedSequences, has_checked_repairs};
 
 use super::Redrive;
-use super::filter::{Name, Selection};
+use super::filter::{DeadLetterIdArgs, DeadLetterSelectionArgs};
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::planned;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
 
 /// The options that make the redrive of one dead letter run as an order-preserving repair.
-pub struct InOrder<'a> {
+pub struct OrderedRedriveOptions<'a> {
     pub repeat_later: bool,
     pub dry_run: bool,
     pub plan: &'a ExpectedPlan,
     pub key: Option<Bytes>,
 }
 
-impl InOrder<'_> {
+impl OrderedRedriveOptions<'_> {
     /// Returns true if any option is given that requires the redrive to run as a repair.
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_repair(&self) -> bool {
         self.repeat_later || self.dry_run || self.plan.is_given() || self.key.is_some()
     }
 
@@ -34,10 +34,10 @@ impl InOrder<'_> {
         self,
         admin: &Admin,
         output: Output,
-        dead_letter: Selected,
+        dead_letter: SelectedSequences,
         edit: Option<MessageEdit>,
     ) -> Result<()> {
-        let repair = Repair {
+        let repair = RepairOptions {
             repeat_later: self.repeat_later,
             edit,
             key: self.key.unwrap_or_default().into(),
@@ -50,14 +50,14 @@ impl InOrder<'_> {
 }
 
 /// Builds the repair target for one dead letter, tied to the interface's current instance.
-pub async fn one(
+pub async fn select_dead_letter(
     admin: &Admin,
     interface: &str,
     sequence: u64,
     destination: &str,
-) -> Result<Selected> {
+) -> Result<SelectedSequences> {
     let instance = instance::of(&admin.get_interface(interface).await?);
-    Ok(Selected::dead_letter(
+    Ok(SelectedSequences::dead_letter(
         interface,
         &instance,
         sequence,
@@ -85,7 +85,7 @@ impl Redrive {
     }
 
     /// Prints how a plain redrive (not a repair) would put messages out of order, before the redrive runs.
-    pub(super) async fn warn(&self, admin: &Admin) -> Result<()> {
+    pub(super) async fn warn_about_order(&self, admin: &Admin) -> Result<()> {
         let is_single = self.selection.interface.is_some();
         let is_watched = planned::is_interactive()
             && !self.dry_run
@@ -98,7 +98,7 @@ impl Redrive {
         {
             return Ok(());
         }
-        let risks = match selected(admin, &self.selection).await {
+        let risks = match resolve_selection(admin, &self.selection).await {
             Ok(selected) => RepairPlan::of_plain_redrive(admin, selected, self.from_original)
                 .await?
                 .risks_without_moves(),
@@ -120,7 +120,7 @@ impl Redrive {
     }
 
     async fn plan(&self, admin: &Admin) -> Result<RepairPlan> {
-        let repair = Repair {
+        let repair = RepairOptions {
             repeat_later: self.repeat_later,
             edit: self.from_original.then(from_original),
             plan_id: self.selection.plan.id(),
@@ -128,35 +128,46 @@ impl Redrive {
         };
         Ok(match self.selection.sequence {
             Some(_) => {
-                RepairPlan::named(admin, selected(admin, &self.selection).await?, repair).await?
+                RepairPlan::named(
+                    admin,
+                    resolve_selection(admin, &self.selection).await?,
+                    repair,
+                )
+                .await?
             }
-            None => RepairPlan::of_dead_letters(admin, self.selection.across(), repair).await?,
+            None => {
+                RepairPlan::of_dead_letters(admin, self.selection.to_bulk_selection(), repair)
+                    .await?
+            }
         })
     }
 }
 
 /// Before a discard, warns about later messages that would be out of order with a correction that the sender submits
 /// afterward. Errors are ignored, because the discard itself reports them.
-pub async fn warn_of_corrections(admin: &Admin, selection: &Selection) {
-    if let Ok(selected) = selected(admin, selection).await
+pub async fn warn_of_corrections(admin: &Admin, selection: &DeadLetterSelectionArgs) {
+    if let Ok(selected) = resolve_selection(admin, selection).await
         && let Ok(plan) = RepairPlan::of_plain_redrive(admin, selected, false).await
     {
         planned::warn(&plan.risks_of_corrections());
     }
 }
 
-async fn selected(admin: &Admin, selection: &Selection) -> Result<Vec<Selected>> {
-    let across = selection.across();
+async fn resolve_selection(
+    admin: &Admin,
+    selection: &DeadLetterSelectionArgs,
+) -> Result<Vec<SelectedSequences>> {
+    let across = selection.to_bulk_selection();
     let Some(sequence) = selection.sequence else {
-        return Ok(Selected::dead_letters(admin, &across).await?);
+        return Ok(SelectedSequences::dead_letters(admin, &across).await?);
     };
-    let name = Name {
+    let name = DeadLetterIdArgs {
         interface: across.interface,
         sequence,
         destination: selection.filter.destination.clone(),
     };
     let destination = name.destination(&admin.clone().without_contents()).await?;
     Ok(vec![
-        one(admin, &name.interface, sequence, &destination).await?,
+        select_dead_letter(admin, &name.interface, sequence, &destination).await?,
     ])
 }

@@ -7,7 +7,7 @@ use ordo_operations::dead_letters::{Action, DeadLetterPlan, from_original};
 use ordo_wire::units::counted;
 use serde_json::json;
 
-use super::filter::{Selection, all};
+use super::filter::{DeadLetterSelectionArgs, fetch_dead_letters};
 use crate::exit::UsageError;
 use crate::output::Output;
 use crate::views::overtaken;
@@ -16,8 +16,12 @@ const DEAD_LETTERS_MAX: u64 = 10_000;
 
 /// Redrives the matching dead letters from their originals, with one call each, in order of origin. Stops at the first
 /// error other than a held key, because later messages would overtake the failed message.
-pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Result<()> {
-    let matching = selection.across();
+pub async fn redrive(
+    admin: &Admin,
+    output: Output,
+    selection: &DeadLetterSelectionArgs,
+) -> Result<()> {
+    let matching = selection.to_bulk_selection();
     let filter = matching.filter.clone();
     let plan = DeadLetterPlan::confirmed(
         admin,
@@ -43,7 +47,7 @@ pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Re
         if filter.key.is_empty() {
             admin = admin.without_contents();
         }
-        let (mut found, _) = all(
+        let (mut found, _) = fetch_dead_letters(
             &admin,
             &target.interface,
             &filter,
@@ -87,7 +91,7 @@ pub async fn redrive(admin: &Admin, output: Output, selection: &Selection) -> Re
     }
     let object = json!({ "redriven": redriven, "overtaken_by_key": later, "being_redriven": being_redriven, "key_held": key_held });
     let printed = output.done(&sentence, &object);
-    super::note_left(false, being_redriven, 0);
+    super::note_left_out(false, being_redriven, 0);
     super::across::require_no_held_key(key_held)?;
     printed
 }

@@ -10,8 +10,8 @@ use ordo_operations::dead_letters::{Action, from_original};
 use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
-use super::in_order::{self, InOrder};
-use super::{EditArgs, Redrive, across, name_of, note_left, originals};
+use super::in_order::{self, OrderedRedriveOptions};
+use super::{EditArgs, Redrive, across, name_of, note_left_out, originals};
 use crate::commands::planned;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
@@ -26,7 +26,7 @@ pub async fn run(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> 
         return redrive.repair(admin, output).await;
     }
     let admin = &redrive.selection.admin(admin, redrive.dry_run).await?;
-    redrive.warn(admin).await?;
+    redrive.warn_about_order(admin).await?;
     match redrive.selection.sequence {
         Some(sequence) => redrive_one(admin, output, redrive, sequence).await,
         None if redrive.from_original && !redrive.dry_run => {
@@ -49,7 +49,7 @@ pub async fn edit(admin: &Admin, output: Output, args: EditArgs) -> Result<()> {
     let destination = name.destination(admin).await?;
     let interface = &name.interface;
     let sequence = name.sequence;
-    let in_order = InOrder {
+    let in_order = OrderedRedriveOptions {
         repeat_later: args.repeat_later,
         dry_run: args.dry_run,
         plan: &args.plan,
@@ -57,10 +57,10 @@ pub async fn edit(admin: &Admin, output: Output, args: EditArgs) -> Result<()> {
     };
     let edit = args
         .edit
-        .of_dead_letter(admin, interface, sequence, &destination)
+        .apply_to_dead_letter(admin, interface, sequence, &destination)
         .await?;
-    let selected = in_order::one(admin, interface, sequence, &destination).await?;
-    if in_order.is_wanted() {
+    let selected = in_order::select_dead_letter(admin, interface, sequence, &destination).await?;
+    if in_order.is_repair() {
         args.expected.check(admin, interface).await?;
         return in_order.run(admin, output, selected, Some(edit)).await;
     }
@@ -74,7 +74,7 @@ pub async fn edit(admin: &Admin, output: Output, args: EditArgs) -> Result<()> {
         edit: Some(edit),
         turn: args.turn.unwrap_or(0),
     };
-    redriven(admin, output, request).await
+    redrive_and_print(admin, output, request).await
 }
 
 async fn redrive_one(admin: &Admin, output: Output, redrive: Redrive, sequence: u64) -> Result<()> {
@@ -93,11 +93,15 @@ async fn redrive_one(admin: &Admin, output: Output, redrive: Redrive, sequence: 
         edit: redrive.from_original.then(from_original),
         turn,
     };
-    redriven(admin, output, request).await
+    redrive_and_print(admin, output, request).await
 }
 
 /// Redrives one dead letter, and prints whether it was redriven in place or at the tail.
-async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterRequest) -> Result<()> {
+async fn redrive_and_print(
+    admin: &Admin,
+    output: Output,
+    request: RedriveDeadLetterRequest,
+) -> Result<()> {
     let name = format!("{} #{}", request.interface, request.sequence);
     let contents = match &request.edit {
         Some(edit) if edit.from_original => ", from its original",
@@ -202,6 +206,6 @@ fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()
         let from = answer.keys_counted_from;
         eprintln!("messages with the same key are counted starting at #{from}");
     }
-    note_left(answer.more, answer.being_redriven, answer.key_held);
+    note_left_out(answer.more, answer.being_redriven, answer.key_held);
     Ok(())
 }

@@ -29,7 +29,7 @@ for group in $groups; do kill -s KILL -- "-$group"; done"#;
 pub struct Guard(Mutex<Option<Child>>);
 
 impl Guard {
-    fn tell(&self, change: char, group: Pid) -> io::Result<()> {
+    fn send_change(&self, change: char, group: Pid) -> io::Result<()> {
         let line = format!("{change} {}\n", group.as_raw_nonzero());
         let mut slot = self.0.lock();
         if !slot
@@ -58,7 +58,7 @@ fn start_guard() -> io::Result<Child> {
 }
 
 /// The process group of a program and its descendants. Dropping this value kills the group.
-pub struct Group {
+pub struct GuardedProcessGroup {
     id: Pid,
     guard: Arc<Guard>,
     /// True once the group was found empty. The group must not be signaled after that, because its id may have been
@@ -66,7 +66,7 @@ pub struct Group {
     has_ended: bool,
 }
 
-impl Group {
+impl GuardedProcessGroup {
     /// Takes ownership of the process group led by process `leader`, and registers it with the guard.
     pub fn of(leader: u32, guard: &Arc<Guard>) -> io::Result<Self> {
         let id = i32::try_from(leader).ok().and_then(Pid::from_raw);
@@ -75,7 +75,7 @@ impl Group {
             guard: Arc::clone(guard),
             has_ended: false,
         };
-        guard.tell('+', group.id)?;
+        guard.send_change('+', group.id)?;
         Ok(group)
     }
 
@@ -86,13 +86,13 @@ impl Group {
     }
 }
 
-impl Drop for Group {
+impl Drop for GuardedProcessGroup {
     fn drop(&mut self) {
         if !self.has_ended {
             // The error is ignored: it means that the group has no processes left.
             let _ = kill_process_group(self.id, Signal::KILL);
         }
         // The error is ignored: it means that no guard is running, so there is nothing to unregister.
-        let _ = self.guard.tell('-', self.id);
+        let _ = self.guard.send_change('-', self.id);
     }
 }

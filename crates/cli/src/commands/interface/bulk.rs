@@ -5,24 +5,24 @@ use clap::ArgGroup;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use ordo_client::proto::{Interface, InterfaceConfig};
 use ordo_client::{Admin, Reason};
-use ordo_operations::changes::{ChangePlan, Options, Report};
+use ordo_operations::changes::{ChangePlan, ChangePlanOptions, Report};
 use ordo_operations::controls::{Control, ControlSelection};
 use ordo_operations::refused;
 use ordo_wire::status::Failure;
 use ordo_wire::units::counted;
 
 use crate::args;
-use crate::commands::controls::Request;
+use crate::commands::controls::ControlCommand;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::names::NamesFrom;
-use crate::exit::Conflict;
+use crate::exit::ConflictError;
 use crate::output::{self, Output};
 use crate::views;
 
 // Command-line options that select the interfaces to change, and that preview or confirm the change.
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "names_from", "all"])))]
-pub struct Selection {
+pub struct InterfaceSelectionArgs {
     /// The interface's name.
     name: Option<String>,
     /// Change the interfaces whose names start with this prefix.
@@ -42,7 +42,7 @@ pub struct Selection {
     pub(super) plan: ExpectedPlan,
 }
 
-impl Selection {
+impl InterfaceSelectionArgs {
     /// Returns the interface's name if the command changes one named interface directly, without `--dry-run` or
     /// `--plan-id`.
     pub fn single(&self) -> Option<&str> {
@@ -61,10 +61,16 @@ impl Selection {
     pub async fn read(&self, admin: &Admin) -> Result<Vec<Interface>> {
         let Some(name) = &self.name else {
             self.expected.forbid()?;
-            return self.names.or_prefix(admin, self.prefix.as_deref()).await;
+            return self
+                .names
+                .fetch_interfaces(admin, self.prefix.as_deref())
+                .await;
         };
         Ok(vec![
-            self.expected.on(admin, name).get_interface(name).await?,
+            self.expected
+                .pin_if_given(admin, name)
+                .get_interface(name)
+                .await?,
         ])
     }
 
@@ -73,7 +79,7 @@ impl Selection {
         if let Some(name) = self.single() {
             let answer = self
                 .expected
-                .on(admin, name)
+                .pin_if_given(admin, name)
                 .set_forwarding(name, is_back)
                 .await?;
             if !answer.changed {
@@ -86,7 +92,7 @@ impl Selection {
                 answer.interface.unwrap_or_default(),
             ));
         }
-        let request = Request {
+        let request = ControlCommand {
             control: if is_back {
                 Control::SwitchBack
             } else {
@@ -110,16 +116,16 @@ impl Selection {
         &self,
         admin: &Admin,
         output: Output,
-        options: &Options,
+        options: &ChangePlanOptions,
         edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
     ) -> Result<()> {
         let current = self.read(admin).await?;
         let options = options.clone().for_cluster(admin, &current).await?;
-        let plan = ChangePlan::edited(current, &options, &edit);
+        let plan = ChangePlan::from_edit(current, &options, &edit);
         self.plan.check(&plan.id())?;
         let mut report = carry_out(admin, &plan, self.dry_run).await?;
         if (self.all || self.prefix.is_some()) && !self.plan.is_given() {
-            let options = Options {
+            let options = ChangePlanOptions {
                 prefix: self.prefix.clone().unwrap_or_default(),
                 ..options
             };
@@ -177,7 +183,7 @@ pub fn show(output: Output, report: &Report) -> Result<()> {
         bail!("{failed} did not succeed, and any others were made{hints}");
     }
     if report.has_omitted_setting() {
-        bail!(Conflict(format!(
+        bail!(ConflictError(format!(
             "nothing was changed: {failed} cannot be made; give the omitted settings in the file, or add \
              --reset-omitted to delete that data{hints}"
         )));
@@ -186,7 +192,7 @@ pub fn show(output: Output, report: &Report) -> Result<()> {
     let text = format!("nothing was changed: {failed} cannot be made{hints}");
     // Report a conflict and not a usage error, because the same change is valid for other interfaces.
     if reason == Reason::InvalidField && (!report.groups.is_empty() || report.unchanged > 0) {
-        bail!(Conflict(text));
+        bail!(ConflictError(text));
     }
     Err(refused(Failure::new(reason, text)).into())
 }

@@ -26,7 +26,10 @@ pub struct Export {
 
 impl Export {
     pub async fn run(self, admin: &Admin) -> Result<()> {
-        let interfaces = self.names.or_prefix(admin, self.prefix.as_deref()).await?;
+        let interfaces = self
+            .names
+            .fetch_interfaces(admin, self.prefix.as_deref())
+            .await?;
         output::line(declarations::export(&interfaces, self.format).trim_end())
     }
 }

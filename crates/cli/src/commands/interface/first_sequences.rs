@@ -43,7 +43,9 @@ impl SetFirstSequences {
         let file = FirstSequences::read(&input::payload(&self.file)?, self.column.as_deref())
             .map_err(|errors| UsageError(format!("{}: {errors}", self.file.display())))?;
         let interfaces = if self.prefix.is_some() || self.names.is_given() {
-            self.names.or_prefix(admin, self.prefix.as_deref()).await?
+            self.names
+                .fetch_interfaces(admin, self.prefix.as_deref())
+                .await?
         } else {
             file.names().interfaces(admin).await?
         };

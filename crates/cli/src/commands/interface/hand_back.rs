@@ -22,9 +22,9 @@ use ordo_wire::units::counted;
 use serde_json::json;
 use tonic::Code;
 
-use super::bulk::Selection;
+use super::bulk::InterfaceSelectionArgs;
 use crate::args::{self, Global};
-use crate::exit::{Conflict, UsageError};
+use crate::exit::{ConflictError, UsageError};
 use crate::output::Output;
 
 /// Maximum number of interfaces that are listed, checked or emptied concurrently.
@@ -37,7 +37,7 @@ const UNANSWERED_MAX: usize = 1_000;
 #[derive(Debug, clap::Args)]
 pub struct HandBack {
     #[command(flatten)]
-    selection: Selection,
+    selection: InterfaceSelectionArgs,
     /// The interface that takes the originals, and whose consumer sends them to the other system. It must have no stages
     /// and an operator hold. End that hold only after this command has succeeded.
     #[arg(long, value_name = "INTERFACE", value_parser = args::not_blank)]
@@ -45,7 +45,7 @@ pub struct HandBack {
 }
 
 /// An interface whose messages are to be handed back, with the list of its undelivered messages.
-struct Source {
+struct HandBackSource {
     interface: Interface,
     /// Maps each undelivered message's origin to its outstanding sequences. A redrive gives the same origin another
     /// sequence.
@@ -60,15 +60,16 @@ impl HandBack {
         let target = admin.get_interface(&self.to).await?;
         let mut interfaces = self.selection.read(admin).await?;
         for interface in &interfaces {
-            if let Some(text) = why_not(interface, &target) {
-                bail!(Conflict(format!(
+            if let Some(text) = hand_back_obstacle(interface, &target) {
+                bail!(ConflictError(format!(
                     "nothing was changed: {}: {text}",
                     interface.name
                 )));
             }
         }
         interfaces.retain(|interface| !is_empty(interface));
-        let sources = stream::iter(interfaces).map(|interface| Source::list(admin, interface));
+        let sources =
+            stream::iter(interfaces).map(|interface| HandBackSource::list(admin, interface));
         let sources: Vec<_> = sources.buffered(INTERFACES_AT_ONCE).try_collect().await?;
         let checks = stream::iter(&sources).map(|source| source.check_originals(admin, &self.to));
         let overtaken: Vec<u64> = checks.buffered(INTERFACES_AT_ONCE).try_collect().await?;
@@ -78,7 +79,8 @@ impl HandBack {
             let all = sources
                 .iter()
                 .flat_map(|source| source.messages.keys().map(move |origin| (source, *origin)));
-            let reads = stream::iter(all).map(|(source, origin)| source.original(admin, origin, 1));
+            let reads =
+                stream::iter(all).map(|(source, origin)| source.read_original(admin, origin, 1));
             reads
                 .buffered(MESSAGES_AT_ONCE)
                 .try_for_each(async |_| Ok(()))
@@ -129,7 +131,7 @@ fn is_empty(interface: &Interface) -> bool {
 
 /// Returns the reason why messages cannot safely be handed back from `source` to `target`, or `None` if they can. The
 /// conditions ensure that no message is duplicated or lost.
-fn why_not(source: &Interface, target: &Interface) -> Option<String> {
+fn hand_back_obstacle(source: &Interface, target: &Interface) -> Option<String> {
     let config = source.config.as_ref()?;
     let to = target.config.as_ref()?;
     let all = &source.destinations;
@@ -177,7 +179,7 @@ fn why_not(source: &Interface, target: &Interface) -> Option<String> {
     })
 }
 
-impl Source {
+impl HandBackSource {
     async fn list(admin: &Admin, interface: Interface) -> Result<Self> {
         let name = &interface.name;
         let admin = admin
@@ -211,7 +213,7 @@ impl Source {
             let page = admin.list_dead_letters(name, after, 0).await?;
             for dead_letter in &page.dead_letters {
                 if !dead_letter.destination.is_empty() {
-                    bail!(Conflict(format!(
+                    bail!(ConflictError(format!(
                         "nothing was changed: {name} #{} is a dead letter of destination {}; redrive or discard it first",
                         dead_letter.sequence, dead_letter.destination
                     )));
@@ -288,7 +290,7 @@ impl Source {
                             .await
                             .is_err()
                     {
-                        bail!(Conflict(format!(
+                        bail!(ConflictError(format!(
                             "nothing was changed: {} of {name}, the first #{sequence}, cannot be handed back, because {}; \
                              deliver them from here, or cancel them for every destination",
                             counted(finding.messages, "message"),
@@ -308,7 +310,7 @@ impl Source {
 
     /// Reads a message's original (as ingested), and assigns the deterministic id of the copy. The payload is truncated
     /// to `payload_bytes_max` bytes, where 0 means no limit.
-    async fn original(
+    async fn read_original(
         &self,
         admin: &Admin,
         origin: u64,
@@ -412,7 +414,12 @@ fn is_waiting(message: &proto::Message) -> bool {
 }
 
 /// Sends the originals to the interface `to`, and verifies that each source's copies got ascending sequences there.
-async fn copy(admin: &Admin, producer: &Producer, sources: &[Source], to: &str) -> Result<()> {
+async fn copy(
+    admin: &Admin,
+    producer: &Producer,
+    sources: &[HandBackSource],
+    to: &str,
+) -> Result<()> {
     let mut last = ("", 0);
     let mut settle = async |(name, receipt): (_, Receipt)| {
         let sequence = receipt.await?.sequence;
@@ -430,7 +437,7 @@ async fn copy(admin: &Admin, producer: &Producer, sources: &[Source], to: &str) 
     let reads = stream::iter(all).map(async |(source, origin)| {
         anyhow::Ok((
             source.interface.name.as_str(),
-            source.original(admin, origin, 0).await?,
+            source.read_original(admin, origin, 0).await?,
         ))
     });
     let mut reads = reads.buffered(MESSAGES_AT_ONCE);

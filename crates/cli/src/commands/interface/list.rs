@@ -9,7 +9,7 @@ use ordo_operations::query::{self, InterfaceStatus};
 
 use crate::args;
 use crate::commands::names::NamesFrom;
-use crate::exit::NotFound;
+use crate::exit::NotFoundError;
 use crate::output::{self, Output};
 use crate::views::InterfaceRow;
 
@@ -118,7 +118,7 @@ async fn check_problem(admin: &Admin, query: QueryInterfacesRequest) -> Result<(
         problem_id: query.problem_id,
     };
     if admin.list_problems(request).await?.problems.is_empty() {
-        bail!(NotFound(text));
+        bail!(NotFoundError(text));
     }
     Ok(())
 }

@@ -2,19 +2,19 @@
 
 use std::marker::PhantomData;
 
-pub use ordo_operations::settings::Part;
+pub use ordo_operations::settings::InterfacePartConfig;
 
-use crate::exit::{Conflict, NotFound, UsageError};
+use crate::exit::{ConflictError, NotFoundError, UsageError};
 
 /// A parsed `NAME[,KEY=VALUE…]` argument: the name of a stage or destination, and the validated settings given for it.
 #[derive(Clone, Debug)]
-pub struct Spec<T> {
+pub struct PartSpec<T> {
     name: String,
     settings: Vec<(String, String)>,
     kind: PhantomData<T>,
 }
 
-impl<T: Part> Spec<T> {
+impl<T: InterfacePartConfig> PartSpec<T> {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut parts = text.split(',');
         let name = parts.next().unwrap_or_default().trim();
@@ -43,7 +43,7 @@ impl<T: Part> Spec<T> {
 
     /// Returns a copy of the stage or destination in `list` that has this spec's name, or a new one if there is none,
     /// with this spec's settings applied.
-    fn applied(&self, list: &[T]) -> T {
+    fn build_part(&self, list: &[T]) -> T {
         let existing = list.iter().find(|part| part.name() == self.name);
         let mut part = existing
             .cloned()
@@ -60,7 +60,10 @@ impl<T: Part> Spec<T> {
 /// If every spec names an existing entry and has at least one setting, only those entries change. Otherwise the specs
 /// replace the list. In both cases, a remaining entry keeps the settings that are not given. For example, with the list
 /// `a, b`, the spec `b,max_attempts=5` changes only `b`, whereas the bare spec `b` removes `a`.
-pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), UsageError> {
+pub fn configure<T: InterfacePartConfig>(
+    list: &mut Vec<T>,
+    specs: &[PartSpec<T>],
+) -> Result<(), UsageError> {
     for (index, spec) in specs.iter().enumerate() {
         if specs[..index]
             .iter()
@@ -73,7 +76,7 @@ pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), Us
             )));
         }
     }
-    let place = |spec: &Spec<T>| {
+    let place = |spec: &PartSpec<T>| {
         if spec.settings.is_empty() {
             None
         } else {
@@ -83,21 +86,24 @@ pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), Us
     match specs.iter().map(place).collect::<Option<Vec<_>>>() {
         Some(places) => {
             for (place, spec) in places.into_iter().zip(specs) {
-                list[place] = spec.applied(list);
+                list[place] = spec.build_part(list);
             }
         }
-        None => *list = specs.iter().map(|spec| spec.applied(list)).collect(),
+        None => *list = specs.iter().map(|spec| spec.build_part(list)).collect(),
     }
     Ok(())
 }
 
-pub fn all_have_settings<T>(specs: &[Spec<T>]) -> bool {
+pub fn all_have_settings<T>(specs: &[PartSpec<T>]) -> bool {
     !specs.is_empty() && specs.iter().all(|spec| !spec.settings.is_empty())
 }
 
 /// Fails if every spec has settings but some spec names no entry of `list`. In that case [`configure`] would replace
 /// the whole list, although the user probably meant to change settings only.
-pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFound> {
+pub fn check_exist<T: InterfacePartConfig>(
+    list: &[T],
+    specs: &[PartSpec<T>],
+) -> Result<(), NotFoundError> {
     if !all_have_settings(specs) {
         return Ok(());
     }
@@ -105,7 +111,7 @@ pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFoun
         .iter()
         .find(|spec| position(list, &spec.name).is_none())
     {
-        Some(Spec { name, .. }) => Err(NotFound(format!(
+        Some(PartSpec { name, .. }) => Err(NotFoundError(format!(
             "the interface has no {0} {name:?}; use --add-{0} to add it",
             T::KIND
         ))),
@@ -115,9 +121,9 @@ pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFoun
 
 /// Appends the stages or destinations in `added` to `list`, then removes those named in `removed`. Fails if an added
 /// name already exists, or a removed name does not.
-pub fn add_and_remove<T: Part>(
+pub fn add_and_remove<T: InterfacePartConfig>(
     list: &mut Vec<T>,
-    added: &[Spec<T>],
+    added: &[PartSpec<T>],
     removed: &[String],
 ) -> anyhow::Result<()> {
     let kind = T::KIND;
@@ -127,28 +133,28 @@ pub fn add_and_remove<T: Part>(
                 "{kind} {:?} already exists; use --{kind} NAME,KEY=VALUE to change it",
                 spec.name
             );
-            return Err(Conflict(text).into());
+            return Err(ConflictError(text).into());
         }
-        list.push(spec.applied(&[]));
+        list.push(spec.build_part(&[]));
     }
     for name in removed {
         let place = position(list, name)
-            .ok_or_else(|| NotFound(format!("the interface has no {kind} {name:?}")))?;
+            .ok_or_else(|| NotFoundError(format!("the interface has no {kind} {name:?}")))?;
         list.remove(place);
     }
     Ok(())
 }
 
 /// Returns the names of the stages or destinations that are in `before` but not in `after`.
-pub fn missing<'a, T: Part>(before: &'a [T], after: &[T]) -> Vec<&'a str> {
+pub fn missing<'a, T: InterfacePartConfig>(before: &'a [T], after: &[T]) -> Vec<&'a str> {
     before
         .iter()
-        .map(Part::name)
+        .map(InterfacePartConfig::name)
         .filter(|name| position(after, name).is_none())
         .collect()
 }
 
-fn position<T: Part>(list: &[T], name: &str) -> Option<usize> {
+fn position<T: InterfacePartConfig>(list: &[T], name: &str) -> Option<usize> {
     list.iter().position(|part| part.name() == name)
 }
 
@@ -160,10 +166,10 @@ mod tests {
     use super::*;
     use crate::values;
 
-    fn configured<T: Part>(mut list: Vec<T>, specs: &[&str]) -> Vec<T> {
+    fn configured<T: InterfacePartConfig>(mut list: Vec<T>, specs: &[&str]) -> Vec<T> {
         let specs: Vec<_> = specs
             .iter()
-            .map(|text| Spec::parse(text).unwrap())
+            .map(|text| PartSpec::parse(text).unwrap())
             .collect();
         configure(&mut list, &specs).unwrap();
         list
@@ -198,7 +204,7 @@ mod tests {
             ("a,chained=2", "allowed: true or false"),
             ("a,colour=2", "allowed: max_attempts"),
         ] {
-            let error = Spec::<StageConfig>::parse(wrong).unwrap_err();
+            let error = PartSpec::<StageConfig>::parse(wrong).unwrap_err();
             assert!(error.contains(part), "{wrong}: {error}");
         }
     }
@@ -245,7 +251,7 @@ mod tests {
                 "{given:?}"
             );
         }
-        let twice = ["a,max_losses=1", "a,lease_ms=1s"].map(|text| Spec::parse(text).unwrap());
+        let twice = ["a,max_losses=1", "a,lease_ms=1s"].map(|text| PartSpec::parse(text).unwrap());
         assert!(configure(&mut before.clone(), &twice).is_err());
     }
 }

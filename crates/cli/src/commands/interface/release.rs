@@ -14,9 +14,9 @@ use serde_json::json;
 use crate::args;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::names::NamesFrom;
-use crate::exit::NotFound;
+use crate::exit::NotFoundError;
 use crate::output::Output;
-use crate::views::{Selection, release_command};
+use crate::views::{InterfaceSelector, release_command};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -66,7 +66,10 @@ impl Release {
         if self.name.is_some() {
             self.plan.forbid()?;
         } else if self.dry_run || self.plan.is_given() || self.names.is_given() {
-            interfaces = self.names.or_prefix(admin, self.prefix.as_deref()).await?;
+            interfaces = self
+                .names
+                .fetch_interfaces(admin, self.prefix.as_deref())
+                .await?;
             plan_id = release_plan_id_of(&interfaces, self.ingest, self.delivery);
             self.plan.check(&plan_id)?;
         }
@@ -82,7 +85,7 @@ impl Release {
         if let Some(prefix) = self.prefix.as_ref()
             && done.interfaces == 0
         {
-            bail!(NotFound(no_such_prefix(prefix)));
+            bail!(NotFoundError(no_such_prefix(prefix)));
         }
         let object = json!({
             "dry_run": self.dry_run,
@@ -120,8 +123,8 @@ impl Release {
             released => format!("released {released}"),
         }];
         let selection = match &self.name {
-            Some(name) => Selection::Name(name),
-            None => Selection::Prefix(self.prefix.as_deref().unwrap_or_default()),
+            Some(name) => InterfaceSelector::Name(name),
+            None => InterfaceSelector::Prefix(self.prefix.as_deref().unwrap_or_default()),
         };
         if let Some(command) =
             release_command(selection, done.ingest_held > 0, done.delivery_held > 0)

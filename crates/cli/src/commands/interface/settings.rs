@@ -6,7 +6,7 @@ use anyhow::Result;
 use ordo_client::proto::{self, FailureAction};
 use ordo_operations::settings::SettingsChange;
 
-use super::parts::{self, Spec};
+use super::parts::{self, PartSpec};
 use crate::exit::UsageError;
 use crate::{args, output, values};
 
@@ -32,8 +32,8 @@ pub struct Settings {
     /// --keep-payload, --keep-original and feature level 9; default `fail`).
     ///
     /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
-    #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::StageConfig>::parse)]
-    pub(super) stages: Vec<Spec<proto::StageConfig>>,
+    #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<proto::StageConfig>::parse)]
+    pub(super) stages: Vec<PartSpec<proto::StageConfig>>,
     /// A destination. Repeat the option for each destination (at most 16). An interface created without any has one
     /// named `default`.
     ///
@@ -42,8 +42,8 @@ pub struct Settings {
     /// lost with the same message in flight before it counts as rejected; default 0, no limit), `halt_after_failures`
     /// (consecutive failures before a failure hold begins; default 0, never), `on_reject` (as for a stage; `final` is not
     /// for a receiver that rejects messages during outages). The value `default` resets a key.
-    #[arg(long = "destination", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::DestinationConfig>::parse)]
-    destinations: Vec<Spec<proto::DestinationConfig>>,
+    #[arg(long = "destination", value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<proto::DestinationConfig>::parse)]
+    destinations: Vec<PartSpec<proto::DestinationConfig>>,
     /// Maximum number of messages that are accepted but not yet released. Default: 100,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     window: Option<u32>,
@@ -188,7 +188,7 @@ impl Settings {
 
     /// Prints a note to standard error if a given failure option has no effect, or only a partial effect, in the
     /// resulting configuration.
-    pub fn note_limits(&self, config: &proto::InterfaceConfig) {
+    pub fn note_ineffective_options(&self, config: &proto::InterfaceConfig) {
         let holds = self
             .on_failure
             .is_some_and(|policy| policy.action() != FailureAction::Skip);
@@ -206,12 +206,12 @@ impl Settings {
     }
 
     /// Returns true if `--keep-records` is given.
-    pub fn names_keep_records(&self) -> bool {
+    pub fn is_keep_records_given(&self) -> bool {
         self.keep_records.is_some()
     }
 
     /// Returns true if `--hold-key` is given with either value.
-    pub fn names_hold_key(&self) -> bool {
+    pub fn is_hold_key_given(&self) -> bool {
         self.hold_key.is_some()
     }
 }

@@ -5,14 +5,14 @@ use ordo_client::proto::{
     DestinationConfig, FailureAction, InterfaceConfig, StageConfig, UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason};
-use ordo_operations::changes::{Options, losses};
+use ordo_operations::changes::{ChangePlanOptions, losses};
 use ordo_operations::settings::{
     hours_text, kept_headers, preset, set_kept_headers, set_managed_by,
 };
 use ordo_operations::stages;
 
-use super::bulk::Selection;
-use super::parts::{self, Spec};
+use super::bulk::InterfaceSelectionArgs;
+use super::parts::{self, PartSpec};
 use super::settings::Settings;
 use crate::args;
 use crate::exit::UsageError;
@@ -30,12 +30,12 @@ use crate::views::Interface;
 )]
 pub struct Update {
     #[command(flatten)]
-    selection: Selection,
+    selection: InterfaceSelectionArgs,
     #[command(flatten)]
     pub(super) settings: Settings,
     /// Add a stage after the existing ones.
-    #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<StageConfig>::parse)]
-    add_stage: Vec<Spec<StageConfig>>,
+    #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<StageConfig>::parse)]
+    add_stage: Vec<PartSpec<StageConfig>>,
     /// Remove a stage.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank, conflicts_with = "no_stages")]
     remove_stage: Vec<String>,
@@ -45,8 +45,8 @@ pub struct Update {
     live: bool,
     /// Add a destination. It receives the messages that are released from now on. On an interface with the settings of
     /// --safe, its default policy is `hold key`.
-    #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<DestinationConfig>::parse)]
-    add_destination: Vec<Spec<DestinationConfig>>,
+    #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<DestinationConfig>::parse)]
+    add_destination: Vec<PartSpec<DestinationConfig>>,
     /// Remove a destination.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     remove_destination: Vec<String>,
@@ -107,7 +107,7 @@ impl Update {
             super::check_resumable(&current)?;
         }
         let before = current.config.clone().unwrap_or_default();
-        let config = self.changed(&before)?;
+        let config = self.updated_config(&before)?;
         let removed = parts::missing(&before.destinations, &config.destinations);
         if self.discard && removed.is_empty() {
             bail!(UsageError(
@@ -130,7 +130,7 @@ impl Update {
             }
             return output.card(&Interface::from(current));
         }
-        let options = Options::default()
+        let options = ChangePlanOptions::default()
             .for_cluster(&admin, std::slice::from_ref(&current))
             .await?;
         let request = UpdateInterfaceRequest {
@@ -143,7 +143,7 @@ impl Update {
             update_mask: None,
         };
         let updated = admin.update_interface_from(&before, request).await;
-        let updated = updated.map_err(|error| self.explained(name, error, &before, &config))?;
+        let updated = updated.map_err(|error| self.add_hint(name, error, &before, &config))?;
         for name in parts::missing(&before.stages, &config.stages) {
             output.remark(&format!("removed stage {name}"))?;
         }
@@ -183,14 +183,14 @@ impl Update {
             output::note(&format!("warning: {name}: {warning}"));
         }
         if config.keep_record_hours != before.keep_record_hours
-            && !self.settings.names_keep_records()
+            && !self.settings.is_keep_records_given()
         {
             output::note(&format!(
                 "note: records are now kept for {} too, because payloads need them",
                 hours_text(config.keep_record_hours)
             ));
         }
-        self.settings.note_limits(&config);
+        self.settings.note_ineffective_options(&config);
         self.note_key_holds(&before, &config);
         output.card(&Interface::from(updated))
     }
@@ -202,11 +202,11 @@ impl Update {
                 "--first-sequence cannot be used with --plan-id".to_owned()
             ));
         }
-        let options = Options {
+        let options = ChangePlanOptions {
             discard: self.discard,
             release_held: self.release_held,
             live: self.live,
-            ..Options::default()
+            ..ChangePlanOptions::default()
         };
         let edit = |config: &mut InterfaceConfig| {
             if self.selection.is_many() {
@@ -214,13 +214,15 @@ impl Update {
                     .check_parts_exist(config)
                     .map_err(|error| error.to_string())?;
             }
-            *config = self.changed(config).map_err(|error| error.to_string())?;
+            *config = self
+                .updated_config(config)
+                .map_err(|error| error.to_string())?;
             Ok(())
         };
         self.selection.edit(admin, output, &options, edit).await
     }
 
-    fn changed(&self, before: &InterfaceConfig) -> Result<InterfaceConfig> {
+    fn updated_config(&self, before: &InterfaceConfig) -> Result<InterfaceConfig> {
         let mut config = before.clone();
         let chained: Vec<_> = config
             .stages
@@ -272,7 +274,7 @@ impl Update {
     }
 
     /// Adds a hint to a refused update: what the update would have removed, and which option or command allows it.
-    fn explained(
+    fn add_hint(
         &self,
         name: &str,
         error: CallError,
@@ -313,7 +315,7 @@ impl Update {
         let added = parts::missing(&after.destinations, &before.destinations);
         for destination in &after.destinations {
             let name = &destination.name;
-            if !self.settings.names_hold_key() && !added.contains(&name.as_str()) {
+            if !self.settings.is_hold_key_given() && !added.contains(&name.as_str()) {
                 continue;
             }
             match (
@@ -324,7 +326,7 @@ impl Update {
                     "note: a rejection by {name} does not hold the key; to change that, use --destination \
                      '{name},on_failure=hold key'"
                 )),
-                (false, FailureAction::HoldKey) if self.settings.names_hold_key() => {
+                (false, FailureAction::HoldKey) if self.settings.is_hold_key_given() => {
                     output::note(&format!(
                         "note: a rejection by {name} still holds the key; to change that, use --destination \
                          {name},on_failure=skip"
@@ -350,7 +352,7 @@ mod tests {
         let cli::Command::Interface(Command::Update(update)) = cli.command else {
             panic!("not an update")
         };
-        update.changed(config)
+        update.updated_config(config)
     }
 
     /// The HTTP API's test `the_rules_that_differ_from_the_cli` has the other side of each rule.

@@ -11,7 +11,7 @@ use crate::output::{self, Output};
 #[derive(Debug, clap::Args)]
 pub struct Count {
     #[command(flatten)]
-    scope: super::Scope,
+    scope: super::MessageScopeArgs,
     /// The length of a period.
     #[arg(long, value_enum, default_value_t)]
     by: CountBy,

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ordo_client::Bytes;
 use ordo_client::proto::{Header, OutcomeFilter, PayloadFilter};
-use ordo_operations::browse::{self, Filter};
+use ordo_operations::browse::{self, MessageListFilter};
 use ordo_operations::{iso_time, parse_time};
 
 use crate::commands::now;
@@ -79,7 +79,7 @@ impl Filters {
 
     /// Converts the options to a filter that is not yet restricted to any interface or destination. Relative times are
     /// resolved with this machine's clock.
-    pub fn filter(&self) -> Result<Filter> {
+    pub fn filter(&self) -> Result<MessageListFilter> {
         let now = now();
         let from = self.from.unwrap_or(values::ago(now, self.newer_than));
         let before = self.before.unwrap_or(values::ago(now, self.older_than));
@@ -91,7 +91,7 @@ impl Filters {
             )));
         }
         let payload = self.contains.clone().or_else(|| self.field.clone());
-        Ok(Filter {
+        Ok(MessageListFilter {
             accepted_from_ms: from,
             accepted_before_ms: before,
             processed_from_ms: self.processed_from.unwrap_or(0),
@@ -103,7 +103,7 @@ impl Filters {
                 in_original: self.original,
                 ..filter
             }),
-            ..Filter::default()
+            ..MessageListFilter::default()
         })
     }
 }

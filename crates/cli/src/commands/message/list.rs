@@ -5,9 +5,11 @@ use std::io::{self, IsTerminal, Write};
 use anyhow::{Result, anyhow, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use ordo_client::Admin;
-use ordo_operations::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Page, Paging, ROWS_DEFAULT};
+use ordo_operations::browse::{
+    self, EXPORT_ROWS_MAX, MessageListFilter, MessagePaging, Page, PageFetcher, ROWS_DEFAULT,
+};
 use ordo_operations::command::option;
-use ordo_operations::spreadsheet::Format;
+use ordo_operations::spreadsheet::SpreadsheetFormat;
 
 use super::Filters;
 use crate::args;
@@ -19,7 +21,7 @@ use crate::output::{self, Output};
 #[derive(Debug, clap::Args)]
 pub struct List {
     #[command(flatten)]
-    scope: super::Scope,
+    scope: super::MessageScopeArgs,
     #[command(flatten)]
     filters: Filters,
     /// Match messages that are meant for this destination, and show only its answers.
@@ -56,13 +58,13 @@ impl List {
                 "--xlsx prints a binary file; redirect it, as in >messages.xlsx".to_owned()
             ));
         }
-        let filter = Filter {
+        let filter = MessageListFilter {
             prefix: self.scope.prefix.clone().unwrap_or_default(),
             interface: self.scope.interface.clone().unwrap_or_default(),
             destination: self.destination.clone().unwrap_or_default(),
             ..self.filters.filter()?
         };
-        let paging = Paging {
+        let paging = MessagePaging {
             cursor: self.cursor.clone().unwrap_or_default(),
             limit: self.limit.unwrap_or(if self.format().is_some() {
                 EXPORT_ROWS_MAX
@@ -72,7 +74,7 @@ impl List {
             count: true,
             is_export: self.format().is_some(),
         };
-        let mut listing = Listing::new(&filter, &paging)?;
+        let mut listing = PageFetcher::new(&filter, &paging)?;
         let filled = fill(&mut listing, admin).await;
         let Some(page) = listing.page() else {
             return filled;
@@ -99,8 +101,9 @@ impl List {
         Ok(())
     }
 
-    fn format(&self) -> Option<Format> {
-        (self.csv.then_some(Format::Csv)).or(self.xlsx.then_some(Format::Xlsx))
+    fn format(&self) -> Option<SpreadsheetFormat> {
+        (self.csv.then_some(SpreadsheetFormat::Csv))
+            .or(self.xlsx.then_some(SpreadsheetFormat::Xlsx))
     }
 
     fn print(&self, page: &Page, output: Output) -> Result<()> {
@@ -140,14 +143,14 @@ impl List {
 }
 
 /// Fetches messages until the page is full, the list ends or a signal arrives. Shows a progress bar on a terminal.
-async fn fill(listing: &mut Listing, admin: &Admin) -> Result<()> {
+async fn fill(listing: &mut PageFetcher, admin: &Admin) -> Result<()> {
     let mut signals = Signals::new()?;
     let template = "{human_pos} of {human_len} messages passed, {msg} found; Ctrl-C stops";
     let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template(template)?);
     let filled = loop {
         let advanced = tokio::select! {
             advanced = listing.advance(admin) => advanced,
-            () = signals.arrived() => break Err(anyhow!("interrupted")),
+            () = signals.recv() => break Err(anyhow!("interrupted")),
         };
         match (advanced, listing.page()) {
             (Ok(true), Some(page)) => {

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use ordo_client::proto::OrderItem;
 use serde_json::json;
 
-use crate::exit::NotFound;
+use crate::exit::NotFoundError;
 use crate::output::{self, Output};
 use crate::views::Payload;
 use crate::{escape, input};
@@ -39,7 +39,7 @@ pub fn run(output: Output, args: &Args) -> Result<()> {
     let items = items_of(&input::payload(Path::new("-"))?)?;
     if let Some(key) = &args.item {
         let item = items.iter().find(|item| item.key == *key);
-        let item = item.ok_or_else(|| NotFound(format!("the order has no item {key:?}")))?;
+        let item = item.ok_or_else(|| NotFoundError(format!("the order has no item {key:?}")))?;
         return output::payload(&item.payload);
     }
     if let Some(directory) = &args.dir {

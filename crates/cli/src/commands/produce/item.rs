@@ -5,7 +5,7 @@ use ordo_client::Uuid;
 
 /// A unit of input: a payload with the message id (if derived from the contents), or the reason why the input is
 /// invalid.
-pub struct Item {
+pub struct InputItem {
     /// Identifies the input in output and errors: a line number or a file name.
     pub label: String,
     pub message: Result<(Option<Uuid>, Bytes), String>,

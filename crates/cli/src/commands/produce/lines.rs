@@ -6,7 +6,7 @@ use anyhow::{Result, bail, ensure};
 use serde::de::IgnoredAny;
 
 use super::hl7_file;
-use super::item::Item;
+use super::item::InputItem;
 use crate::input::PAYLOAD_BYTES_MAX;
 use crate::output;
 
@@ -15,7 +15,7 @@ use crate::output;
 pub fn read(
     input: Box<dyn BufRead + Send>,
     raw: bool,
-    mut give: impl FnMut(Item) -> bool,
+    mut give: impl FnMut(InputItem) -> bool,
 ) -> Result<()> {
     let mut input = if raw {
         input
@@ -27,7 +27,7 @@ pub fn read(
     let mut warns_of_json = !raw;
     // A line with only an HL7 header is held back until the next line shows whether further segments follow, which is
     // an error.
-    let mut header: Option<Item> = None;
+    let mut header: Option<InputItem> = None;
     while let Some((bytes, has_line_feed)) = next_line(&mut input, number + 1)? {
         // Input that has no line feed at all may use CR as its line ending.
         let ends_with_cr = !raw && number == 0 && !has_line_feed && !hl7_file::is_hl7(&bytes);
@@ -38,7 +38,7 @@ pub fn read(
         };
         for line in body.split(|byte| ends_with_cr && *byte == b'\r') {
             number += 1;
-            let Some(line) = (if raw { Some(line) } else { cleaned(line) }) else {
+            let Some(line) = (if raw { Some(line) } else { clean_line(line) }) else {
                 blank += 1;
                 continue;
             };
@@ -62,7 +62,7 @@ pub fn read(
                     return Ok(());
                 }
             }
-            let item = Item {
+            let item = InputItem {
                 label: format!("line {number}"),
                 message: if raw { Ok(()) } else { check(line) }
                     .map(|()| (None, line.to_vec().into())),
@@ -98,7 +98,7 @@ fn next_line(input: &mut impl BufRead, number: u64) -> Result<Option<(Vec<u8>, b
 }
 
 /// Strips a leading byte order mark and trailing CRs from a line. Returns `None` if the line is blank.
-fn cleaned(line: &[u8]) -> Option<&[u8]> {
+fn clean_line(line: &[u8]) -> Option<&[u8]> {
     // Concatenated files may have a byte order mark at the start of any line, not only the first.
     let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
     let end = line.iter().rposition(|byte| *byte != b'\r')? + 1;

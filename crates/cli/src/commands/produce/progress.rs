@@ -8,18 +8,18 @@ use super::Args;
 
 /// Number of messages, refused because an earlier run used their numbers, at which their ids are looked up in one call.
 /// Even with the extra refusals that may arrive in one burst, the call stays within the limit on ids per request.
-const ASKED_AT_ONCE: usize = 1_000;
+const LOOKUP_BATCH_SIZE: usize = 1_000;
 
 /// Tracks how far a run of `ordo produce` has come, and checks that a rerun under the same `--producer` name has the
 /// same input.
-pub struct Progress {
+pub struct ProduceProgress {
     admin: Admin,
     stops_on_refusal: bool,
     /// True if message ids are deterministic (`--producer` or `--hl7-dir`), so that the same command can safely be run
     /// again.
     is_repeatable: bool,
     /// The highest message number that earlier runs used under this producer name, or 0 if none.
-    used: u64,
+    last_used_number: u64,
     /// The interface's payload size limit. Set only for numbered runs with `--stop-on-refusal`, where an oversized
     /// message must not use up its number.
     payload_bytes_max: Option<u32>,
@@ -31,31 +31,31 @@ pub struct Progress {
     /// duplicate too old to be recognized, or different input.
     doubtful: Vec<(String, Uuid)>,
     /// The reason why the run must stop sending, or `None` while it may continue.
-    pub stop: Option<String>,
+    pub stop_reason: Option<String>,
 }
 
-impl Progress {
+impl ProduceProgress {
     pub fn new(admin: Admin, args: &Args) -> Self {
         Self {
             admin,
             stops_on_refusal: args.stop_on_refusal,
             is_repeatable: !args.producer.is_empty() || args.hl7_dir.is_some(),
-            used: 0,
+            last_used_number: 0,
             payload_bytes_max: None,
             last_sent: String::new(),
             has_repeats: false,
             doubtful: Vec::new(),
-            stop: None,
+            stop_reason: None,
         }
     }
 
     /// If the run numbers its messages (`--producer`), fetches the last number used under that name, and with
     /// `--stop-on-refusal` also the payload size limit.
-    pub async fn ask_cluster(&mut self, args: &Args) -> Result<()> {
+    pub async fn load_producer_state(&mut self, args: &Args) -> Result<()> {
         if args.producer.is_empty() {
             return Ok(());
         }
-        self.used = self
+        self.last_used_number = self
             .admin
             .producer_sequence(&args.interface, &args.producer)
             .await?;
@@ -69,11 +69,11 @@ impl Progress {
     /// Returns true if `number` is the first that no earlier run has used. That message must wait until all earlier
     /// messages are answered, so that nothing is stored if the input differs from the earlier run's.
     pub const fn is_first_unused(&self, number: u64) -> bool {
-        number == self.used + 1
+        number == self.last_used_number + 1
     }
 
     pub fn would_waste_number(&self, number: u64, payload_bytes: usize) -> bool {
-        number > self.used
+        number > self.last_used_number
             && self
                 .payload_bytes_max
                 .is_some_and(|limit| payload_bytes > limit as usize)
@@ -89,7 +89,7 @@ impl Progress {
     ) -> Message {
         // Versions before 0.6 left the key out of the digest, and a rerun of their input must still count as a
         // duplicate, so try the old digest first. This is safe, because a send with a used number stores nothing.
-        if message.producer_sequence <= Some(self.used)
+        if message.producer_sequence <= Some(self.last_used_number)
             && producer.send(interface, message.clone()).await.is_ok()
         {
             return message;
@@ -113,15 +113,21 @@ impl Progress {
 
     /// Handles a failed send, and decides whether the run must stop. A refusal of a number that an earlier run used may
     /// show that the input has changed.
-    pub fn answered_with(&mut self, label: &str, number: u64, message_id: Uuid, error: &SendError) {
+    pub fn handle_send_error(
+        &mut self,
+        label: &str,
+        number: u64,
+        message_id: Uuid,
+        error: &SendError,
+    ) {
         let reason = match error {
-            SendError::Refused(refusal) if number <= self.used => refusal.reason,
-            _ => return self.refused(label),
+            SendError::Refused(refusal) if number <= self.last_used_number => refusal.reason,
+            _ => return self.handle_refusal(label),
         };
         match reason {
             // A message before the last used number may just be too old to be recognized, so queue its id for a lookup.
             // The cluster never forgets the last number's message, so a refusal there proves that the input differs.
-            Reason::ProducerSequenceUsed if number < self.used => {
+            Reason::ProducerSequenceUsed if number < self.last_used_number => {
                 if self.stops_on_refusal && self.has_repeats {
                     self.stop_at_other_input(label);
                 }
@@ -135,12 +141,12 @@ impl Progress {
             Reason::InvalidField | Reason::TooLarge
                 if !self.has_repeats || self.stops_on_refusal =>
             {
-                self.stop.get_or_insert_with(|| format!(
+                self.stop_reason.get_or_insert_with(|| format!(
                     "stopped at {label}, whose number an earlier run used for a refused message; send the input from \
                      there on under a new --producer name"
                 ));
             }
-            _ => self.refused(label),
+            _ => self.handle_refusal(label),
         }
     }
 
@@ -148,7 +154,7 @@ impl Progress {
     /// still knows an id, the refusal was due to different contents and not to age, so the run stops. Unless `is_due`,
     /// does nothing until a full batch has accumulated.
     pub async fn check_doubtful(&mut self, interface: &str, is_due: bool) -> Result<()> {
-        if self.doubtful.is_empty() || !is_due && self.doubtful.len() < ASKED_AT_ONCE {
+        if self.doubtful.is_empty() || !is_due && self.doubtful.len() < LOOKUP_BATCH_SIZE {
             return Ok(());
         }
         let doubtful = std::mem::take(&mut self.doubtful);
@@ -177,7 +183,7 @@ impl Progress {
     }
 
     fn stop_at_other_input(&mut self, label: &str) {
-        self.stop.get_or_insert_with(|| format!(
+        self.stop_reason.get_or_insert_with(|| format!(
             "stopped without storing anything: {label} is not what an earlier run stored under this --producer; use a new \
              name for other input"
         ));
@@ -185,14 +191,14 @@ impl Progress {
 
     /// Handles an ordinary refusal, which reveals nothing about earlier runs. Stops the run if `--stop-on-refusal` is
     /// set.
-    pub fn refused(&mut self, label: &str) {
+    pub fn handle_refusal(&mut self, label: &str) {
         if self.stops_on_refusal {
             let next = if self.is_repeatable {
                 "run the same command again"
             } else {
                 "send the input from there on"
             };
-            self.stop.get_or_insert_with(|| {
+            self.stop_reason.get_or_insert_with(|| {
                 format!("stopped at {label}, and sent nothing after it; repair it and {next}")
             });
         }

@@ -5,12 +5,12 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use ordo_cli_support::files::files_of;
+use ordo_cli_support::files::list_hl7_files;
 use ordo_client::Uuid;
 use ordo_hl7::msh::Msh;
 use tokio::sync::mpsc;
 
-use super::item::Item;
+use super::item::InputItem;
 use super::{Args, hl7_file, lines};
 use crate::{input, output};
 
@@ -18,17 +18,17 @@ use crate::{input, output};
 const HL7_FILE_BYTES_MAX: usize = 256 << 20;
 
 /// The input of `ordo produce`.
-pub enum Source {
+pub enum InputSource {
     /// A stream with one message per line, and the stream's name for error messages.
     Lines(Box<dyn BufRead + Send>, String),
     Files(Vec<PathBuf>),
     Hl7(VecDeque<PathBuf>),
 }
 
-impl Source {
+impl InputSource {
     pub fn open(args: &Args) -> Result<Self> {
         if let Some(directory) = &args.hl7_dir {
-            let mut files = files_of(directory)?;
+            let mut files = list_hl7_files(directory)?;
             warn_of_numeric_order(files.make_contiguous());
             return Ok(Self::Hl7(files));
         }
@@ -68,7 +68,7 @@ impl Source {
 
     /// Reads the input on a dedicated thread, which prefetches up to 64 items. The thread is detached, because a read
     /// from standard input may block forever.
-    pub fn read(self, raw: bool) -> mpsc::Receiver<Result<Item>> {
+    pub fn read(self, raw: bool) -> mpsc::Receiver<Result<InputItem>> {
         let (found, items) = mpsc::channel(64);
         std::thread::spawn(move || {
             if let Err(error) = self.each(raw, |item| found.blocking_send(Ok(item)).is_ok()) {
@@ -80,7 +80,7 @@ impl Source {
     }
 
     /// Passes each input item to `give`, until `give` returns false.
-    fn each(self, raw: bool, mut give: impl FnMut(Item) -> bool) -> Result<()> {
+    fn each(self, raw: bool, mut give: impl FnMut(InputItem) -> bool) -> Result<()> {
         match self {
             Self::Lines(input, name) => lines::read(input, raw, give).context(name)?,
             Self::Files(files) => {
@@ -145,7 +145,7 @@ fn decoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
     read.map(|_| text).map_err(|error| error.to_string())
 }
 
-fn whole(path: &Path, raw: bool) -> Result<Item> {
+fn whole(path: &Path, raw: bool) -> Result<InputItem> {
     let payload = input::file(path, input::PAYLOAD_BYTES_MAX)?;
     let message = match decoded(&payload).map_or(0, |text| hl7_file::count(&text)) {
         count @ 2.. if !raw => Err(format!(
@@ -153,13 +153,13 @@ fn whole(path: &Path, raw: bool) -> Result<Item> {
         )),
         _ => Ok((None, payload)),
     };
-    Ok(Item {
+    Ok(InputItem {
         label: label_of(path),
         message,
     })
 }
 
-fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
+fn hl7(path: &Path, raw: bool) -> Result<Vec<InputItem>> {
     let bytes = input::file(path, HL7_FILE_BYTES_MAX)?;
     let label = label_of(path);
     let messages = if raw {
@@ -175,7 +175,7 @@ fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
     let messages = match messages {
         Ok(messages) => messages,
         Err(reason) => {
-            return Ok(vec![Item {
+            return Ok(vec![InputItem {
                 label,
                 message: Err(reason),
             }]);
@@ -184,14 +184,16 @@ fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
     // HL7 text starts with an ASCII character, so a zero among the first four bytes indicates UTF-16.
     let was_utf16 = bytes.iter().take(4).any(|byte| *byte == 0);
     let is_single = messages.len() == 1;
-    let items = (1..).zip(messages).map(|(number, payload): (u64, _)| Item {
-        label: if is_single {
-            label.clone()
-        } else {
-            format!("{label}, message {number}")
-        },
-        message: id_of(&payload, was_utf16).map(|id| (Some(id), payload.into())),
-    });
+    let items = (1..)
+        .zip(messages)
+        .map(|(number, payload): (u64, _)| InputItem {
+            label: if is_single {
+                label.clone()
+            } else {
+                format!("{label}, message {number}")
+            },
+            message: id_of(&payload, was_utf16).map(|id| (Some(id), payload.into())),
+        });
     Ok(items.collect())
 }
 
@@ -228,7 +230,7 @@ mod tests {
         ] {
             std::fs::write(directory.path().join(name), text).unwrap();
         }
-        let mut items = Source::Hl7(files_of(directory.path()).unwrap()).read(false);
+        let mut items = InputSource::Hl7(list_hl7_files(directory.path()).unwrap()).read(false);
         let first = items.blocking_recv().unwrap().unwrap();
         assert_eq!(first.label, "a.hl7");
         assert!(first.message.unwrap_err().contains("MSH-10"));
@@ -260,7 +262,7 @@ mod tests {
     fn a_directory_without_messages_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         assert!(
-            files_of(directory.path())
+            list_hl7_files(directory.path())
                 .unwrap_err()
                 .to_string()
                 .contains("no .hl7 files")

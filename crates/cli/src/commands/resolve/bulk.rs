@@ -10,7 +10,7 @@ use crate::args;
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::held::plan_error;
 use crate::commands::planned;
-use crate::exit::{Conflict, UsageError};
+use crate::exit::{ConflictError, UsageError};
 use crate::output::{self, Output};
 
 /// Maximum number of holds in a dry run's table.
@@ -19,7 +19,7 @@ const SHOWN_MAX: usize = 20;
 const EXACT_SHOWN_MAX: usize = 5;
 
 #[derive(Debug, clap::Args)]
-pub struct Bulk {
+pub struct BulkResolveArgs {
     /// Retry or skip all holds of this problem, as shown by `ordo status`, each at the turn or generation that is read
     /// first. For an outage, retry sends the messages that failed in it, and bypass lets the waiting ones fail. If the
     /// problem has final rejections, retry sends them too, and skip dismisses only them. An interface's
@@ -39,7 +39,7 @@ pub struct Bulk {
     pub(super) plan: ExpectedPlan,
 }
 
-impl Bulk {
+impl BulkResolveArgs {
     /// Returns true if `--problem`, `--prefix` or `--reason-id` is given, each of which selects many holds.
     pub fn is_given(&self) -> bool {
         self.problem.is_some() || self.prefix.is_some() || self.reason_id.is_some()
@@ -50,7 +50,7 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
     let dry_run = args.bulk.dry_run;
     let expected = args.bulk.plan.clone();
     let admin = &match &args.interface {
-        Some(name) => args.expected.on(admin, name),
+        Some(name) => args.expected.pin_if_given(admin, name),
         None => args.expected.forbid().map(|()| admin.clone())?,
     };
     let (selection, action) = request(args).map_err(|text| UsageError(text.to_owned()))?;
@@ -67,7 +67,7 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
     } else {
         planned::confirm(&risks).await?;
         if !planned::is_interactive() {
-            bail!(Conflict(format!(
+            bail!(ConflictError(format!(
                 "nothing was sent; to accept this, repeat the command with --plan-id {}",
                 plan.plan_id
             )));

@@ -9,12 +9,12 @@ use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
 use super::{Decision, for_destination, word};
-use crate::commands::dlq::in_order::{self, InOrder};
+use crate::commands::dlq::in_order::{self, OrderedRedriveOptions};
 use crate::commands::{needs_reader, planned};
-use crate::exit::{Conflict, NotFound, UsageError};
+use crate::exit::{ConflictError, NotFoundError, UsageError};
 use crate::output::Output;
 use crate::values::key_text;
-use crate::views::{is_key_withheld, is_of_key};
+use crate::views::{is_key_hold, is_key_withheld};
 
 pub async fn resolve_key(
     admin: &Admin,
@@ -22,7 +22,7 @@ pub async fn resolve_key(
     held: Held,
     generation: Option<u64>,
     decision: Decision,
-    in_order: InOrder<'_>,
+    in_order: OrderedRedriveOptions<'_>,
 ) -> Result<()> {
     let Held {
         interface,
@@ -33,7 +33,7 @@ pub async fn resolve_key(
     let kind = decision.kind();
     let edit = match decision {
         Decision::Edit(edit) => Some(
-            edit.of_dead_letter(admin, interface, held.sequence, destination)
+            edit.apply_to_dead_letter(admin, interface, held.sequence, destination)
                 .await?,
         ),
         Decision::Retry | Decision::Skip | Decision::Bypass => None,
@@ -42,18 +42,19 @@ pub async fn resolve_key(
     if held.behind > 0 && is_from_original {
         planned::warn(&[PARKED_KEEP_RESULTS.to_owned()]);
     }
-    if held.sequence == 0 && in_order.is_wanted() {
-        bail!(Conflict(
+    if held.sequence == 0 && in_order.is_repair() {
+        bail!(ConflictError(
             "this hold has only parked messages left; retry it without \
              --repeat-later, --dry-run and --plan-id"
                 .to_owned()
         ));
     }
     if kind != proto::Decision::Skip && held.sequence > 0 {
-        let selected = in_order::one(admin, interface, held.sequence, destination).await?;
-        if in_order.is_wanted() {
+        let selected =
+            in_order::select_dead_letter(admin, interface, held.sequence, destination).await?;
+        if in_order.is_repair() {
             if generation.is_some_and(|given| given != held.generation) {
-                bail!(Conflict(format!(
+                bail!(ConflictError(format!(
                     "the hold is now at generation {}; see `ordo held`",
                     held.generation
                 )));
@@ -113,7 +114,7 @@ pub async fn held_key(
                 names.join(", ")
             )))
         }
-        (None, _) => bail!(NotFound(format!(
+        (None, _) => bail!(NotFoundError(format!(
             "{interface}: key {key} is not held{}",
             for_destination(destination.unwrap_or_default())
         ))),
@@ -132,13 +133,13 @@ pub async fn held_generation(
             .as_ref()
             .is_none_or(|name| *name == held.destination);
         held.interface == interface
-            && is_of_key(held)
+            && is_key_hold(held)
             && Some(held.generation) == generation
             && is_at_destination
     };
     let found = admin.all_held(interface).await?.into_iter().find(is_meant);
     let missing = || {
-        NotFound(format!(
+        NotFoundError(format!(
             "{interface}: no key is held at this generation; see `ordo held`"
         ))
     };

@@ -10,14 +10,14 @@ use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
 use super::{Decision, for_destination, word};
-use crate::commands::dlq::in_order::{self, InOrder};
+use crate::commands::dlq::in_order::{self, OrderedRedriveOptions};
 use crate::commands::edit::Edit;
 use crate::commands::{needs_reader, planned};
-use crate::exit::{Conflict, UsageError};
+use crate::exit::{ConflictError, UsageError};
 use crate::output::Output;
 
 /// Identifies the message to resolve: one that failed in a stage, or that a destination's receiver rejected.
-pub struct Failed {
+pub struct BlockingMessage {
     /// The interface's name.
     pub interface: String,
     /// The message's sequence.
@@ -28,27 +28,28 @@ pub struct Failed {
     pub turn: Option<u32>,
 }
 
-impl Failed {
+impl BlockingMessage {
     /// Applies the operator's decision to the message, and prints the result.
     pub async fn resolve(
         mut self,
         admin: &Admin,
         output: Output,
         decision: Decision,
-        in_order: InOrder<'_>,
+        in_order: OrderedRedriveOptions<'_>,
     ) -> Result<()> {
-        if in_order.is_wanted() && !self.destination.is_empty() {
+        if in_order.is_repair() && !self.destination.is_empty() {
             let text = "--set-key cannot change a message while it blocks a destination; skip it, and use \
                         `ordo dlq edit` with --set-key and --repeat-later";
             bail!(UsageError(text.to_owned()));
         }
         let kind = decision.kind();
         let edit = match decision {
-            Decision::Edit(edit) => Some(self.edited(admin, edit).await?),
+            Decision::Edit(edit) => Some(self.build_edit(admin, edit).await?),
             Decision::Retry | Decision::Skip | Decision::Bypass => None,
         };
-        if in_order.is_wanted() {
-            let selected = in_order::one(admin, &self.interface, self.sequence, "").await?;
+        if in_order.is_repair() {
+            let selected =
+                in_order::select_dead_letter(admin, &self.interface, self.sequence, "").await?;
             return in_order.run(admin, output, selected, edit).await;
         }
         let request = ResolveMessageRequest {
@@ -73,10 +74,15 @@ impl Failed {
 
     /// Returns the message's contents with `edit` applied. Unless `--turn` was given, also records the turn at which
     /// the contents were read, so that the edit cannot overwrite a concurrent change by another operator.
-    async fn edited(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
+    async fn build_edit(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
         if edit.from_original {
-            let selected =
-                in_order::one(admin, &self.interface, self.sequence, &self.destination).await?;
+            let selected = in_order::select_dead_letter(
+                admin,
+                &self.interface,
+                self.sequence,
+                &self.destination,
+            )
+            .await?;
             planned::warn(
                 &RepairPlan::of_plain_redrive(admin, vec![selected], true)
                     .await?
@@ -93,14 +99,14 @@ impl Failed {
         }
         let turn = self.turn_in(&answer.message.unwrap_or_default());
         if edit.set_key.is_some() && self.turn.is_some() && self.turn != turn {
-            bail!(Conflict(
+            bail!(ConflictError(
                 "the message is no longer at that turn; see `ordo held`".to_owned()
             ));
         }
         self.turn = self.turn.or(turn);
         if self.destination.is_empty() {
             return edit
-                .of_dead_letter(admin, &self.interface, self.sequence, "")
+                .apply_to_dead_letter(admin, &self.interface, self.sequence, "")
                 .await;
         }
         // If the message is not waiting at the destination, read the general version. The node then refuses the
@@ -113,7 +119,7 @@ impl Failed {
             ..ReadMessageRequest::default()
         };
         let current = admin.read_message(request).await?;
-        edit.applied_to(current.payload, current.headers)
+        edit.apply_to(current.payload, current.headers)
     }
 
     fn turn_in(&self, message: &Message) -> Option<u32> {

@@ -6,18 +6,18 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 /// An ownership change or offer that has not been returned to the prefix subscription's handle yet.
-pub(in crate::consumer) enum Notice {
+pub(in crate::consumer) enum PrefixNotice {
     Owned(ReceiverHabits),
     StandingBy(String),
     Offer(Offer),
 }
 
 #[derive(Default)]
-pub(in crate::consumer) struct Prefix {
+pub(in crate::consumer) struct PrefixState {
     /// True if the most recent report from any leader was that this consumer owns the prefix.
     pub(super) is_owned: bool,
     /// The latest ownership change, until the handle takes it.
-    change: Option<Notice>,
+    change: Option<PrefixNotice>,
     offers: VecDeque<Offer>,
     /// The interfaces, by name, whose offer is queued or in use. The value is a later offer that is held back until the
     /// earlier one ends. The leader may offer a destination again before the handler has noticed that its idle
@@ -25,11 +25,11 @@ pub(in crate::consumer) struct Prefix {
     in_use: BTreeMap<String, Option<Offer>>,
 }
 
-impl Prefix {
-    pub(in crate::consumer) fn take_notice(&mut self) -> Option<Notice> {
+impl PrefixState {
+    pub(in crate::consumer) fn take_notice(&mut self) -> Option<PrefixNotice> {
         self.change
             .take()
-            .or_else(|| self.offers.pop_front().map(Notice::Offer))
+            .or_else(|| self.offers.pop_front().map(PrefixNotice::Offer))
     }
 
     fn add(&mut self, offer: Offer) {
@@ -44,15 +44,16 @@ impl Prefix {
 }
 
 impl SubscriptionState {
-    pub(in crate::consumer) fn notice(&self, notice: Notice) {
+    pub(in crate::consumer) fn notice(&self, notice: PrefixNotice) {
         let Some(prefix) = &mut self.state().prefix else {
             return;
         };
         match notice {
-            Notice::Offer(offer) => prefix.add(offer),
-            Notice::Owned(habits) if prefix.is_owned && habits == ReceiverHabits::default() => {}
+            PrefixNotice::Offer(offer) => prefix.add(offer),
+            PrefixNotice::Owned(habits)
+                if prefix.is_owned && habits == ReceiverHabits::default() => {}
             change => {
-                prefix.is_owned = matches!(change, Notice::Owned(_));
+                prefix.is_owned = matches!(change, PrefixNotice::Owned(_));
                 prefix.change = Some(change);
             }
         }

@@ -1,7 +1,7 @@
 //! The additional state of a [relay's](crate::SubscribeTo::relay) subscription, which avoids resending a message after
 //! a reconnect.
 
-use super::{FlushHint, Received, SubscriptionInner, SubscriptionState};
+use super::{FlushHint, ReceivedDelivery, SubscriptionInner, SubscriptionState};
 use crate::consumer::{GrantState, Position};
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content;
@@ -22,7 +22,7 @@ pub struct Standing {
 }
 
 #[derive(Default)]
-pub(super) struct Relay {
+pub(super) struct RelayState {
     update: RelayUpdate,
     /// True if the [`Standing`] has changed since `take_standing` last returned it.
     has_changed: bool,
@@ -31,7 +31,7 @@ pub(super) struct Relay {
     begun: Option<u64>,
     /// The last answer other than an acknowledgment, kept until the cluster has recorded it, so that it can be sent
     /// again after a reconnect.
-    kept: Option<Box<Kept>>,
+    unconfirmed: Option<Box<UnconfirmedAnswer>>,
     /// The epoch since which only the relay's own reconnects have raised the epoch. A recorded retry or rejection
     /// raises the epoch too, so none has been recorded since.
     renewed_from: u64,
@@ -43,13 +43,13 @@ pub(super) struct Relay {
 
 /// A relay's answer, other than an acknowledgment, that the cluster has not recorded yet, with the delivery that it
 /// answers.
-struct Kept {
-    received: Received,
+struct UnconfirmedAnswer {
+    received: ReceivedDelivery,
     kind: Kind,
     reply: Option<ReceiverReply>,
 }
 
-impl Kept {
+impl UnconfirmedAnswer {
     /// Returns true if `again` is a redelivery of the answered message and shows that the cluster did not record the
     /// answer, which should then be sent again.
     ///
@@ -57,9 +57,9 @@ impl Kept {
     /// breaker has excused counts no attempt, and the message may be redelivered hours later. Only the epoch then tells
     /// the cases apart: after a refusal in epoch 3, a reconnect gets epoch 4 if the answer was lost, and 5 if it was
     /// recorded.
-    fn applies_to(&self, again: &Received, renewed_from: u64) -> bool {
+    fn applies_to(&self, again: &ReceivedDelivery, renewed_from: u64) -> bool {
         let before = &self.received;
-        let edits = |received: &Received| match &received.wire.content {
+        let edits = |received: &ReceivedDelivery| match &received.wire.content {
             Some(Content::Message(message)) => Some(message.edits),
             _ => None,
         };
@@ -78,10 +78,10 @@ impl Kept {
     }
 }
 
-impl Relay {
+impl RelayState {
     /// Records a new grant. `is_renewal` is true for the first grant on a stream, if its epoch directly follows the
     /// relay's previous epoch.
-    pub(super) fn granted(&mut self, granted: &SubscriptionGranted, is_renewal: bool) {
+    pub(super) fn on_granted(&mut self, granted: &SubscriptionGranted, is_renewal: bool) {
         if !is_renewal {
             self.renewed_from = granted.epoch;
         }
@@ -92,14 +92,14 @@ impl Relay {
     /// `sequence`.
     fn finish_through(&mut self, sequence: u64) {
         self.begun.take_if(|begun| *begun <= sequence);
-        self.kept
+        self.unconfirmed
             .take_if(|kept| kept.received.wire.sequence <= sequence);
         self.delay.take_if(|(delayed, _)| *delayed <= sequence);
     }
 
     /// Records that the grant has ended. The begun message can be forgotten, because the leader itself counts it as a
     /// possible repeat.
-    pub(super) fn revoked(&mut self) {
+    pub(super) fn on_revoked(&mut self) {
         self.begun = None;
         self.delay = None;
     }
@@ -149,10 +149,10 @@ impl SubscriptionInner {
 
     /// Sends the relay's unconfirmed answer again if the next queued delivery is the same message and the answer was
     /// not recorded. Otherwise discards the answer as stale, unless no delivery is queued yet.
-    pub(super) fn repeat_kept(&mut self) -> Option<FlushHint> {
+    pub(super) fn resend_unconfirmed(&mut self) -> Option<FlushHint> {
         let relay = self.relay.as_mut()?;
         let next = self.queue.front()?;
-        let kept = relay.kept.as_ref()?;
+        let kept = relay.unconfirmed.as_ref()?;
         if !kept.applies_to(next, relay.renewed_from) {
             relay.finish_through(u64::MAX);
             return None;
@@ -162,7 +162,7 @@ impl SubscriptionInner {
         let reply = kept.reply.clone();
         self.void = true;
         self.queue.clear();
-        Some(self.give(sequence, kind, reply))
+        Some(self.set_answer(sequence, kind, reply))
     }
 
     /// Returns the relay's current report if it differs from the last one sent, and the leader has sent an update for
@@ -191,7 +191,7 @@ impl SubscriptionInner {
 }
 
 impl SubscriptionState {
-    pub(in crate::consumer) fn updated(&self, update: RelayUpdate) -> FlushHint {
+    pub(in crate::consumer) fn on_relay_update(&self, update: RelayUpdate) -> FlushHint {
         let state = &mut *self.state();
         if let Some(relay) = &mut state.relay
             && update.epoch == state.epoch
@@ -211,7 +211,7 @@ impl SubscriptionState {
     /// Marks a delivery as begun and returns true, unless the delivery is no longer valid or the destination is under
     /// an operator hold. The report that confirms a hold is built under the same lock, so no delivery can begin after
     /// the confirmation.
-    pub(in crate::consumer) fn try_begin(&self, received: &Received) -> bool {
+    pub(in crate::consumer) fn try_begin(&self, received: &ReceivedDelivery) -> bool {
         let mut state = self.state();
         if state.void || state.grant != Some(received.grant) {
             return false;
@@ -228,22 +228,23 @@ impl SubscriptionState {
     /// Saves a relay's answer until the cluster has recorded it. Returns `None` if the caller should send the answer
     /// normally, because this is not a relay or the delivery's grant is still current. Otherwise the answer is sent
     /// when the message is redelivered, which may already have happened.
-    pub(in crate::consumer) fn keep(
+    pub(in crate::consumer) fn keep_relay_answer(
         &self,
-        received: &Received,
+        received: &ReceivedDelivery,
         kind: &Kind,
         reply: Option<&ReceiverReply>,
     ) -> Option<FlushHint> {
         let state = &mut *self.state();
-        state.relay.as_mut()?.kept = Some(Box::new(Kept {
+        state.relay.as_mut()?.unconfirmed = Some(Box::new(UnconfirmedAnswer {
             received: received.clone(),
             kind: kind.clone(),
             reply: reply.cloned(),
         }));
-        (state.grant != Some(received.grant)).then(|| state.repeat_kept().unwrap_or_default())
+        (state.grant != Some(received.grant))
+            .then(|| state.resend_unconfirmed().unwrap_or_default())
     }
 
-    pub(in crate::consumer) fn delayed(&self, sequence: u64, why: String) -> FlushHint {
+    pub(in crate::consumer) fn report_delay(&self, sequence: u64, why: String) -> FlushHint {
         let mut state = self.state();
         if let Some(relay) = &mut state.relay {
             relay.delay = Some((sequence, why));
@@ -252,7 +253,7 @@ impl SubscriptionState {
     }
 
     /// Updates a relay's state after the cluster has recorded the answer given for `sequence` in `epoch`.
-    pub(in crate::consumer) fn recorded(
+    pub(in crate::consumer) fn on_answer_recorded(
         &self,
         epoch: u64,
         sequence: u64,
@@ -265,7 +266,7 @@ impl SubscriptionState {
         // The result may arrive after the message has been redelivered and begun again. So finish `sequence` only if
         // the unconfirmed answer is not from a later epoch.
         let was_kept = relay
-            .kept
+            .unconfirmed
             .as_ref()
             .is_some_and(|kept| kept.received.grant.epoch <= epoch);
         relay.finish_through(if was_kept {
@@ -304,7 +305,7 @@ mod tests {
         ] {
             let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders").relay());
             let deliver = |epoch: u64| {
-                subscription.granted(&SubscriptionGranted {
+                subscription.on_granted(&SubscriptionGranted {
                     epoch,
                     has_breaker,
                     ..SubscriptionGranted::default()
@@ -313,11 +314,11 @@ mod tests {
                     sequence: 1,
                     ..Delivery::default()
                 };
-                subscription.received(epoch, vec![delivery]);
+                subscription.on_deliveries(epoch, vec![delivery]);
                 SubscriptionState::take_next(&mut subscription.state())
             };
             let first = deliver(3).unwrap();
-            subscription.keep(&first, &Kind::Reject(AnswerReject::default()), None);
+            subscription.keep_relay_answer(&first, &Kind::Reject(AnswerReject::default()), None);
             if reconnects {
                 subscription.stream_ended();
             }

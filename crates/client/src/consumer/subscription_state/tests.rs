@@ -1,6 +1,6 @@
 use super::*;
 
-const FIRST: Grant = Grant {
+const FIRST: DeliveryGrant = DeliveryGrant {
     epoch: 1,
     interface_id: Uuid::from_bytes([5; 16]),
     incarnation: 1,
@@ -16,7 +16,7 @@ fn reply(sequence: u64) -> AnswerAck {
 }
 
 fn grant(subscription: &SubscriptionState, epoch: u64, checkpoint: u64) {
-    subscription.granted(&SubscriptionGranted {
+    subscription.on_granted(&SubscriptionGranted {
         epoch,
         checkpoint,
         interface_id: vec![5; 16].into(),
@@ -35,7 +35,7 @@ fn what_is_acknowledged_after_it_came_again_under_the_next_grant_is_not_handled_
             sequence,
             ..v1::Delivery::default()
         });
-        subscription.received(epoch, deliveries.collect());
+        subscription.on_deliveries(epoch, deliveries.collect());
     };
     let next = || SubscriptionState::take_next(&mut subscription.state()).unwrap();
     deliver(1);
@@ -45,7 +45,7 @@ fn what_is_acknowledged_after_it_came_again_under_the_next_grant_is_not_handled_
     subscription.ack(in_hand.grant, 5, Some(reply(5)), None);
     assert_eq!(next().wire.sequence, 6);
     let mut answers = Vec::new();
-    subscription.answers(&mut answers);
+    subscription.take_answers(&mut answers);
     assert_eq!((answers[0].epoch, answers[0].sequence), (2, 5));
     assert_eq!(answers[0].answer, Some(Kind::Ack(reply(5))));
 }
@@ -65,10 +65,10 @@ fn a_reply_that_was_sent_and_not_confirmed_is_sent_again_under_the_next_grant() 
             ..v1::Delivery::default()
         });
         grant(&subscription, epoch, 1);
-        subscription.received(epoch, deliveries.collect());
+        subscription.on_deliveries(epoch, deliveries.collect());
         subscription.ack(FIRST, 3, None, Some(ReceiverReply::default()));
         let mut answers = Vec::new();
-        subscription.answers(&mut answers);
+        subscription.take_answers(&mut answers);
         subscription.stream_ended();
         answers
             .iter()
@@ -78,7 +78,7 @@ fn a_reply_that_was_sent_and_not_confirmed_is_sent_again_under_the_next_grant() 
     for epoch in [1, 2] {
         assert_eq!((replies(epoch), position()), (vec![(3, true)], Some(2)));
     }
-    subscription.confirmed(3);
+    subscription.confirm_replies(3);
     assert_eq!(position(), Some(3));
 }
 
@@ -90,7 +90,7 @@ fn replies_stay_with_their_sequences_and_come_before_any_other_answer() {
         sequence,
         ..v1::Delivery::default()
     });
-    subscription.received(1, deliveries.collect());
+    subscription.on_deliveries(1, deliveries.collect());
     for sequence in 1..=601 {
         subscription.ack(
             FIRST,
@@ -105,9 +105,9 @@ fn replies_stay_with_their_sequences_and_come_before_any_other_answer() {
         .unwrap();
 
     let mut answers = Vec::new();
-    assert!(subscription.answers(&mut answers));
+    assert!(subscription.take_answers(&mut answers));
     assert_eq!(answers.len(), FRAME_REPLIES_MAX);
-    assert!(!subscription.answers(&mut answers));
+    assert!(!subscription.take_answers(&mut answers));
     let replies = (2..=600).step_by(2).map(|at| (at, Kind::Ack(reply(at))));
     let expected = replies.chain([(601, Kind::Ack(AnswerAck::default())), (602, reject)]);
     let sent = answers
@@ -120,8 +120,11 @@ fn replies_stay_with_their_sequences_and_come_before_any_other_answer() {
 fn a_consumer_that_was_late_asks_for_its_grant_again() {
     for reason in [Reason::Epoch, Reason::Replaced, Reason::NodeFull] {
         let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
-        let ended = subscription.ended(reason, "no heartbeat for 6 s".to_owned());
-        assert!(matches!(ended, Ended::AskLater), "{reason:?}");
+        let ended = subscription.on_ended(reason, "no heartbeat for 6 s".to_owned());
+        assert!(
+            matches!(ended, SubscriptionEndAction::ResubscribeLater),
+            "{reason:?}"
+        );
     }
 }
 
@@ -130,16 +133,30 @@ fn a_held_message_is_the_next_only_under_a_later_grant_of_this_consumer() {
     let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
     let granted = |epoch, checkpoint| {
         grant(&subscription, epoch, checkpoint);
-        subscription.stands(FIRST, 5)
+        subscription.held_status(FIRST, 5)
     };
-    assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
-    assert_eq!(granted(1, 4), Stands::Unknown, "it was answered under this");
-    assert_eq!(granted(2, 4), Stands::Next);
+    assert_eq!(
+        subscription.held_status(FIRST, 5),
+        HeldMessageStatus::Unknown
+    );
+    assert_eq!(
+        granted(1, 4),
+        HeldMessageStatus::Unknown,
+        "it was answered under this"
+    );
+    assert_eq!(granted(2, 4), HeldMessageStatus::Next);
     subscription.stream_ended();
-    assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
+    assert_eq!(
+        subscription.held_status(FIRST, 5),
+        HeldMessageStatus::Unknown
+    );
     subscription.wait_for_grant("another".to_owned());
-    assert_eq!(subscription.stands(FIRST, 5), Stands::Gone);
-    assert_eq!(granted(5, 5), Stands::Gone, "an operator has skipped it");
+    assert_eq!(subscription.held_status(FIRST, 5), HeldMessageStatus::Gone);
+    assert_eq!(
+        granted(5, 5),
+        HeldMessageStatus::Gone,
+        "an operator has skipped it"
+    );
 }
 
 #[test]
@@ -153,7 +170,7 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
     assert_eq!((presented().incarnation, presented().sequence), (1, 5));
     assert_eq!(subscription.state().handled.unwrap().sequence, 6);
     let epoch = 77 << 24;
-    subscription.granted(&SubscriptionGranted {
+    subscription.on_granted(&SubscriptionGranted {
         epoch,
         checkpoint: 4,
         interface_id: vec![5; 16].into(),
@@ -162,7 +179,7 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
         expects_position: false,
     });
     assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
-    assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);
+    assert_eq!(subscription.held_status(FIRST, 7), HeldMessageStatus::Gone);
     subscription.ack(FIRST, 7, Some(reply(7)), None);
     assert!(subscription.state().replies.is_empty());
     // A second restore must still learn what the receiver has.
@@ -171,7 +188,7 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
         sequence: 5,
         ..v1::Delivery::default()
     };
-    subscription.received(epoch, vec![new]);
+    subscription.on_deliveries(epoch, vec![new]);
     let next = SubscriptionState::take_next(&mut subscription.state()).unwrap();
     subscription.ack(next.grant, 5, None, None);
     assert_eq!((presented().incarnation, presented().sequence), (77, 5));

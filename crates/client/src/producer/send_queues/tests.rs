@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 type Answer = oneshot::Receiver<Result<Acceptance, SendError>>;
 
-fn entry(id: u8, bytes: usize) -> (Entry, Answer) {
+fn entry(id: u8, bytes: usize) -> (PendingIngest, Answer) {
     let (reply, answer) = oneshot::channel();
     let message = IngestMessage {
         message_id: Bytes::copy_from_slice(&[id; 16]),
@@ -14,7 +14,7 @@ fn entry(id: u8, bytes: usize) -> (Entry, Answer) {
         ..IngestMessage::default()
     };
     (
-        Entry {
+        PendingIngest {
             message,
             producer: None,
             cost: u32::try_from(bytes + 256).unwrap(),
@@ -30,7 +30,7 @@ fn queues(names: &[&str]) -> SendQueues {
     let mut queues = SendQueues::new(String::new(), 1, OnRefusal::Retry);
     for (index, name) in names.iter().enumerate() {
         queues.add_queue((*name).into());
-        queues.learned(u32::try_from(index).unwrap(), Some(1000));
+        queues.on_limit_result(u32::try_from(index).unwrap(), Some(1000));
     }
     queues
 }
@@ -153,11 +153,11 @@ fn one_message_is_unanswered_until_the_limit_is_known_and_half_of_it_then() {
     let mut queues = SendQueues::new(String::new(), 1, OnRefusal::Retry);
     queues.add_queue("a".into());
     let _answers = push(&mut queues, 0, 1..=20);
-    assert_eq!(queues.unasked().unwrap().1.as_ref(), "a");
-    assert!(queues.unasked().is_none());
+    assert_eq!(queues.next_limit_query().unwrap().1.as_ref(), "a");
+    assert!(queues.next_limit_query().is_none());
     assert_eq!(ids(&queues.next_frame().unwrap()), [("a", vec![1], 0)]);
     assert!(queues.next_frame().is_none());
-    queues.learned(0, Some(10));
+    queues.on_limit_result(0, Some(10));
     assert_eq!(
         ids(&queues.next_frame().unwrap()),
         [("a", vec![2, 3, 4, 5], 0)]
@@ -168,10 +168,11 @@ fn one_message_is_unanswered_until_the_limit_is_known_and_half_of_it_then() {
 
 #[test]
 fn no_interface_is_asked_for_what_the_program_has_said() {
-    let mut queues = SendQueues::new(String::new(), 1, OnRefusal::Retry).knowing(Some(6));
+    let mut queues =
+        SendQueues::new(String::new(), 1, OnRefusal::Retry).with_dedup_messages(Some(6));
     queues.add_queue("a".into());
     let _answers = push(&mut queues, 0, 1..=5);
-    assert!(queues.unasked().is_none());
+    assert!(queues.next_limit_query().is_none());
     let frame = queues.next_frame().unwrap();
     assert_eq!(ids(&frame), [("a", vec![1, 2, 3], 0)]);
 }
@@ -213,7 +214,7 @@ fn after_a_refusal_everything_from_there_goes_again_in_order_naming_the_latest()
 fn giving_up_fails_the_refused_message_and_those_behind_it_go_on_at_once() {
     let mut queues = SendQueues::new(String::new(), 1, OnRefusal::GiveUp);
     queues.add_queue("a".into());
-    queues.learned(0, Some(1000));
+    queues.on_limit_result(0, Some(1000));
     let now = Instant::now();
     let mut answers = push(&mut queues, 0, 1..=3);
     queues.next_frame().unwrap();
@@ -242,7 +243,7 @@ fn a_permanent_refusal_fails_one_message_and_blocks_nothing() {
     assert!(queues.is_empty());
     assert_eq!(
         queues.take_freed(),
-        Freed {
+        FreedCapacity {
             messages: 2,
             bytes: 2 * 266
         }

@@ -19,8 +19,8 @@ fn headers(pairs: &[(&str, &str)]) -> Vec<Header> {
 }
 
 /// Creates a worker state for the stages a, b and c, and starts an assignment for a with b and c chained.
-fn at_work(handler: impl Fn() -> Handler) -> InFlightWork {
-    let stages = ["a", "b", "c"].map(|name| Stage {
+fn start_chain(handler: impl Fn() -> StageHandler) -> InFlightWork {
+    let stages = ["a", "b", "c"].map(|name| RegisteredStage {
         name: name.to_owned(),
         handler: handler(),
     });
@@ -30,7 +30,7 @@ fn at_work(handler: impl Fn() -> Handler) -> InFlightWork {
         idempotency_key: bytes_of(Uuid::from_u128(number.into())),
         stage_generation: number,
     });
-    in_flight.take(vec![WorkAssignment {
+    in_flight.start_assignments(vec![WorkAssignment {
         stage: "a".to_owned(),
         attempts: 1,
         deferrals: 1,
@@ -51,10 +51,10 @@ fn at_work(handler: impl Fn() -> Handler) -> InFlightWork {
 /// called.
 fn run(outcomes: [Outcome; 3]) -> (InFlightWork, Vec<Assignment>) {
     let (sender, inputs) = mpsc::channel();
-    let in_flight = at_work(|| {
+    let in_flight = start_chain(|| {
         let sender = sender.clone();
         let outcomes = outcomes.clone();
-        Handler::Call(Box::new(move |input| {
+        StageHandler::Call(Box::new(move |input| {
             let outcome = outcomes[input.link.map_or(0, |link| link + 1)].clone();
             sender.send(input).expect("the test waits");
             outcome
@@ -64,9 +64,9 @@ fn run(outcomes: [Outcome; 3]) -> (InFlightWork, Vec<Assignment>) {
 }
 
 /// Starts a chain whose stages each take this many seconds.
-fn taking(seconds: u64) -> InFlightWork {
-    at_work(|| {
-        Handler::Future(Box::new(move |_| {
+fn start_slow_chain(seconds: u64) -> InFlightWork {
+    start_chain(|| {
+        StageHandler::Future(Box::new(move |_| {
             Box::pin(sleep(Duration::from_secs(seconds)).map(|()| Outcome::complete()))
         }))
     })
@@ -150,7 +150,7 @@ async fn an_outcome_that_does_not_fit_into_the_report_is_left_out() {
         let (in_flight, inputs) = run([first, second, Outcome::complete()]);
         let report = &in_flight.outbox[0];
         assert_eq!((inputs.len(), report.chain.len()), (2, 0));
-        assert_eq!(report.outcome.refusable(), Some("completion"));
+        assert_eq!(report.outcome.refusable_name(), Some("completion"));
     }
     let large = Outcome::complete_with(vec![0; BODY_BYTES_MAX + 1]);
     let (mut in_flight, inputs) = run([large, Outcome::complete(), Outcome::complete()]);
@@ -172,28 +172,28 @@ async fn an_invalid_report_is_followed_by_a_retry_without_the_chain() {
 
 #[tokio::test(start_paused = true)]
 async fn the_lease_is_extended_on_time_for_the_running_stage_which_is_then_the_last() {
-    let mut in_flight = taking(7);
-    in_flight.finished().await;
+    let mut in_flight = start_slow_chain(7);
+    in_flight.collect_outcomes().await;
     // The extension is due 10 s after the assignment arrived, not 10 s after stage b started.
-    let waited = timeout(Duration::from_secs(4), in_flight.finished()).await;
+    let waited = timeout(Duration::from_secs(4), in_flight.collect_outcomes()).await;
     assert!(waited.is_err());
     let extends = in_flight.next_extends();
     assert_eq!(extends, in_flight.holds());
     let extend = &extends[0];
     assert_eq!((&*extend.stage, &*extend.running_stage), ("a", "b"));
     assert_eq!(extend.running_ms / 1_000, 4);
-    in_flight.finished().await;
+    in_flight.collect_outcomes().await;
     let chain = only_report(&mut in_flight).chain;
     assert_eq!((chain.len(), chain[0].took_ms / 1_000), (1, 7));
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_stage_follows_an_extension_that_was_sent_early_or_is_overdue() {
-    let mut early = taking(1);
+    let mut early = start_slow_chain(1);
     early.extensions.request(early.next_token);
     assert_eq!(early.next_extends()[0].running_stage, "a");
-    for mut in_flight in [early, taking(11)] {
-        in_flight.finished().await;
+    for mut in_flight in [early, start_slow_chain(11)] {
+        in_flight.collect_outcomes().await;
         assert!(only_report(&mut in_flight).chain.is_empty());
     }
 }

@@ -1,26 +1,26 @@
 //! Tracks a worker's reports from the end of their handlers until a node has returned their results.
 
-use super::{Held, InFlightWork};
+use super::{AssignmentIdentity, InFlightWork};
 use crate::worker::chain::StageOutcome;
 use crate::worker::{Counters, Outcome};
-use ordo_wire::encoded::{self, Encoded};
+use ordo_wire::encoded::{self, EncodedMessage};
 use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, FRAME_PARTS_MAX};
 use ordo_wire::v1::{Reason, WorkResult};
 use std::collections::VecDeque;
 use std::{iter, mem};
 
 /// The report of a finished assignment, kept until a node has returned its result.
-pub(super) struct Report {
-    pub(super) held: Held,
+pub(super) struct PendingReport {
+    pub(super) held: AssignmentIdentity,
     pub(super) outcome: Outcome,
     /// The outcomes of the chained stages that ran after the assigned one.
     pub(super) chain: Vec<StageOutcome>,
 }
 
-impl Report {
+impl PendingReport {
     /// Creates a report. An outcome that is too large for any frame is replaced by a failed attempt, because it would
     /// break every stream on which it was sent.
-    pub(super) fn new(held: Held, outcome: Outcome) -> Self {
+    pub(super) fn new(held: AssignmentIdentity, outcome: Outcome) -> Self {
         let bytes = outcome.body_bytes();
         let parts = outcome.parts();
         let text = if bytes > BODY_BYTES_MAX {
@@ -36,7 +36,7 @@ impl Report {
                 chain: Vec::new(),
             };
         };
-        let what = outcome.refusable().unwrap_or("report");
+        let what = outcome.refusable_name().unwrap_or("report");
         Self {
             held,
             outcome: Outcome::retry(format!("{what} refused: {text}")),
@@ -59,24 +59,24 @@ impl InFlightWork {
     }
 
     /// Returns the number of reports that have no final result yet: unsent, in flight or postponed.
-    pub(in crate::worker) fn reports_open(&self) -> usize {
+    pub(in crate::worker) fn pending_report_count(&self) -> usize {
         self.outbox.len() + self.unanswered.len() + self.postponed.len()
     }
 
     /// Returns true if no handler is running and every report has a result.
-    pub(in crate::worker) fn is_clear(&self) -> bool {
-        self.held.is_empty() && self.reports_open() == 0
+    pub(in crate::worker) fn is_idle(&self) -> bool {
+        self.held.is_empty() && self.pending_report_count() == 0
     }
 
     /// Writes as many queued reports as fit into `frame`, and moves them to `unanswered` to await their results.
-    pub(in crate::worker) fn next_reports(&mut self, frame: &mut Encoded) {
+    pub(in crate::worker) fn next_reports(&mut self, frame: &mut EncodedMessage) {
         let mut reports = 0;
         let mut bytes = 0;
         let mut parts = 0;
         while reports < FRAME_ITEMS_MAX
             && let Some(report) = self.outbox.front()
         {
-            let Report {
+            let PendingReport {
                 held,
                 outcome,
                 chain,
@@ -93,7 +93,7 @@ impl InFlightWork {
                 outcome: next.outcome.kind(),
                 stage_generation: next.generation,
             });
-            encoded::work::Report {
+            encoded::work::BorrowedReport {
                 interface_id: held.interface_id,
                 sequence: held.sequence,
                 stage: &self.stages[held.stage].name,
@@ -142,7 +142,7 @@ impl InFlightWork {
     /// counts as a failed attempt, with a reason that an operator can read. Otherwise the message would stay with this
     /// worker until the lease expired, and then come back repeatedly. A refusal concerns the first outcome, so the
     /// retry has no chained outcomes.
-    fn on_refused(&mut self, report: Report, reason: Reason, text: &str) {
+    fn on_refused(&mut self, report: PendingReport, reason: Reason, text: &str) {
         Counters::count(&self.counters.refused);
         Counters::add(&self.counters.stale, report.chain.len());
         // A permission denial is not the message's fault, and must not cost the message an attempt.
@@ -156,9 +156,10 @@ impl InFlightWork {
             text,
             "report refused"
         );
-        if !is_denied && let Some(what) = report.outcome.refusable() {
+        if !is_denied && let Some(what) = report.outcome.refusable_name() {
             let outcome = Outcome::retry(format!("{what} refused: {text} ({reason})"));
-            self.outbox.push_back(Report::new(report.held, outcome));
+            self.outbox
+                .push_back(PendingReport::new(report.held, outcome));
         }
     }
 
@@ -170,7 +171,7 @@ impl InFlightWork {
     /// Handles the end of the stream by requeuing all reports without a result for the next stream. Resending is safe,
     /// because a duplicate report is refused as stale.
     pub(in crate::worker) fn stream_ended(&mut self) {
-        let mut again: VecDeque<Report> = mem::take(&mut self.unanswered);
+        let mut again: VecDeque<PendingReport> = mem::take(&mut self.unanswered);
         again.extend(self.postponed.drain(..));
         again.append(&mut self.outbox);
         self.outbox = again;

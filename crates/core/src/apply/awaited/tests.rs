@@ -1,5 +1,5 @@
 use super::*;
-use crate::{ClusterTime, Habits, ReplyChangesExtension, ReplyClock};
+use crate::{ClusterTime, ReplyChangesExtension, ReplyClock, ReplyHabits};
 
 /// Commits messages, each of which is due at the time of its sequence.
 fn commit(awaited: &mut AwaitedReplies, sequences: RangeInclusive<u64>) {
@@ -48,11 +48,11 @@ fn reply(awaited: &mut AwaitedReplies, sequence: u64) {
     };
     awaited.change_habits(&changes);
     awaited.change_missing(&changes, Sequence(sequence));
-    awaited.change(&changes);
+    awaited.apply_changes(&changes);
 }
 
 fn without_replies(receiver_hash: u64, is_set: bool) -> ReplyChanges {
-    let habits = Habits {
+    let habits = ReplyHabits {
         is_replying_set: Some(is_set),
         ..Default::default()
     };
@@ -83,7 +83,7 @@ fn a_reply_is_overdue_from_its_time_or_its_abandonment_until_it_comes() {
         (awaited.overdue(at(1)), awaited.waits_until()),
         (1, Some(ClusterTime(3)))
     );
-    awaited.change(&ReplyChanges {
+    awaited.apply_changes(&ReplyChanges {
         abandoned_through: Sequence(3),
         closed: vec![Sequence(2)],
         ..Default::default()
@@ -125,7 +125,7 @@ fn a_setting_forgives_only_the_replies_of_its_own_receiver() {
 
 #[test]
 fn a_receiver_that_keeps_replying_is_late_only_with_what_it_has_passed_over() {
-    let pace = Pace {
+    let pace = ReplyPace {
         reached: ClusterTime(3),
         next_by: ClusterTime(20),
     };

@@ -3,15 +3,19 @@
 
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, Overtaking};
+use crate::breaker::{Breaker, DependencyId, OvertakeCounts};
 use crate::command::{AnswerKind, ReceiverReply};
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
-use crate::interface::{FailCause, RejectionAlarm, Standing, TryKind, Waiter};
+use crate::interface::{DependencyHealth, FailCause, RejectionAlarm, TryKind, Waiter};
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE, PROBE_MS};
 use crate::reply::Refusal;
 
 impl InterfaceContext<'_> {
-    fn change_standing(&mut self, number: DestinationNumber, change: impl FnOnce(&mut Standing)) {
+    fn change_dependency_state(
+        &mut self,
+        number: DestinationNumber,
+        change: impl FnOnce(&mut DependencyHealth),
+    ) {
         self.interface.touch_destination(number);
         self.destination(number)
             .change_details(|details| change(&mut details.extension.standing));
@@ -60,7 +64,7 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         if destination.extension.standing.waiter.is_some() {
             let dependency = destination.dependency;
-            self.troubled(dependency).has_had_waiters = true;
+            self.touch_breaker(dependency).has_had_waiters = true;
         }
     }
 
@@ -93,7 +97,7 @@ impl InterfaceContext<'_> {
         if reply.is_some_and(|reply| reply.is_absent) {
             if attempts == 0 && self.clears_failures() {
                 let dependency = self.dependency_at(number);
-                self.count_first_failure(dependency, sequence, Overtaking::default());
+                self.count_first_failure(dependency, sequence, OvertakeCounts::default());
             }
             return Ok(false);
         }
@@ -106,11 +110,11 @@ impl InterfaceContext<'_> {
                 destination: Some(number),
             },
             earlier: earlier_tries(attempts, self.head_excused_at(number)),
-            overtaking: Overtaking::default(),
+            overtaking: OvertakeCounts::default(),
             max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
         };
-        self.change_standing(number, |standing| standing.unavailable = None);
-        if !self.is_excused(&failed, reason) {
+        self.change_dependency_state(number, |standing| standing.unavailable = None);
+        if !self.count_failed_try(&failed, reason) {
             return Ok(false);
         }
         // Without a reply, the consumer's handler may have failed after sending the message, so the next try is marked
@@ -120,10 +124,11 @@ impl InterfaceContext<'_> {
         } else {
             TryKind::Sent
         };
-        self.postpone(number, after_ms, tried, reason.clone());
+        self.suspend_destination(number, after_ms, tried, reason.clone());
         self.make_head_wait(number, dependency);
-        let trouble = self.trouble(earlier.as_ref(), dependency, sequence, reason);
-        self.change_standing(number, |standing| standing.excused = Some(trouble));
+        let trouble =
+            self.describe_uncounted_failure(earlier.as_ref(), dependency, sequence, reason);
+        self.change_dependency_state(number, |standing| standing.excused = Some(trouble));
         Ok(true)
     }
 
@@ -146,7 +151,7 @@ impl InterfaceContext<'_> {
             destination.turn,
             now,
         );
-        self.change_standing(number, |standing| standing.waiter = Some(waiter));
+        self.change_dependency_state(number, |standing| standing.waiter = Some(waiter));
         waiter
     }
 
@@ -170,9 +175,9 @@ impl InterfaceContext<'_> {
         let mut counted = self.destination(number).extension.standing.clone();
         counted.has_answered = reply.is_some_and(|reply| !reply.is_absent);
         self.count_unavailable(&mut counted, dependency, sequence, &reason);
-        self.change_standing(number, |standing| *standing = counted);
+        self.change_dependency_state(number, |standing| *standing = counted);
         if self.interface.has_breaker() {
-            self.troubled(dependency).has_had_waiters = true;
+            self.touch_breaker(dependency).has_had_waiters = true;
             let Waiter {
                 since, tried_at, ..
             } = self.make_head_wait(number, dependency);
@@ -192,7 +197,7 @@ impl InterfaceContext<'_> {
         if self.is_watched_at(number, sequence) {
             let dependency = self.dependency_at(number);
             if cause == FailCause::DeliveryLosses {
-                self.count_first_failure(dependency, sequence, Overtaking::default());
+                self.count_first_failure(dependency, sequence, OvertakeCounts::default());
             }
             self.count_failure(
                 dependency,
@@ -216,7 +221,7 @@ impl InterfaceContext<'_> {
             sequence,
             destination: Some(number),
         };
-        self.count_final_rejection(dependency, key, Overtaking::default(), alarm);
+        self.count_final_rejection(dependency, key, OvertakeCounts::default(), alarm);
     }
 
     /// Feeds an acknowledgment to the destination's breaker. Must be called before the checkpoint moves.
@@ -271,7 +276,7 @@ impl InterfaceContext<'_> {
         }
         let dependency = destination.dependency;
         let last = self.interface.last_sequence;
-        self.change_standing(number, |standing| standing.bypassed_through = last);
+        self.change_dependency_state(number, |standing| standing.bypassed_through = last);
         self.dismiss_evidence(dependency);
         self.end_wait_at(number);
         Ok(())
@@ -280,7 +285,7 @@ impl InterfaceContext<'_> {
     /// Ends the wait of a destination's head for its dependency. The epoch is not raised, so that a probe in flight is
     /// not sent twice.
     pub(in crate::apply) fn end_wait_at(&mut self, number: DestinationNumber) {
-        self.change_standing(number, |standing| standing.waiter = None);
+        self.change_dependency_state(number, |standing| standing.waiter = None);
         self.destination_changed(number);
     }
 }

@@ -6,17 +6,17 @@
 
 use super::{FailedTry, PassedTries, earlier_tries};
 use crate::apply::InterfaceContext;
-use crate::apply::report::Assigned;
-use crate::breaker::{BEHIND_MAX, DependencyId, Overtaking};
+use crate::apply::report::AssignmentRef;
+use crate::breaker::{BEHIND_MAX, DependencyId, OvertakeCounts};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence, StageNumber, Turn};
-use crate::interface::{FailCause, RejectionAlarm, Standing, Status, Waiter};
+use crate::interface::{DependencyHealth, FailCause, RejectionAlarm, Status, Waiter};
 use crate::limits::PROBE_MS;
 use crate::mutation::EventKind;
 use crate::reply::Refusal;
 
 impl InterfaceContext<'_> {
-    fn dependency_of(&self, assigned: Assigned) -> DependencyId {
+    fn dependency_of(&self, assigned: AssignmentRef) -> DependencyId {
         let prefix = self
             .interface
             .name
@@ -27,11 +27,11 @@ impl InterfaceContext<'_> {
         )
     }
 
-    fn standing_in(&mut self, stage: StageNumber) -> &mut Standing {
+    fn dependency_state_in(&mut self, stage: StageNumber) -> &mut DependencyHealth {
         self.interface.touch_stage(stage);
         &mut self
             .interface
-            .rare
+            .extras
             .stages
             .entry(stage)
             .or_default()
@@ -40,7 +40,7 @@ impl InterfaceContext<'_> {
 
     /// Returns true if the breaker counts the assigned message's failures in the stage, which it does unless an
     /// operator has bypassed it.
-    fn is_watched_in_stage(&self, assigned: Assigned) -> bool {
+    fn is_watched_in_stage(&self, assigned: AssignmentRef) -> bool {
         self.feeds_breakers()
             && !self
                 .interface
@@ -52,11 +52,11 @@ impl InterfaceContext<'_> {
     /// `reject`.
     pub(in crate::apply) fn excuse_report(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         reason: &str,
         jitter: Option<u16>,
     ) -> Result<bool, Refusal> {
-        let Assigned {
+        let AssignmentRef {
             sequence, stage, ..
         } = assigned;
         if !self.is_watched_in_stage(assigned) {
@@ -64,7 +64,7 @@ impl InterfaceContext<'_> {
         }
         let dependency = self.dependency_of(assigned);
         let earlier = self.interface.excused_in(stage).map(|(_, trouble)| trouble);
-        let trouble = self.trouble(earlier, dependency, sequence, reason);
+        let trouble = self.describe_uncounted_failure(earlier, dependency, sequence, reason);
         let slot = self.current_mut(assigned)?;
         let attempts = u32::from(slot.attempts);
         let last_waiter = slot.last_waiter();
@@ -78,21 +78,21 @@ impl InterfaceContext<'_> {
             dependency,
             message: DeadLetterKey::of(sequence),
             earlier: earlier_tries(attempts, last_waiter.map(|waiter| waiter.tried_at)),
-            overtaking: self.overtaking(sequence),
+            overtaking: self.measure_overtaking(sequence),
             max_attempts: config.max_attempts,
         };
-        if !self.is_excused(&failed, reason) {
+        if !self.count_failed_try(&failed, reason) {
             return Ok(false);
         }
         let now = self.clock.cluster_time;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        slot.set_back(|by| by.not_before = now.after_ms(backoff_ms));
+        slot.change_setbacks(|by| by.not_before = now.after_ms(backoff_ms));
         slot.set_waiter(Waiter::after(last_waiter, dependency, slot.turn, now));
-        self.standing_in(stage).excused = Some(trouble);
+        self.dependency_state_in(stage).excused = Some(trouble);
         // An outage can cause any number of excused tries, so only the first is written to the message's history.
         if last_waiter.is_none() {
-            self.event(
+            self.record_event(
                 sequence,
                 EventKind::Unavailable,
                 self.stage_name(stage),
@@ -100,7 +100,7 @@ impl InterfaceContext<'_> {
             );
         }
         self.interface.touch_slot(sequence);
-        self.work(sequence);
+        self.emit_work(sequence);
         Ok(true)
     }
 
@@ -109,8 +109,8 @@ impl InterfaceContext<'_> {
     ///
     /// Returns zero counts if the message was deferred, lost or sent again, because the start of the try is then
     /// unknown.
-    fn overtaking(&self, sequence: Sequence) -> Overtaking {
-        let mut overtaking = Overtaking::default();
+    fn measure_overtaking(&self, sequence: Sequence) -> OvertakeCounts {
+        let mut overtaking = OvertakeCounts::default();
         let Some(failed) = self.interface.slot(sequence) else {
             return overtaking;
         };
@@ -140,14 +140,14 @@ impl InterfaceContext<'_> {
 
     pub(in crate::apply) fn count_failure_in_stage(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         cause: FailCause,
         reason: &str,
     ) {
         if self.is_watched_in_stage(assigned) {
             let dependency = self.dependency_of(assigned);
             if cause == FailCause::Losses {
-                self.count_first_failure(dependency, assigned.sequence, Overtaking::default());
+                self.count_first_failure(dependency, assigned.sequence, OvertakeCounts::default());
             }
             self.count_failure(dependency, DeadLetterKey::of(assigned.sequence), reason);
         }
@@ -155,17 +155,17 @@ impl InterfaceContext<'_> {
 
     pub(in crate::apply) fn count_final_rejection_in_stage(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         alarm: RejectionAlarm,
     ) {
         let key = DeadLetterKey::of(assigned.sequence);
-        let overtaking = self.overtaking(assigned.sequence);
+        let overtaking = self.measure_overtaking(assigned.sequence);
         self.count_final_rejection(self.dependency_of(assigned), key, overtaking, alarm);
     }
 
     /// Returns when the breaker last excused a failure of the assigned message in its stage, or `None` if it never did.
     #[inline]
-    pub(in crate::apply) fn excused_at(&self, assigned: Assigned) -> Option<ClusterTime> {
+    pub(in crate::apply) fn excused_at(&self, assigned: AssignmentRef) -> Option<ClusterTime> {
         if self.interface.stages.is_empty() {
             return None;
         }
@@ -176,7 +176,7 @@ impl InterfaceContext<'_> {
     #[inline]
     pub(in crate::apply) fn count_completion(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         excused_at: Option<ClusterTime>,
     ) {
         if !self.breakers.all.is_empty() {
@@ -191,7 +191,7 @@ impl InterfaceContext<'_> {
 
     /// Counts a deferral as a success for the failing-dependency alarm. A deferral cannot close the breaker, but it
     /// shows that the dependency responds.
-    pub(in crate::apply) fn count_deferral(&mut self, assigned: Assigned) {
+    pub(in crate::apply) fn count_deferral(&mut self, assigned: AssignmentRef) {
         if self.clears_failures() {
             self.count_successes(self.dependency_of(assigned), 1, assigned.source.began_index);
         }
@@ -200,7 +200,10 @@ impl InterfaceContext<'_> {
     /// Returns the dependency that the assigned message, or its suspended stage, is waiting for. Returns `None` if
     /// neither waits.
     #[inline]
-    pub(in crate::apply) fn awaited_by(&self, assigned: Assigned) -> Option<DependencyId> {
+    pub(in crate::apply) fn awaited_dependency(
+        &self,
+        assigned: AssignmentRef,
+    ) -> Option<DependencyId> {
         if self.interface.stages.is_empty() {
             return None;
         }
@@ -216,9 +219,9 @@ impl InterfaceContext<'_> {
     ///
     /// A `complete` at the same dependency has already woken them. This function covers the other cases: a filter or a
     /// deferral, and a worker whose prefix now maps the stage to a different dependency.
-    pub(in crate::apply) fn wake_behind(
+    pub(in crate::apply) fn wake_next_waiters(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         awaited: DependencyId,
         is_complete: bool,
     ) {
@@ -231,21 +234,21 @@ impl InterfaceContext<'_> {
     /// reported that way. Must be called after `note_suspect` has updated the suspect.
     pub(in crate::apply) fn count_unavailable_in_stage(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         reason: &str,
     ) {
         let suspect = self.interface.suspect_message(assigned.stage);
         if self.feeds_breakers()
             && suspect.is_some_and(|suspect| suspect.sequence == assigned.sequence)
         {
-            let mut standing = std::mem::take(self.standing_in(assigned.stage));
+            let mut standing = std::mem::take(self.dependency_state_in(assigned.stage));
             self.count_unavailable(
                 &mut standing,
                 self.dependency_of(assigned),
                 assigned.sequence,
                 reason,
             );
-            *self.standing_in(assigned.stage) = standing;
+            *self.dependency_state_in(assigned.stage) = standing;
         }
     }
 
@@ -253,7 +256,7 @@ impl InterfaceContext<'_> {
     /// interval, so that the stage can resume soon after another interface's probe succeeds.
     pub(in crate::apply) fn await_dependency_in_stage(
         &mut self,
-        assigned: Assigned,
+        assigned: AssignmentRef,
         after_ms: u64,
     ) {
         if !self.interface.has_breaker() {
@@ -261,10 +264,10 @@ impl InterfaceContext<'_> {
         }
         let now = self.clock.cluster_time;
         let dependency = self.dependency_of(assigned);
-        self.troubled(dependency).has_had_waiters = true;
+        self.touch_breaker(dependency).has_had_waiters = true;
         let state = self
             .interface
-            .rare
+            .extras
             .stages
             .entry(assigned.stage)
             .or_default();
@@ -291,10 +294,10 @@ impl InterfaceContext<'_> {
         let slot = self.interface.slot(sequence);
         let waited = slot.and_then(|slot| Some((slot.stage, slot.last_waiter()?)));
         let (stage, waiter) = waited.ok_or(Refusal::NotFailed(sequence))?;
-        self.standing_in(stage).bypassed_through = self.interface.last_sequence;
+        self.dependency_state_in(stage).bypassed_through = self.interface.last_sequence;
         self.dismiss_evidence(waiter.dependency);
         let interface = self.interface.id;
-        self.effect(Effect::Interface { interface });
+        self.emit_effect(Effect::Interface { interface });
         Ok(())
     }
 }

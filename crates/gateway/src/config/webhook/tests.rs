@@ -58,13 +58,20 @@ fn statuses_have_defaults_that_a_class_and_then_a_status_override() {
         (OnStatus::Reject, &[400, 402, 409, 413, 422, 499]),
     ] {
         for status in statuses {
-            assert_eq!(StatusRules::default().of(*status), meaning, "{status}");
+            assert_eq!(
+                StatusRules::default().meaning_of(*status),
+                meaning,
+                "{status}"
+            );
         }
     }
     let text = format!("{CLUSTER}{STAGE}status = {{ 409 = 'ack', 4xx = 'retry' }}");
     let rules = &GatewayConfig::parse(&text).unwrap().stage[0].webhook.status;
     let expected = [OnStatus::Ack, OnStatus::Retry, OnStatus::Unavailable];
-    assert_eq!([409, 404, 500].map(|status| rules.of(status)), expected);
+    assert_eq!(
+        [409, 404, 500].map(|status| rules.meaning_of(status)),
+        expected
+    );
 }
 
 #[test]
@@ -135,5 +142,5 @@ fn invalid_settings_are_reported_under_their_keys_without_secrets() {
 #[test]
 fn the_name_of_a_receiver_hides_the_path_and_the_query() {
     let url = super::WebhookUrl::parse("https://lab.example/orders?token=secret").unwrap();
-    assert_eq!(url.receiver(), "lab.example:443#22c984264d878457");
+    assert_eq!(url.receiver_name(), "lab.example:443#22c984264d878457");
 }

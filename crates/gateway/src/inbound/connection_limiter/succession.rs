@@ -11,10 +11,10 @@ use tokio::time::{Instant, timeout};
 
 use super::{ConnectionLimiter, ConnectionSlot, IDLE_MIN};
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Number of polls that must find an earlier connection idle before that connection counts as persistent, and is no
 /// longer waited for. Polls are counted instead of time, because this process may stall.
-const IDLE_LOOKS_MAX: u32 = 100;
+const IDLE_POLLS_MAX: u32 = 100;
 /// Upper bound on the bytes that network buffers can hold for a connection that the sender has closed. An earlier
 /// connection that delivers more than this is still in use, and is no longer waited for.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
@@ -24,41 +24,44 @@ const OTHER_INTERFACE_MAX: Duration = Duration::from_secs(10);
 
 /// Time that a new connection gets to deliver its first frame. Until then, the gateway assumes that the sender may be
 /// one that asks for no replies.
-const UNREAD_FOR: Duration = Duration::from_millis(100);
+const FIRST_FRAME_GRACE: Duration = Duration::from_millis(100);
 
 /// What the gateway has observed about the sender on one connection.
 #[derive(Default)]
-pub(super) struct Sender {
+pub(super) struct SenderObservations {
     host: Option<IpAddr>,
     accepted_at: Option<Instant>,
     /// True if the connection's last message asked for a reply.
-    is_answered: bool,
+    asks_for_reply: bool,
     /// The interface and the arrival time of the connection's last message, if that message asked for no reply.
-    unanswered: Option<(String, Instant)>,
+    no_reply_message: Option<(String, Instant)>,
     bytes: usize,
 }
 
 impl ConnectionLimiter {
     /// Returns true if no slot is free or evictable, and some connection may belong to a sender that asks for no
     /// replies.
-    pub(in crate::inbound) fn is_full_with_unanswered(&self) -> bool {
+    pub(in crate::inbound) fn is_full_with_no_reply_sender(&self) -> bool {
         let state = self.state();
-        let may_be_unanswered = |member: &super::Member| {
-            member.sender.unanswered.is_some() || member.sender.is_unread()
+        let may_be_unanswered = |member: &super::TrackedConnection| {
+            member.sender.no_reply_message.is_some() || member.sender.is_awaiting_first_frame()
         };
         state.members.len() >= self.max
-            && state.idlest().is_none()
+            && state.eviction_candidate().is_none()
             && state.members.values().any(may_be_unanswered)
     }
 }
 
-impl Sender {
-    pub(super) fn is_unanswered(&self) -> bool {
-        self.unanswered.is_some()
+impl SenderObservations {
+    pub(super) fn asks_for_no_reply(&self) -> bool {
+        self.no_reply_message.is_some()
     }
 
-    fn is_unread(&self) -> bool {
-        self.bytes == 0 && self.accepted_at.is_some_and(|at| at.elapsed() < UNREAD_FOR)
+    fn is_awaiting_first_frame(&self) -> bool {
+        self.bytes == 0
+            && self
+                .accepted_at
+                .is_some_and(|at| at.elapsed() < FIRST_FRAME_GRACE)
     }
 }
 
@@ -72,11 +75,11 @@ impl ConnectionSlot {
 
     /// Marks the connection as busy with a frame of `bytes` bytes. `unanswered` is the frame's interface if the frame
     /// asks for no reply, and otherwise `None`.
-    pub(in crate::inbound) fn handles(&self, unanswered: Option<&str>, bytes: usize) {
+    pub(in crate::inbound) fn record_frame(&self, unanswered: Option<&str>, bytes: usize) {
         self.change(|member| {
             member.idle_since = None;
-            member.sender.is_answered = unanswered.is_none();
-            member.sender.unanswered =
+            member.sender.asks_for_reply = unanswered.is_none();
+            member.sender.no_reply_message =
                 unanswered.map(|interface| (interface.to_owned(), Instant::now()));
             member.sender.bytes += bytes;
         });
@@ -87,7 +90,7 @@ impl ConnectionSlot {
     ///
     /// An earlier connection is not waited for if it asks for replies, stays open and idle, keeps delivering more than
     /// buffers could hold, or is stuck on another interface.
-    pub(in crate::inbound) async fn follow_earlier(&self, interface: &str) {
+    pub(in crate::inbound) async fn wait_for_earlier_connections(&self, interface: &str) {
         // Let the tasks of the earlier connections read the bytes that arrived before this frame.
         tokio::task::yield_now().await;
         let mut before = self.0.number;
@@ -103,12 +106,12 @@ impl ConnectionSlot {
                 let earlier = state.members.range(..before).rfind(|(_, member)| {
                     let sender = &member.sender;
                     let is_open = member.idle_since.is_some_and(|since| {
-                        (since.elapsed() >= IDLE_MIN && looks > 1) || idle_looks >= IDLE_LOOKS_MAX
+                        (since.elapsed() >= IDLE_MIN && looks > 1) || idle_looks >= IDLE_POLLS_MAX
                     });
-                    let is_held_up = sender.unanswered.as_ref().is_some_and(|(other, at)| {
+                    let is_held_up = sender.no_reply_message.as_ref().is_some_and(|(other, at)| {
                         other != interface && at.elapsed() >= OTHER_INTERFACE_MAX
                     });
-                    sender.host == host && !sender.is_answered && !is_open && !is_held_up
+                    sender.host == host && !sender.asks_for_reply && !is_open && !is_held_up
                 });
                 let Some((&number, member)) = earlier else {
                     return;
@@ -121,10 +124,10 @@ impl ConnectionSlot {
                 if member.idle_since.is_some() {
                     idle_looks += 1;
                 }
-                member.leave.clone()
+                member.closed.clone()
             };
             // Check again when the earlier connection ends or the poll interval passes, whichever comes first.
-            let _ = timeout(LOOK_EVERY, ended.cancelled()).await;
+            let _ = timeout(POLL_INTERVAL, ended.cancelled()).await;
         }
     }
 }

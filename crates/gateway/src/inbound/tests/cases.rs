@@ -3,7 +3,7 @@
 mod exact;
 
 use super::*;
-use crate::config::{Batch, KeyField, ReplyCodes};
+use crate::config::{BatchPolicy, KeyField, ReplyCodes};
 
 /// Sends an input and takes as many messages and replies as are expected, each message accepted.
 struct Exchange {
@@ -80,7 +80,7 @@ async fn every_way_to_end_and_begin_a_frame_is_understood_in_every_place() {
 
 fn splitting() -> MessageConfig {
     MessageConfig {
-        batch: Batch::Split,
+        batch: BatchPolicy::Split,
         ..MessageConfig::default()
     }
 }

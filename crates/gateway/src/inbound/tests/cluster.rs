@@ -63,10 +63,10 @@ async fn a_duplicate_is_accepted_again() {
     let (mut bench, mut sender) = Bench::new(limits()).with_sender().await;
     for duplicate in [false, true] {
         sender.send(message("RAD-1")).await.unwrap();
-        bench.request().await.answer(Ok(Stored {
+        bench.request().await.answer(Ok(IngestConfirmation {
             sequence: 1,
             duplicate,
-            ..Stored::default()
+            ..IngestConfirmation::default()
         }));
         assert_reply(&mut sender, AckCode::ApplicationAccept, "RAD-1").await;
     }
@@ -76,10 +76,10 @@ async fn a_duplicate_is_accepted_again() {
 async fn a_refusal_for_good_is_reported_with_its_reason_and_whether_sending_again_helps() {
     let (mut bench, mut sender) = Bench::new(limits()).with_sender().await;
     let unknown = SendError::OutcomeUnknown(Box::new(tonic::Status::out_of_range("gone").into()));
-    let cases: [(Answer, Verdict, &str); 7] = [
+    let cases: [(IngestResult, AckVerdict, &str); 7] = [
         (
             refused(Reason::ConflictingPayload, "x"),
-            Verdict::Reject,
+            AckVerdict::Reject,
             "conflict: another message with the same MSH-3, MSH-4 and MSH-10",
         ),
         (
@@ -87,28 +87,32 @@ async fn a_refusal_for_good_is_reported_with_its_reason_and_whether_sending_agai
                 Reason::TooLarge,
                 "payload has 9 bytes, past the 8 of interface RAD",
             ),
-            Verdict::Reject,
+            AckVerdict::Reject,
             "payload has 9 bytes, past the 8",
         ),
-        (refused(Reason::InvalidField, "no"), Verdict::Reject, "no"),
+        (
+            refused(Reason::InvalidField, "no"),
+            AckVerdict::Reject,
+            "no",
+        ),
         (
             refused(Reason::UnknownInterface, "x"),
-            Verdict::Error,
+            AckVerdict::Error,
             "interface RAD does not exist",
         ),
         (
             refused(Reason::CapReached, "1,000 producers"),
-            Verdict::Error,
+            AckVerdict::Error,
             "1,000 producers",
         ),
         (
             Err(unknown),
-            Verdict::Error,
+            AckVerdict::Error,
             "it is not known whether the message was accepted",
         ),
         (
             Err(SendError::Closed),
-            Verdict::Error,
+            AckVerdict::Error,
             "the gateway is stopping",
         ),
     ];
@@ -125,8 +129,8 @@ async fn a_refusal_for_good_is_reported_with_its_reason_and_whether_sending_agai
         assert_eq!(ack.control_id, control_id.as_bytes());
         assert!(ack.text.starts_with(text), "{}", ack.text);
         let expected = match (verdict, enhanced) {
-            (Verdict::Reject, false) => AckCode::ApplicationReject,
-            (Verdict::Reject, true) => AckCode::CommitReject,
+            (AckVerdict::Reject, false) => AckCode::ApplicationReject,
+            (AckVerdict::Reject, true) => AckCode::CommitReject,
             (_, false) => AckCode::ApplicationError,
             (_, true) => AckCode::CommitError,
         };
@@ -171,10 +175,10 @@ async fn a_repeat_whose_first_try_is_delayed_joins_it() {
     assert_eq!(code(&mut other).await.0, AckCode::ApplicationReject);
     // It is no longer under way: recognizing the next repeat is up to the cluster.
     second.send(message("RAD-1")).await.unwrap();
-    bench.request().await.answer(Ok(Stored {
+    bench.request().await.answer(Ok(IngestConfirmation {
         sequence: 1,
         duplicate: true,
-        ..Stored::default()
+        ..IngestConfirmation::default()
     }));
     assert_eq!(code(&mut second).await.0, AckCode::ApplicationAccept);
 }
@@ -232,10 +236,10 @@ async fn a_message_that_its_sender_has_left_does_not_wait_for_a_leader_for_ever(
     };
     let intake = Intake::new(sink, TaskTracker::new(), CancellationToken::new());
     let order = ordo_client::Message::new(message("RAD-1"));
-    let arrival = Arrival::now(PEER);
-    let taken = timeout(SILENCE, intake.take(Uuid::nil(), order, &arrival)).await;
+    let arrival = FrameArrival::now(PEER);
+    let taken = timeout(SILENCE, intake.submit(Uuid::nil(), order, &arrival)).await;
     assert!(taken.is_err() && !intake.is_idle());
-    timeout(Duration::from_secs(90), intake.settled())
+    timeout(Duration::from_secs(90), intake.wait_for_in_flight())
         .await
         .expect("it is given up");
 }

@@ -6,25 +6,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::BoxFuture;
 use ordo_client::CallError;
-use ordo_hl7::ack::Outcome;
+use ordo_hl7::ack::AckOutcome;
 
-use super::super::route::{Directory, Found};
+use super::super::route::{InterfaceDirectory, InterfaceLookup};
 use super::*;
 use crate::template::Template;
 
 /// In the place of a producer: accepts everything at once.
 struct Accepts(Arc<AtomicUsize>);
 
-impl Sink for Accepts {
-    type Receipt = std::future::Ready<Answer>;
+impl IngestSink for Accepts {
+    type Receipt = std::future::Ready<IngestResult>;
 
     async fn enqueue(&self, _: ordo_client::Message) -> Result<Self::Receipt, SendError> {
         let sequence = self.0.fetch_add(1, Ordering::Relaxed) as u64 + 1;
         let duplicate = false;
-        Ok(std::future::ready(Ok(Stored {
+        Ok(std::future::ready(Ok(IngestConfirmation {
             sequence,
             duplicate,
-            ..Stored::default()
+            ..IngestConfirmation::default()
         })))
     }
 }
@@ -32,12 +32,12 @@ impl Sink for Accepts {
 /// In the place of the cluster: has some interfaces, and says who asked.
 #[derive(Clone)]
 struct Sites {
-    there: Arc<dyn Fn(&str) -> Found + Send + Sync>,
+    there: Arc<dyn Fn(&str) -> InterfaceLookup + Send + Sync>,
     asked: Arc<Mutex<Vec<String>>>,
 }
 
-impl Directory for Sites {
-    fn find(&self, name: String) -> BoxFuture<'_, Result<Found, CallError>> {
+impl InterfaceDirectory for Sites {
+    fn find(&self, name: String) -> BoxFuture<'_, Result<InterfaceLookup, CallError>> {
         let found = (self.there)(&name);
         self.asked.lock().unwrap().push(name);
         Box::pin(async move {
@@ -54,22 +54,22 @@ impl Directory for Sites {
 }
 
 pub(super) struct Many<K> {
-    pub(super) inbound: Inbound<K>,
+    pub(super) inbound: InboundListener<K>,
     sites: Sites,
     opened: Arc<Mutex<BTreeSet<String>>>,
 }
 
 fn many(
     names: &[(&str, &str)],
-    there: impl Fn(&str) -> Found + Send + Sync + 'static,
+    there: impl Fn(&str) -> InterfaceLookup + Send + Sync + 'static,
 ) -> Many<Accepts> {
     let counted = Arc::new(AtomicUsize::new(0));
     many_into(names, there, move || Accepts(Arc::clone(&counted)))
 }
 
-pub(super) fn many_into<K: Sink>(
+pub(super) fn many_into<K: IngestSink>(
     names: &[(&str, &str)],
-    there: impl Fn(&str) -> Found + Send + Sync + 'static,
+    there: impl Fn(&str) -> InterfaceLookup + Send + Sync + 'static,
     sink: impl Fn() -> K + Send + Sync + 'static,
 ) -> Many<K> {
     let tasks = TaskTracker::new();
@@ -82,7 +82,7 @@ pub(super) fn many_into<K: Sink>(
         .iter()
         .map(|(made, name)| ((*made).to_owned(), (*name).to_owned()))
         .collect();
-    let route = Route::new(Template::parse("in/{MSH-4}.{MSH-6}").unwrap(), names);
+    let route = InterfaceNamingRules::new(Template::parse("in/{MSH-4}.{MSH-6}").unwrap(), names);
     let opened: Arc<Mutex<BTreeSet<String>>> = Arc::default();
     let open = {
         let tasks = tasks.clone();
@@ -93,15 +93,15 @@ pub(super) fn many_into<K: Sink>(
             Intake::new(sink(), tasks.clone(), abort.clone())
         }
     };
-    let inbound = Inbound {
+    let inbound = InboundListener {
         tls: None,
-        denials: Denials::default(),
+        denials: DenialTracker::default(),
         interface: "in/{MSH-4}.{MSH-6}".to_owned(),
         limits: InboundConfig::default(),
         messages: MessageConfig::default(),
         numbers: None,
         stage_wait: None,
-        refusals: Refusals::in_memory(),
+        refusals: RefusalList::in_memory(),
         router: InterfaceRouter::many(route, sites.clone(), open),
         limiter: ConnectionLimiter::new(1),
         metrics: Metrics::new(),
@@ -111,9 +111,9 @@ pub(super) fn many_into<K: Sink>(
         abort,
         tasks,
         refused_frames: Default::default(),
-        troubles: Arc::default(),
+        sender_problems: Arc::default(),
         partners: Arc::default(),
-        late: None,
+        late_replies: None,
         admin: None,
     };
     Many {
@@ -127,13 +127,13 @@ fn message_of(site: &str, lab: &str) -> Bytes {
     format!("MSH|^~\\&|HIS|{site}|LIS|{lab}|20240101||ORM^O01|1|P|2.5\rPID|1\r").into()
 }
 
-impl<K: Sink> Many<K> {
+impl<K: IngestSink> Many<K> {
     /// The code of the reply, and its text.
     async fn send(&self, site: &str, lab: &str) -> (AckCode, String) {
         let message = message_of(site, lab);
         let outcome = self
             .inbound
-            .hand_over(&message, &Arrival::now(PEER))
+            .ingest_message(&message, &FrameArrival::now(PEER))
             .await
             .outcome;
         let reply = self.inbound.reply(&message, &outcome, None).unwrap();
@@ -145,7 +145,7 @@ impl<K: Sink> Many<K> {
 #[tokio::test]
 async fn each_message_goes_to_the_interface_that_its_header_names() {
     let names = [("in/WARD 3.LAB", "in/ward-3"), ("in/OLD.LAB", "in/NEW.LAB")];
-    let many = many(&names, |_| Found::There);
+    let many = many(&names, |_| InterfaceLookup::Exists);
     for (site, lab) in [("A", "LAB"), ("B", "LAB"), ("WARD 3", "LAB"), ("A", "LAB")] {
         assert_eq!(many.send(site, lab).await.0, AckCode::ApplicationAccept);
     }
@@ -168,7 +168,7 @@ async fn each_message_goes_to_the_interface_that_its_header_names() {
 
 #[tokio::test]
 async fn a_rush_of_wards_is_listed_instead_of_looked_up() {
-    let many = many(&[], |_| Found::There);
+    let many = many(&[], |_| InterfaceLookup::Exists);
     let wards: Vec<_> = (100..=200).map(|ward| format!("W{ward}")).collect();
     for some in wards.chunks(10) {
         let replies =
@@ -186,7 +186,7 @@ async fn a_rush_of_wards_is_listed_instead_of_looked_up() {
 
 #[tokio::test]
 async fn what_names_no_interface_is_rejected_and_nobody_is_asked() {
-    let many = many(&[], |_| Found::There);
+    let many = many(&[], |_| InterfaceLookup::Exists);
     for (site, lab, field) in [
         ("A.B", "LAB", "MSH-4"),
         ("A", "", "MSH-6"),
@@ -206,10 +206,10 @@ async fn an_interface_that_does_not_exist_is_rejected_and_opened_once_it_does() 
     let there = Arc::new(AtomicUsize::new(0));
     let seen = Arc::clone(&there);
     let many = many(&[], move |_| match seen.load(Ordering::Relaxed) {
-        0 => Found::Missing,
-        1 => Found::Full { cap: 7 },
-        2 => Found::NoTemplate,
-        _ => Found::There,
+        0 => InterfaceLookup::Missing,
+        1 => InterfaceLookup::Full { cap: 7 },
+        2 => InterfaceLookup::NoTemplate,
+        _ => InterfaceLookup::Exists,
     });
     let fields = "MSH-4 and MSH-6 name an interface that does not exist";
     let expected = [
@@ -238,20 +238,20 @@ async fn an_interface_that_does_not_exist_is_rejected_and_opened_once_it_does() 
 
 #[tokio::test]
 async fn twenty_five_thousand_interfaces_leave_no_task_behind() {
-    let many = many(&[], |_| Found::There);
+    let many = many(&[], |_| InterfaceLookup::Exists);
     for n in 0..25_000 {
         let message = message_of(&format!("SITE-{n}"), "LAB");
         let outcome = many
             .inbound
-            .hand_over(&message, &Arrival::now(PEER))
+            .ingest_message(&message, &FrameArrival::now(PEER))
             .await
             .outcome;
-        assert_eq!(outcome, Outcome::Accepted);
+        assert_eq!(outcome, AckOutcome::Accepted);
     }
     assert_eq!(many.opened.lock().unwrap().len(), 25_000);
     many.inbound.tasks.close();
     timeout(LIMIT, many.inbound.tasks.wait()).await.unwrap();
-    let each = size_of::<Target<InterfaceProducer>>();
+    let each = size_of::<IngestTarget<InterfaceProducer>>();
     assert!(each <= 256, "{each} bytes for an interface");
 }
 
@@ -262,7 +262,7 @@ async fn an_interface_that_is_gone_is_looked_for_once_more() {
         requests: sender.clone(),
         capacity: Arc::new(Semaphore::new(10)),
     };
-    let many = many_into(&[], |_| Found::There, sink);
+    let many = many_into(&[], |_| InterfaceLookup::Exists, sink);
     let gone = || refused(Reason::UnknownInterface, "there is no such interface");
     let play = async {
         for answer in [gone(), gone()] {

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use futures_util::future::BoxFuture;
 use ordo_client::CallError;
 
-use super::super::numbers::Numbers;
-use super::super::route::Found;
+use super::super::numbers::SequenceNumberStore;
+use super::super::route::InterfaceLookup;
 use super::many::many_into;
 use super::*;
 
@@ -22,8 +22,8 @@ struct Kept {
     stored: Vec<u64>,
 }
 
-impl Sink for Cluster {
-    type Receipt = std::future::Ready<Answer>;
+impl IngestSink for Cluster {
+    type Receipt = std::future::Ready<IngestResult>;
 
     async fn enqueue(&self, message: ordo_client::Message) -> Result<Self::Receipt, SendError> {
         let mut kept = self.0.lock().unwrap();
@@ -43,20 +43,20 @@ impl Sink for Cluster {
             (kept.last, kept.message) = (number, message.message_id);
         }
         let sequence = kept.stored.len() as u64;
-        Ok(std::future::ready(Ok(Stored {
+        Ok(std::future::ready(Ok(IngestConfirmation {
             sequence,
             duplicate,
-            ..Stored::default()
+            ..IngestConfirmation::default()
         })))
     }
 }
 
-impl Numbers for Cluster {
+impl SequenceNumberStore for Cluster {
     fn last<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<u64, CallError>> {
         Box::pin(async { Ok(self.0.lock().unwrap().last) })
     }
 
-    fn change<'a>(
+    fn compare_and_set<'a>(
         &'a self,
         _: &'a str,
         _: &'a str,
@@ -79,7 +79,7 @@ fn numbered(control_id: &str, number: &str, text: &str) -> Bytes {
 
 /// A listener that looks at sequence numbers, or one that does not.
 struct Listener {
-    inbound: Inbound<Cluster>,
+    inbound: InboundListener<Cluster>,
     cluster: Cluster,
 }
 
@@ -87,7 +87,7 @@ impl Listener {
     fn new(looks: bool) -> Self {
         let cluster = Cluster::default();
         let sink = cluster.clone();
-        let mut inbound = many_into(&[], |_| Found::There, move || sink.clone()).inbound;
+        let mut inbound = many_into(&[], |_| InterfaceLookup::Exists, move || sink.clone()).inbound;
         if looks {
             inbound.numbers = Some(Box::new(cluster.clone()));
         }
@@ -96,7 +96,7 @@ impl Listener {
 
     /// MSA-1 and MSA-4 of the reply.
     async fn send(&self, message: &Bytes) -> (String, String) {
-        let replies = self.inbound.answer(message, &Arrival::now(PEER)).await;
+        let replies = self.inbound.answer(message, &FrameArrival::now(PEER)).await;
         let reply = String::from_utf8(replies[0].to_vec()).unwrap();
         let msa = reply.split('\r').nth(1).unwrap();
         let field = |number| msa.split('|').nth(number).unwrap_or_default().to_owned();

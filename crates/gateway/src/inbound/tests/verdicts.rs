@@ -6,13 +6,13 @@ use futures_util::future::BoxFuture;
 use ordo_client::CallError;
 use ordo_client::proto::{StageOutcome, StageOutcomeKind as Kind};
 
-use super::super::route::Found;
-use super::super::stage_wait::Outcomes;
+use super::super::route::InterfaceLookup;
+use super::super::stage_wait::StageOutcomeSource;
 use super::super::stall::PAUSE;
 use super::super::verdicts::StageVerdict;
 use super::many::many_into;
 use super::*;
-use crate::config::{Batch, ReplyAfter};
+use crate::config::{BatchPolicy, ReplyAfter};
 
 const WAIT: Duration = Duration::from_secs(3);
 const LATENCY: Duration = Duration::from_millis(20);
@@ -25,8 +25,8 @@ struct ScriptedCluster {
     stored: Arc<Mutex<Vec<(Uuid, String)>>>,
 }
 
-impl Sink for ScriptedCluster {
-    type Receipt = std::future::Ready<Answer>;
+impl IngestSink for ScriptedCluster {
+    type Receipt = std::future::Ready<IngestResult>;
 
     async fn enqueue(&self, message: ordo_client::Message) -> Result<Self::Receipt, SendError> {
         let msh = Msh::scan(&message.payload).unwrap();
@@ -38,7 +38,7 @@ impl Sink for ScriptedCluster {
         };
         let stored = (message.message_id.unwrap(), control_id);
         self.stored.lock().push(stored);
-        Ok(std::future::ready(Ok(Stored {
+        Ok(std::future::ready(Ok(IngestConfirmation {
             sequence: self.sequences.fetch_add(1, Ordering::Relaxed) + 1,
             duplicate: verdict != StageVerdict::NotRejected,
             verdict,
@@ -46,7 +46,7 @@ impl Sink for ScriptedCluster {
     }
 }
 
-impl Outcomes for ScriptedCluster {
+impl StageOutcomeSource for ScriptedCluster {
     fn wait<'a>(
         &'a self,
         _: &'a str,
@@ -77,11 +77,11 @@ impl Outcomes for ScriptedCluster {
     }
 }
 
-fn listener(reply_after: Option<&str>) -> Inbound<ScriptedCluster> {
+fn listener(reply_after: Option<&str>) -> InboundListener<ScriptedCluster> {
     let cluster = ScriptedCluster::default();
     let sink = cluster.clone();
-    let mut inbound = many_into(&[], |_| Found::There, move || sink.clone()).inbound;
-    inbound.messages.batch = Batch::Split;
+    let mut inbound = many_into(&[], |_| InterfaceLookup::Exists, move || sink.clone()).inbound;
+    inbound.messages.batch = BatchPolicy::Split;
     inbound.stage_wait = reply_after.map(|stage| {
         StageWait::new(
             ReplyAfter::new(stage),
@@ -94,11 +94,11 @@ fn listener(reply_after: Option<&str>) -> Inbound<ScriptedCluster> {
     inbound
 }
 
-impl Inbound<ScriptedCluster> {
+impl InboundListener<ScriptedCluster> {
     /// Sends a frame. Returns MSA-1 of each reply, and the time that the replies took.
     async fn codes(&self, frame: Bytes) -> (String, Duration) {
         let begin = Instant::now();
-        let replies = self.answer(&frame, &Arrival::now(PEER)).await;
+        let replies = self.answer(&frame, &FrameArrival::now(PEER)).await;
         let code = |reply: &Bytes| ReceivedAck::read(reply).unwrap().code.as_str();
         let codes: Vec<_> = replies.iter().map(code).collect();
         (codes.join(" "), begin.elapsed())
@@ -116,7 +116,7 @@ async fn a_final_rejection_is_answered_with_its_escaped_reason_and_counted_apart
     for (reply_after, control_id) in [(Some("validate"), "invalid"), (None, "repeat")] {
         let inbound = listener(reply_after);
         let replies = inbound
-            .answer(&message(control_id), &Arrival::now(PEER))
+            .answer(&message(control_id), &FrameArrival::now(PEER))
             .await;
         let text = r"rejected: no\F\test\S\in  OBR\R\4\E\\T\ ?";
         let expected = format!(

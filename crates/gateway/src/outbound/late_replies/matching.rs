@@ -2,7 +2,7 @@
 
 use ordo_client::proto::{AwaitedReply, AwaitingMessage, AwaitingMessages, ReplyQuery};
 
-use super::{Evidence, Hint, LateReply, WITHDRAWN};
+use super::{LateReply, MatchEvidence, MatchHint, WITHDRAWN_REPLIER};
 use crate::config::SendConfig;
 
 /// Maximum number of lookups for a late reply, which take about 13 s in total. A reply can overtake the gateway's
@@ -14,9 +14,9 @@ pub(super) const LOOKUPS_SETTLED: u32 = 4;
 
 /// The result of matching a late reply to the messages that await one.
 #[derive(Debug, PartialEq)]
-pub(super) enum Meaning {
+pub(super) enum MatchResult {
     /// Nothing can be decided yet, so the reply has to be looked up again.
-    Open,
+    Undecided,
     One(AwaitingMessage),
     /// The reply is ambiguous. These are the candidates, the likeliest first; there may be others that the cluster did
     /// not list.
@@ -27,7 +27,7 @@ pub(super) enum Meaning {
 
 /// The state in the cluster of the message to which a late reply probably refers, judging by the reply's connection.
 #[derive(Clone, Copy, PartialEq)]
-enum Hinted {
+enum HintStatus {
     /// The connection suggests no message.
     None,
     Listed,
@@ -37,7 +37,7 @@ enum Hinted {
     Finished,
 }
 
-fn key(message: &AwaitingMessage) -> AwaitedReply {
+fn awaited_reply_of(message: &AwaitingMessage) -> AwaitedReply {
     message.awaited.unwrap_or_default()
 }
 
@@ -58,13 +58,13 @@ pub(super) fn covers(table: &SendConfig, message: &AwaitingMessage) -> bool {
 }
 
 fn is_withdrawn(message: &AwaitingMessage) -> bool {
-    key(message).replier_hash == WITHDRAWN
+    awaited_reply_of(message).replier_hash == WITHDRAWN_REPLIER
 }
 
 impl LateReply {
     pub(super) fn query(&self) -> ReplyQuery {
         let hint = self.hint.as_ref();
-        let certain = hint.filter(|hint| hint.evidence == Evidence::Certain);
+        let certain = hint.filter(|hint| hint.evidence == MatchEvidence::Certain);
         match certain.and_then(|hint| hint.message.awaited) {
             Some(awaited) => ReplyQuery {
                 id_hash: awaited.id_hash,
@@ -77,13 +77,13 @@ impl LateReply {
     /// Returns true if an operator has skipped or canceled `message`, according to the cluster or to the reply's
     /// connection.
     pub(super) fn is_for_withdrawn(&self, message: &AwaitingMessage) -> bool {
-        let is_hinted = |hint: &Hint| hint.is_withdrawn && is_same(&hint.message, message);
+        let is_hinted = |hint: &MatchHint| hint.is_withdrawn && is_same(&hint.message, message);
         is_withdrawn(message) || self.hint.as_ref().is_some_and(is_hinted)
     }
 
     /// Returns true if the reply is addressed (MSH-5 and MSH-6) to the sender of `message`.
-    fn names(&self, message: &AwaitingMessage) -> bool {
-        self.reply.addressee != 0 && key(message).sender_hash == self.reply.addressee
+    fn is_addressed_to_sender_of(&self, message: &AwaitingMessage) -> bool {
+        self.reply.addressee != 0 && awaited_reply_of(message).sender_hash == self.reply.addressee
     }
 
     /// Narrows the candidates in `found` to those with the best evidence, and sorts the likeliest first. `address_of`
@@ -100,7 +100,9 @@ impl LateReply {
         let messages = &mut found.messages;
         // The cluster lists the messages of the reply's addressee first. If the last entry has another sender, none of
         // the addressee's messages was cut off the list.
-        let has_all_named = messages.last().is_some_and(|last| !self.names(last));
+        let has_all_named = messages
+            .last()
+            .is_some_and(|last| !self.is_addressed_to_sender_of(last));
         messages.retain(|message| address_of(message).is_some());
         let all = messages.clone();
         // If a message was resent after its reply became overdue, only the copy remains a candidate.
@@ -108,13 +110,14 @@ impl LateReply {
             let is_copy = |other: &AwaitingMessage| {
                 is_same_destination(other, message)
                     && other.sequence > message.sequence
-                    && key(other).sender_hash == key(message).sender_hash
+                    && awaited_reply_of(other).sender_hash == awaited_reply_of(message).sender_hash
             };
             !(message.is_overdue && all.iter().any(is_copy))
         });
-        if self.origin.is_none() {
+        if self.source.is_none() {
             let is_of_replier = |message: &AwaitingMessage| {
-                self.reply.replier != 0 && key(message).replier_hash == self.reply.replier
+                self.reply.replier != 0
+                    && awaited_reply_of(message).replier_hash == self.reply.replier
             };
             if messages.iter().any(is_of_replier) {
                 messages.retain(|message| is_of_replier(message) || is_withdrawn(message));
@@ -125,11 +128,15 @@ impl LateReply {
         }
         // The addressee is evidence only if the receiver does not put the same one into all replies. A message whose
         // commit was addressed to somebody else shows that.
-        let is_singled_out = |message| self.names(message) && !key(message).is_addressed;
+        let is_singled_out = |message| {
+            self.is_addressed_to_sender_of(message) && !awaited_reply_of(message).is_addressed
+        };
         if messages.iter().any(is_singled_out) {
-            messages.retain(|message| self.names(message));
+            messages.retain(|message| self.is_addressed_to_sender_of(message));
         }
-        let has_named = messages.iter().any(|message| self.names(message));
+        let has_named = messages
+            .iter()
+            .any(|message| self.is_addressed_to_sender_of(message));
         found.more &= !(has_all_named && has_named);
         messages.sort_by_key(is_withdrawn);
         if let Some(hint) = &self.hint {
@@ -137,22 +144,26 @@ impl LateReply {
             let names_other = hint.addressee != Some(self.reply.addressee)
                 && messages.iter().any(|message| {
                     !is_hinted(message)
-                        && self.names(message)
-                        && hint.addressee.is_some() == key(message).is_addressed
+                        && self.is_addressed_to_sender_of(message)
+                        && hint.addressee.is_some() == awaited_reply_of(message).is_addressed
                 });
             // Once an ambiguous reply was counted without being matched, the remaining replies of that group must be
             // counted too, even with good evidence, so that the last one ends all their waits.
             let is_counting = messages
                 .iter()
                 .any(|message| message.is_doubtful && message.is_owed && !message.is_overdue);
-            let is_unbroken =
-                hint.evidence == Evidence::Unbroken && hint.is_news && !names_other && !is_counting;
-            if hint.evidence == Evidence::Certain || is_unbroken || !self.reply.is_of_application()
+            let is_unbroken = hint.evidence == MatchEvidence::Unbroken
+                && hint.adds_to_history
+                && !names_other
+                && !is_counting;
+            if hint.evidence == MatchEvidence::Certain
+                || is_unbroken
+                || !self.reply.is_of_application()
             {
                 messages.retain(is_hinted);
                 found.more = false;
             } else if names_other && !messages.iter().any(is_hinted) {
-                messages.retain(|message| self.names(message));
+                messages.retain(|message| self.is_addressed_to_sender_of(message));
                 self.hint = None;
             } else {
                 messages.sort_by_key(|message| !is_hinted(message));
@@ -161,9 +172,9 @@ impl LateReply {
             // Only the candidates that appeared first are kept. A message that appears only at the last lookup is no
             // candidate, because its own reply has had no time to arrive.
             if lookups >= LOOKUPS_MAX {
-                self.latecomers.get_or_insert_default();
+                self.late_candidates.get_or_insert_default();
             }
-            let latecomers = self.latecomers.get_or_insert_with(|| messages.clone());
+            let latecomers = self.late_candidates.get_or_insert_with(|| messages.clone());
             messages.retain(|message| latecomers.iter().any(|first| is_same(first, message)));
         }
     }
@@ -172,55 +183,66 @@ impl LateReply {
     /// gets the messages of only one interface.
     ///
     /// The first arm of the final `match` that fits applies, and `tests.rs` has an example for each.
-    pub(super) fn meaning(&self, found: AwaitingMessages, lookups: u32, is_alone: bool) -> Meaning {
+    pub(super) fn resolve_match(
+        &self,
+        found: AwaitingMessages,
+        lookups: u32,
+        is_alone: bool,
+    ) -> MatchResult {
         let AwaitingMessages { mut messages, more } = found;
         let hint = self.hint.as_ref();
-        let is_listed = |hint: &Hint| {
+        let is_listed = |hint: &MatchHint| {
             messages
                 .first()
                 .is_some_and(|first| is_same(first, &hint.message))
         };
         let hinted = match hint {
-            None => Hinted::None,
-            Some(hint) if is_listed(hint) => Hinted::Listed,
-            Some(hint) if hint.message.awaited.is_some() => Hinted::Expected,
-            Some(_) => Hinted::Finished,
+            None => HintStatus::None,
+            Some(hint) if is_listed(hint) => HintStatus::Listed,
+            Some(hint) if hint.message.awaited.is_some() => HintStatus::Expected,
+            Some(_) => HintStatus::Finished,
         };
-        let is_only = hinted == Hinted::Listed && messages.len() == 1;
-        let are_named = messages.iter().all(|message| self.names(message));
+        let is_only = hinted == HintStatus::Listed && messages.len() == 1;
+        let are_named = messages
+            .iter()
+            .all(|message| self.is_addressed_to_sender_of(message));
         let is_plain = hint.is_some_and(|hint| match hint.evidence {
-            Evidence::Certain => true,
-            Evidence::Unbroken if hint.is_news && is_only => true,
-            Evidence::Twinned => false,
+            MatchEvidence::Certain => true,
+            MatchEvidence::Unbroken if hint.adds_to_history && is_only => true,
+            MatchEvidence::Ambiguous => false,
             _ if messages.is_empty() => hint.addressee == Some(self.reply.addressee),
             _ => are_named,
         });
-        let has_unlisted = self.rival.is_some() || (self.is_resent && !is_alone);
+        let has_unlisted = self.rival_sender.is_some() || (self.is_resent && !is_alone);
         let has_rival =
-            more || self.rival == Some(self.reply.addressee) || (has_unlisted && !are_named);
+            more || self.rival_sender == Some(self.reply.addressee) || (has_unlisted && !are_named);
         let may_wait = lookups < LOOKUPS_MAX;
         let own = hint.map(|hint| hint.message.clone());
         match (hinted, &messages[..], own) {
             // The gateway's acknowledgment of the reply's message may still be in flight, so the cluster does not list
             // it yet.
-            (Hinted::Expected, ..) if may_wait && !more => Meaning::Open,
-            (Hinted::None, [], _) if may_wait => Meaning::Open,
-            (Hinted::None, [], _) => Meaning::Unknown,
+            (HintStatus::Expected, ..) if may_wait && !more => MatchResult::Undecided,
+            (HintStatus::None, [], _) if may_wait => MatchResult::Undecided,
+            (HintStatus::None, [], _) => MatchResult::Unknown,
             // Another interface may have a message with this control id whose acknowledgment is still in flight.
-            _ if !is_alone && !is_plain && lookups < LOOKUPS_SETTLED => Meaning::Open,
+            _ if !is_alone && !is_plain && lookups < LOOKUPS_SETTLED => MatchResult::Undecided,
             // A candidate that appeared late may have been written after this reply arrived. If so, the candidate's own
             // reply removes it before the last lookup.
-            _ if !is_alone && self.latecomers.is_some() && may_wait => Meaning::Open,
-            (Hinted::Expected, _, Some(own)) if more => {
+            _ if !is_alone && self.late_candidates.is_some() && may_wait => MatchResult::Undecided,
+            (HintStatus::Expected, _, Some(own)) if more => {
                 messages.insert(0, own);
-                Meaning::Several(messages)
+                MatchResult::Several(messages)
             }
-            (_, [], Some(own)) if hint.is_some_and(|hint| hint.is_news) => Meaning::One(own),
-            (_, [], _) => Meaning::Repetition,
-            (Hinted::None | Hinted::Listed, [only], _) if !has_rival && !only.is_doubtful => {
-                Meaning::One(messages.remove(0))
+            (_, [], Some(own)) if hint.is_some_and(|hint| hint.adds_to_history) => {
+                MatchResult::One(own)
             }
-            _ => Meaning::Several(messages),
+            (_, [], _) => MatchResult::Repetition,
+            (HintStatus::None | HintStatus::Listed, [only], _)
+                if !has_rival && !only.is_doubtful =>
+            {
+                MatchResult::One(messages.remove(0))
+            }
+            _ => MatchResult::Several(messages),
         }
     }
 }
@@ -230,7 +252,7 @@ impl LateReply {
 /// If several owed replies cannot be told apart, all waits end together with the last reply. For example, wards A and B
 /// both wait for a reply to control id 7. The first reply only marks A's message as doubtful, and the second ends both
 /// waits.
-pub(super) fn count(messages: &[AwaitingMessage]) -> Vec<Counted> {
+pub(super) fn count_reply(messages: &[AwaitingMessage]) -> Vec<WaitChange> {
     let mut uncounted = (0..messages.len())
         .filter(|place| messages[*place].is_owed && !messages[*place].is_doubtful);
     let first = uncounted.next();
@@ -238,11 +260,11 @@ pub(super) fn count(messages: &[AwaitingMessage]) -> Vec<Counted> {
     let has_owed = messages.iter().any(|message| message.is_owed);
     let count = |(place, message): (usize, &AwaitingMessage)| {
         if (message.is_owed && is_last) || (!has_owed && place == 0) {
-            Counted::Closed
+            WaitChange::Closed
         } else if message.is_doubtful || (message.is_owed && Some(place) != first) {
-            Counted::Unchanged
+            WaitChange::Unchanged
         } else {
-            Counted::Doubtful
+            WaitChange::Doubtful
         }
     };
     messages.iter().enumerate().map(count).collect()
@@ -250,7 +272,7 @@ pub(super) fn count(messages: &[AwaitingMessage]) -> Vec<Counted> {
 
 /// How a late reply changes a candidate message's wait for a reply.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Counted {
+pub(super) enum WaitChange {
     Unchanged,
     /// The message keeps waiting, but the ambiguous reply may have been meant for it. No later reply is therefore
     /// recorded in the message's history.

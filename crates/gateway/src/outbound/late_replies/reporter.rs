@@ -15,56 +15,56 @@ use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::matching::{Counted, LOOKUPS_MAX, LOOKUPS_SETTLED, Meaning, count, covers};
+use super::matching::{LOOKUPS_MAX, LOOKUPS_SETTLED, MatchResult, WaitChange, count_reply, covers};
 use super::{
-    BROADCAST_MAX, LateReplies, LateReply, Origin, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, Queued,
-    persistently,
+    BROADCAST_MAX, LateReplies, LateReply, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, QueuedReply,
+    ReplySource, retry_transient,
 };
 use crate::backoff::Backoff;
 use crate::config::SendConfig;
 use crate::metrics::Metrics;
 use crate::outbound::millis;
-use crate::outbound::reply::Reply;
-use crate::refusals::{Refusals, Refused};
+use crate::outbound::reply::MllpReply;
+use crate::refusals::{RefusalList, Refused};
 use crate::refused_frames::RefusedFrames;
 
 /// Maximum number of late replies in one batch. The cluster deduplicates reports of unmatched rejections only among the
 /// last 64.
 const BATCH_MAX: usize = 64;
 /// Time that the reporter gets for the remaining replies after the gateway's shutdown timeout has expired.
-const END_MAX: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// The first feature level at which the cluster tracks the replies that receivers owe.
 const TRACKING_LEVEL: u32 = FeatureLevel::AWAITED_REPLIES.0;
 
 /// The task that matches the queued late replies to their messages, and records them in the cluster.
 pub(crate) struct Reporter {
     /// The gateway's `[[send]]` tables that use MLLP.
-    pub(crate) tables: Vec<Arc<SendConfig>>,
+    pub(crate) send_configs: Vec<Arc<SendConfig>>,
     /// Time after which an owed reply is overdue.
     pub(crate) reply_within: Duration,
     pub(crate) cluster: Cluster,
     pub(crate) metrics: Metrics,
-    pub(crate) refusals: Refusals,
+    pub(crate) refusals: RefusalList,
     pub(crate) frames: Option<RefusedFrames>,
     pub(crate) abort: CancellationToken,
 }
 
-type Queue = mpsc::UnboundedReceiver<Queued>;
+type Queue = mpsc::UnboundedReceiver<QueuedReply>;
 
 /// The late replies that the reporter has taken from the channel and not yet finished.
 #[derive(Default)]
-struct Backlog {
+struct LookupSchedule {
     /// Replies keyed by the time of their next lookup, and by a serial number that keeps the keys unique.
-    waiting: BTreeMap<(Instant, u64), Queued>,
-    numbered: u64,
-    batch: Vec<Queued>,
+    waiting: BTreeMap<(Instant, u64), QueuedReply>,
+    last_number: u64,
+    batch: Vec<QueuedReply>,
 }
 
-impl Backlog {
-    fn add(&mut self, queued: Queued, pause: Duration) {
-        self.numbered += 1;
+impl LookupSchedule {
+    fn add(&mut self, queued: QueuedReply, pause: Duration) {
+        self.last_number += 1;
         let at = Instant::now() + pause;
-        self.waiting.insert((at, self.numbered), queued);
+        self.waiting.insert((at, self.last_number), queued);
     }
 
     /// Moves the replies whose lookup is due into `batch`. Two replies with the same control id and addressee go into
@@ -93,7 +93,7 @@ impl Reporter {
         let input = LateReplies {
             queue: sender,
             bytes: Arc::new(Semaphore::new(QUEUED_BYTES_MAX)),
-            tables: self.tables.clone().into(),
+            send_configs: self.send_configs.clone().into(),
             at_listeners: broadcast::Sender::new(BROADCAST_MAX),
             metrics: self.metrics.clone(),
         };
@@ -101,12 +101,12 @@ impl Reporter {
     }
 
     async fn run(self, mut queue: Queue) {
-        let mut backlog = Backlog::default();
+        let mut backlog = LookupSchedule::default();
         // The `[[send]]` tasks end at the abort and may queue their last replies then, so the reporter runs slightly
         // longer.
         let aborted = async {
             self.abort.cancelled().await;
-            sleep(END_MAX).await;
+            sleep(SHUTDOWN_GRACE).await;
         };
         tokio::select! {
             () = self.report_all(&mut queue, &mut backlog) => {}
@@ -115,7 +115,7 @@ impl Reporter {
         }
         backlog.fill_batch(&mut queue);
         // A rejection that arrived at a listener is not lost, because the listener has stored it as a message.
-        let is_lost = |late: &LateReply| late.origin.is_some() && late.reply.ack.is_rejection();
+        let is_lost = |late: &LateReply| late.source.is_some() && late.reply.ack.is_rejection();
         let left = backlog.waiting.values().chain(&backlog.batch);
         let rejections = left.filter(|queued| is_lost(&queued.late)).count() as u64;
         if rejections > 0 {
@@ -130,8 +130,8 @@ impl Reporter {
     /// Logs a warning if the cluster's feature level is too low to track late replies. Never returns.
     async fn check_level(&self) {
         let admin = self.cluster.admin();
-        if !self.tables.is_empty()
-            && let Ok(false) = persistently(|| admin.has_level(TRACKING_LEVEL)).await
+        if !self.send_configs.is_empty()
+            && let Ok(false) = retry_transient(|| admin.has_level(TRACKING_LEVEL)).await
         {
             tracing::warn!(
                 "below feature level {TRACKING_LEVEL}, the cluster does not keep how receivers reply or which replies they owe: a late reply matches only on its own connection, and a missing one is neither awaited nor reported; upgrade all nodes, then run `ordo cluster level raise`"
@@ -140,7 +140,7 @@ impl Reporter {
         std::future::pending().await
     }
 
-    async fn report_all(&self, queue: &mut Queue, backlog: &mut Backlog) {
+    async fn report_all(&self, queue: &mut Queue, backlog: &mut LookupSchedule) {
         loop {
             let is_closed = queue.is_closed();
             backlog.fill_batch(queue);
@@ -159,7 +159,7 @@ impl Reporter {
             let queries: Vec<_> = batch.iter().map(|queued| queued.late.query()).collect();
             let admin = self.cluster.admin();
             // Nodes before version 0.6 track no replies, so a refused lookup counts as finding nothing.
-            let results = persistently(|| admin.find_awaited_replies(queries.clone()));
+            let results = retry_transient(|| admin.find_awaited_replies(queries.clone()));
             let mut results = results.await.unwrap_or_default();
             results.resize_with(queries.len(), Default::default);
             let mut reports = Vec::new();
@@ -188,11 +188,11 @@ impl Reporter {
 
     /// Matches a late reply to the candidates in `found`, and records the result in the cluster. Returns false if the
     /// reply has to be looked up again.
-    async fn report(&self, queued: &mut Queued, mut found: AwaitingMessages) -> bool {
+    async fn report(&self, queued: &mut QueuedReply, mut found: AwaitingMessages) -> bool {
         let lookups = queued.lookups;
         let late = &mut queued.late;
-        let address = late.origin.as_ref().map(|origin| origin.to.address.clone());
-        let mut tables: Vec<&SendConfig> = self.tables.iter().map(Arc::as_ref).collect();
+        let address = late.source.as_ref().map(|origin| origin.to.address.clone());
+        let mut tables: Vec<&SendConfig> = self.send_configs.iter().map(Arc::as_ref).collect();
         tables.retain(|table| address.as_ref().is_none_or(|from| *from == table.address));
         let table_of =
             |message: &AwaitingMessage| tables.iter().copied().find(|table| covers(table, message));
@@ -206,17 +206,17 @@ impl Reporter {
         });
         let is_alone = tables.len() <= 1 && tables.iter().all(|table| table.prefix().is_none());
         let reply = &late.reply;
-        let (messages, is_matched) = match late.meaning(found, lookups, is_alone) {
-            Meaning::Open => return false,
-            Meaning::Repetition => return true,
-            Meaning::Unknown => {
-                if let Some(Origin { to, interface }) = &late.origin {
+        let (messages, is_matched) = match late.resolve_match(found, lookups, is_alone) {
+            MatchResult::Undecided => return false,
+            MatchResult::Repetition => return true,
+            MatchResult::Unknown => {
+                if let Some(ReplySource { to, interface }) = &late.source {
                     self.report_unmatched(reply, to, interface).await;
                 }
                 return true;
             }
-            Meaning::One(message) => (vec![message], true),
-            Meaning::Several(messages) => (messages, false),
+            MatchResult::One(message) => (vec![message], true),
+            MatchResult::Several(messages) => (messages, false),
         };
         let first = &messages[0];
         let Some(to) = table_of(first) else {
@@ -226,7 +226,7 @@ impl Reporter {
         let mut is_stored = is_matched && is_withdrawn;
         if is_matched {
             let is_early = |error: &CallError| error.refusal().reason == Reason::NotAcknowledged;
-            match self.note(reply, to, first, is_withdrawn).await {
+            match self.record_in_history(reply, to, first, is_withdrawn).await {
                 Ok(()) => is_stored = true,
                 Err(error) if is_early(&error) && lookups < LOOKUPS_MAX => return false,
                 Err(error) => {
@@ -245,22 +245,22 @@ impl Reporter {
             })
             && !is_withdrawn
             && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
-        let is_untied = late.origin.is_none() && to.files_in_commit_order != Some(false);
+        let is_untied = late.source.is_none() && to.files_in_commit_order != Some(false);
         let habits = ReceiverHabits {
             replies_later: (to.application_replies.is_none()).then_some(true),
             replies_at_listener: is_untied.then_some(true),
             ..Default::default()
         };
-        for (message, counted) in messages.iter().zip(count(&messages)) {
+        for (message, counted) in messages.iter().zip(count_reply(&messages)) {
             let mut changes = ReplyChanges::default();
             match counted {
-                Counted::Doubtful => changes.doubtful.push(message.sequence),
-                Counted::Closed if message.awaited.is_some() && !reply.only_commits() => {
+                WaitChange::Doubtful => changes.doubtful.push(message.sequence),
+                WaitChange::Closed if message.awaited.is_some() && !reply.only_commits() => {
                     changes.closed.push(message.sequence);
                     changes.next_within_ms = millis(self.reply_within);
                     changes.habits = shows_habit.then_some(habits);
                 }
-                Counted::Closed | Counted::Unchanged => continue,
+                WaitChange::Closed | WaitChange::Unchanged => continue,
             }
             self.track(message, changes).await;
         }
@@ -268,9 +268,9 @@ impl Reporter {
     }
 
     /// Records a late reply in the history of its message.
-    async fn note(
+    async fn record_in_history(
         &self,
-        reply: &Reply,
+        reply: &MllpReply,
         to: &SendConfig,
         message: &AwaitingMessage,
         is_withdrawn: bool,
@@ -281,10 +281,10 @@ impl Reporter {
             interface_id: message.interface_id.clone(),
             reply: Some(reply.to_proto(to)),
             is_withdrawn,
-            ..note_of(reply, to, &message.interface)
+            ..note_request(reply, to, &message.interface)
         };
         let admin = self.cluster.admin();
-        persistently(|| admin.note_delivery(request.clone())).await?;
+        retry_transient(|| admin.note_delivery(request.clone())).await?;
         self.metrics
             .late_reply(&message.interface, reply.ack.code.as_str());
         if request.is_rejection && !is_withdrawn {
@@ -308,14 +308,14 @@ impl Reporter {
             changes: Some(changes),
         };
         let admin = self.cluster.admin();
-        if let Err(error) = persistently(|| admin.track_replies(request.clone())).await {
+        if let Err(error) = retry_transient(|| admin.track_replies(request.clone())).await {
             tracing::warn!(interface = message.interface, sequence = message.sequence, %error, "could not record that a reply has come");
         }
     }
 
     /// Logs a rejection that could not be recorded for any message, counts it at the destination, and stores the reply
     /// like a refused frame. Does nothing for an acceptance.
-    async fn report_unmatched(&self, reply: &Reply, to: &SendConfig, interface: &str) {
+    async fn report_unmatched(&self, reply: &MllpReply, to: &SendConfig, interface: &str) {
         if !reply.is_rejection(to) {
             return;
         }
@@ -331,15 +331,15 @@ impl Reporter {
         self.refusals.add(refused.clone());
         let request = NoteDeliveryRequest {
             unmatched_id: self.cluster.random_uuid().as_u64_pair().1,
-            ..note_of(reply, to, interface)
+            ..note_request(reply, to, interface)
         };
         let admin = self.cluster.admin();
-        let counted = persistently(|| admin.note_delivery(request.clone())).await;
+        let counted = retry_transient(|| admin.note_delivery(request.clone())).await;
         if let Err(error) = &counted {
             tracing::warn!(interface, destination, %error, "could not count an unmatched rejection in the cluster");
         }
         if let Some(frames) = &self.frames {
-            refused.reason = format!("{reason}: {}", reply.sentence());
+            refused.reason = format!("{reason}: {}", reply.describe());
             frames
                 .add_rejection(&reply.body, &refused, counted.is_ok())
                 .await;
@@ -347,7 +347,7 @@ impl Reporter {
     }
 }
 
-fn note_of(reply: &Reply, to: &SendConfig, interface: &str) -> NoteDeliveryRequest {
+fn note_request(reply: &MllpReply, to: &SendConfig, interface: &str) -> NoteDeliveryRequest {
     NoteDeliveryRequest {
         interface: interface.to_owned(),
         destination: to.destination.clone(),

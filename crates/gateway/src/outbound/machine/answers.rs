@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use ordo_client::proto::AwaitedReply;
 use ordo_client::{Answer, Position, ReceiverReply};
-use ordo_hl7::ack::Verdict;
+use ordo_hl7::ack::AckVerdict;
 use ordo_wire::phrases::gateway::{COMMITTED, MESSAGE_NUMBER, NOT_RESENT};
 
-use super::receiver::AskingAcks;
-use super::tables::{Binding, Expects, Flight, Outcome, Progress};
-use super::{InterfaceId, Job, Machine, Output, Row};
+use super::receiver::AckHandling;
+use super::tables::{ConnectionBinding, Flight, FlightPhase, ReplyExpectation, WriteOutcome};
+use super::{DeliveryJob, InterfaceId, RowId, SendAction, SendMachine};
 use crate::backoff::Backoff;
-use crate::config::{OnReply, Replies};
-use crate::outbound::header::{Follows, Header};
-use crate::outbound::late_replies::WITHDRAWN;
-use crate::outbound::reply::{Reply, id_hash};
+use crate::config::{OnReply, ReplyPolicy};
+use crate::outbound::header::{ApplicationReplyMode, OutgoingHeader};
+use crate::outbound::late_replies::WITHDRAWN_REPLIER;
+use crate::outbound::reply::{MllpReply, id_hash};
 use crate::outbound::{millis, with_address};
 
 /// Time for which an internal error of the receiver (code 206 or 207) counts as an outage, although only one message
@@ -27,13 +27,13 @@ const SUSPECT_FOR: Duration = Duration::from_secs(300);
 const SUSPECT_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// When the receiver is available again, suspended interfaces are resumed early only if more than this remains of their
 /// pause.
-const RESUMED_FROM: Duration = Duration::from_secs(2);
+const RESUME_PAUSE_MIN: Duration = Duration::from_secs(2);
 const REPEATED_TOO_OFTEN: &str = "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts";
 const HELD_AFTER_COMMIT: &str = "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)";
 
 /// Whether the message of a failed try may have reached the receiver, and what follows from that.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum TryFailure {
     /// The receiver cannot have taken the message, so the next try is not a repeat.
     Unsent,
     /// The message may have reached the receiver, so the next try is a repeat.
@@ -42,41 +42,45 @@ pub(super) enum Failure {
     Held,
 }
 
-impl Machine {
+impl SendMachine {
     /// Settles an interface's message: answers the cluster according to the receiver's `reply`, where `None` is silence
     /// that counts as acceptance.
     ///
     /// After only a commit or silence, the receiver may not have processed the message yet. The interface is then bound
     /// to the connection, so that its next message cannot overtake on another one.
-    pub(super) fn settle(&mut self, id: InterfaceId, reply: Option<Reply>) {
+    pub(super) fn settle(&mut self, id: InterfaceId, reply: Option<MllpReply>) {
         let interface = &mut self.interfaces[id];
         let Some((job, flight)) = interface.job.take().zip(interface.flight.take()) else {
             return;
         };
         interface.tries.is_suspect = false;
         interface.tries.unanswered = None;
-        interface.is_cut = false;
+        interface.was_closed_after_reply = false;
         self.metrics
             .acknowledged(&interface.name, self.now - flight.begun_at);
         let outcome = match &reply {
-            None => Outcome::Silent,
-            Some(reply) if reply.verdict(&self.to) != Verdict::Accept => Outcome::Refused,
-            Some(reply) if reply.only_commits() => Outcome::Committed,
-            Some(_) => Outcome::Filed,
+            None => WriteOutcome::Silent,
+            Some(reply) if reply.verdict(&self.to) != AckVerdict::Accept => WriteOutcome::Refused,
+            Some(reply) if reply.only_commits() => WriteOutcome::Committed,
+            Some(_) => WriteOutcome::Processed,
         };
-        let may_be_unfiled = matches!(outcome, Outcome::Silent | Outcome::Committed);
+        let may_be_unfiled = matches!(outcome, WriteOutcome::Silent | WriteOutcome::Committed);
         let awaited = if may_be_unfiled {
-            self.awaited_after(id, &job.header, reply.as_ref())
+            self.awaited_reply_for(id, &job.header, reply.as_ref())
         } else {
             None
         };
-        self.record(id, &flight, reply.as_ref(), outcome, awaited);
-        self.connection_worked(flight.connection, flight.begun_at);
-        if outcome == Outcome::Committed || (outcome == Outcome::Filed && job.header.asks_commit) {
-            self.receiver.commits = Some(outcome == Outcome::Committed);
+        self.record_outcome(id, &flight, reply.as_ref(), outcome, awaited);
+        self.note_connection_worked(flight.connection, flight.begun_at);
+        if outcome == WriteOutcome::Committed
+            || (outcome == WriteOutcome::Processed && job.header.asks_commit)
+        {
+            self.receiver.commits = Some(outcome == WriteOutcome::Committed);
         }
         match reply {
-            Some(reply) if outcome == Outcome::Refused => self.refuse(id, &job, &reply, &flight),
+            Some(reply) if outcome == WriteOutcome::Refused => {
+                self.refuse(id, &job, &reply, &flight)
+            }
             reply => self.accept(id, &flight, reply, awaited),
         }
         if !may_be_unfiled {
@@ -85,13 +89,15 @@ impl Machine {
         let is_requested = awaited.is_some_and(|awaited| awaited.due_after_ms > 0);
         let expects = if is_requested && self.replies_later() {
             self.interfaces[id].replies_due_at = Some(self.now + self.limits.ack_max);
-            Expects::Owed
-        } else if outcome == Outcome::Committed && job.header.follows == Follows::Requested {
-            Expects::Requested
+            ReplyExpectation::Owed
+        } else if outcome == WriteOutcome::Committed
+            && job.header.application_reply == ApplicationReplyMode::Requested
+        {
+            ReplyExpectation::Requested
         } else {
-            Expects::Nothing
+            ReplyExpectation::Nothing
         };
-        self.interfaces[id].binding = Some(Binding {
+        self.interfaces[id].binding = Some(ConnectionBinding {
             sequence: job.position.sequence,
             since: self.now,
             expects,
@@ -104,14 +110,14 @@ impl Machine {
     /// Handles a skip marker. If the skipped message was already written and is unanswered, returns a record for the
     /// acknowledgment, with which the cluster keeps a late reply from being matched to another message.
     pub fn skip(&mut self, id: InterfaceId, position: Position) -> Option<ReceiverReply> {
-        self.keep_listening(id);
+        self.mark_flight_withdrawn(id);
         self.withdraw(id);
         let header = self.interfaces[id].tries.unanswered.take()?;
         let awaited = AwaitedReply {
-            replier_hash: WITHDRAWN,
-            is_addressed: header.sender != 0 && !self.receiver.addressed.is_empty(),
+            replier_hash: WITHDRAWN_REPLIER,
+            is_addressed: header.sender_hash != 0 && !self.receiver.addressed.is_empty(),
             due_after_ms: 0,
-            ..self.awaited_after(id, &header, None)?
+            ..self.awaited_reply_for(id, &header, None)?
         };
         (self.commits() && self.interfaces[id].current == Some(position)).then(|| ReceiverReply {
             awaited: Some(awaited),
@@ -121,51 +127,56 @@ impl Machine {
 
     /// Returns the record that the cluster must keep so that any gateway can match a later application reply to this
     /// message. `None` if no such reply can come, or if the cluster does not track replies.
-    fn awaited_after(
+    fn awaited_reply_for(
         &self,
         id: InterfaceId,
-        header: &Header,
-        commit: Option<&Reply>,
+        header: &OutgoingHeader,
+        commit: Option<&MllpReply>,
     ) -> Option<AwaitedReply> {
         let may_come = match header.forwarded {
             Some(_) => self.usually_answers(header),
-            None if header.is_asking_ack => commit.is_none(),
+            None if header.is_ack_asking_commit => commit.is_none(),
             None if commit.is_some() && self.to.application_replies == Some(false) => false,
-            None => header.follows != Follows::Never || self.replies_later(),
+            None => header.application_reply != ApplicationReplyMode::Never || self.replies_later(),
         };
-        let due_after_ms = match header.follows {
-            Follows::Requested => millis(self.limits.ack_max),
-            Follows::Perhaps | Follows::Never => 0,
+        let due_after_ms = match header.application_reply {
+            ApplicationReplyMode::Requested => millis(self.limits.ack_max),
+            ApplicationReplyMode::Perhaps | ApplicationReplyMode::Never => 0,
         };
         // The receiver will truncate or pad the control id in the application reply as it did in the commit.
         let id_written = match commit {
-            Some(commit) if !self.receiver.is_nameless => &commit.ack.control_id[..],
+            Some(commit) if !self.receiver.omits_control_id => &commit.ack.control_id[..],
             _ => &header.id,
         };
         // With `is_addressed`, the message is no candidate for replies that are addressed to another sender. That also
         // suits a message that got no reply and asks for none, if the receiver addresses its replies.
         let is_addressed = match commit {
-            Some(commit) => commit.addressee == header.sender,
-            None => header.follows == Follows::Never && !self.receiver.addressed.is_empty(),
+            Some(commit) => commit.addressee == header.sender_hash,
+            None => {
+                header.application_reply == ApplicationReplyMode::Never
+                    && !self.receiver.addressed.is_empty()
+            }
         };
-        (may_come && self.to.replies != Some(Replies::Never) && self.interfaces[id].is_tracked())
-            .then(|| AwaitedReply {
-                id_hash: id_hash(id_written),
-                sender_hash: header.sender,
-                replier_hash: commit.map_or(0, |commit| commit.replier),
-                is_addressed: header.sender != 0 && is_addressed,
-                due_after_ms,
-            })
+        (may_come
+            && self.to.replies != Some(ReplyPolicy::Never)
+            && self.interfaces[id].is_tracked())
+        .then(|| AwaitedReply {
+            id_hash: id_hash(id_written),
+            sender_hash: header.sender_hash,
+            replier_hash: commit.map_or(0, |commit| commit.replier),
+            is_addressed: header.sender_hash != 0 && is_addressed,
+            due_after_ms,
+        })
     }
 
     /// Records a flight's outcome in the connection's list of recent messages, and removes the interface from those
     /// that await a reply there.
-    fn record(
+    fn record_outcome(
         &mut self,
         id: InterfaceId,
         flight: &Flight,
-        reply: Option<&Reply>,
-        outcome: Outcome,
+        reply: Option<&MllpReply>,
+        outcome: WriteOutcome,
         awaited: Option<AwaitedReply>,
     ) {
         let Some(connection) = self.connections.get_mut(&flight.connection) else {
@@ -183,11 +194,11 @@ impl Machine {
             // A slow receiver starts on the later messages of this connection only now, so their timeouts restart.
             for later in &connection.awaiting[place..] {
                 if let Some(flight) = &mut self.interfaces[*later].flight {
-                    flight.since = self.now;
+                    flight.waiting_since = self.now;
                 }
             }
         }
-        self.mark(Row::Connection(flight.connection));
+        self.mark(RowId::Connection(flight.connection));
     }
 
     /// Acknowledges a delivery to the cluster, with the details of the reply for the message's history. `reply` is
@@ -196,17 +207,17 @@ impl Machine {
         &mut self,
         id: InterfaceId,
         flight: &Flight,
-        reply: Option<Reply>,
+        reply: Option<MllpReply>,
         awaited: Option<AwaitedReply>,
     ) {
-        self.answers_again(id);
+        self.note_receiver_available(id);
         let header = &flight.job.header;
         let mut kept = ReceiverReply::default();
         let mut note = Default::default();
         if let Some(reply) = &reply {
             let is_unfiled = reply.only_commits()
                 && self.address.is_application_failing.load(Relaxed)
-                && header.follows != Follows::Never;
+                && header.application_reply != ApplicationReplyMode::Never;
             if !is_unfiled && header.forwarded.is_none() {
                 self.address.note_acceptance(flight.begun_at);
             }
@@ -231,22 +242,22 @@ impl Machine {
         kept.is_implied = kept.is_absent && header.expects_errors;
         kept.is_missing = kept.is_absent && self.misses_reply(header);
         if kept.is_absent && self.may_go_unanswered(header) {
-            self.receiver.asking_acks = AskingAcks::Ignored;
+            self.receiver.ack_handling = AckHandling::Ignored;
         }
         kept.is_late = flight.is_reported();
         kept.awaited = awaited;
-        kept.habits = self.untold_habits(id, awaited.is_some());
-        self.emit(Output::Accept(id, note, kept));
+        kept.habits = self.unreported_habits(id, awaited.is_some());
+        self.emit(SendAction::Accept(id, note, kept));
     }
 
     /// Answers the cluster after a negative reply, as `on_ae` or `on_ar` says. By default, AR and CR reject the message
     /// and AE and CE retry it, unless error code 206 or 207 indicates an outage.
-    fn refuse(&mut self, id: InterfaceId, job: &Job, reply: &Reply, flight: &Flight) {
+    fn refuse(&mut self, id: InterfaceId, job: &DeliveryJob, reply: &MllpReply, flight: &Flight) {
         let mut pause_max = self.limits.pause_max;
         let meaning = match (reply.verdict(&self.to), self.to.on_ae, self.to.on_ar) {
-            (Verdict::Reject, _, Some(meaning)) => meaning,
-            (Verdict::Reject, ..) if reply.ack.is_outage => OnReply::Unavailable,
-            (Verdict::Reject, ..) => OnReply::Reject,
+            (AckVerdict::Reject, _, Some(meaning)) => meaning,
+            (AckVerdict::Reject, ..) if reply.ack.is_outage => OnReply::Unavailable,
+            (AckVerdict::Reject, ..) => OnReply::Reject,
             (_, None | Some(OnReply::AcceptWarnings), _)
                 if reply.ack.is_outage && self.count_internal_error(id, job, reply) =>
             {
@@ -262,23 +273,23 @@ impl Machine {
                 let address = &self.to.address;
                 let reason = format!(
                     "{address}: {MESSAGE_NUMBER}{sequence}: {}",
-                    reply.sentence()
+                    reply.describe()
                 );
                 // The receiver has said that it did not take the message, so the next try is not a repeat.
-                let after = self.count_failure(id, job, Failure::Unsent);
+                let after = self.count_failure(id, job, TryFailure::Unsent);
                 Answer::unavailable(after.min(pause_max), reason)
             }
-            OnReply::Reject => Answer::reject(reply.sentence()),
+            OnReply::Reject => Answer::reject(reply.describe()),
             OnReply::Retry | OnReply::AcceptWarnings => {
-                Answer::retry(self.backoff().after(job.attempts), reply.sentence())
+                Answer::retry(self.backoff().after(job.attempts), reply.describe())
             }
         };
         if meaning != OnReply::Unavailable {
-            self.answers_again(id);
+            self.note_receiver_available(id);
         }
         let mut kept = reply.to_proto(&self.to);
         kept.is_late = flight.is_reported();
-        self.emit(Output::Answer(id, answer, Some(kept)));
+        self.emit(SendAction::Answer(id, answer, Some(kept)));
     }
 
     /// Records an internal error (code 206 or 207) for a message, and returns true if the error may be an outage of the
@@ -286,7 +297,12 @@ impl Machine {
     ///
     /// The message itself is at fault if the receiver has accepted another message since this message's previous error,
     /// or if this is the only message with the error and five minutes have passed.
-    fn count_internal_error(&mut self, id: InterfaceId, job: &Job, reply: &Reply) -> bool {
+    fn count_internal_error(
+        &mut self,
+        id: InterfaceId,
+        job: &DeliveryJob,
+        reply: &MllpReply,
+    ) -> bool {
         let interface = &mut *self.interfaces[id];
         let errors = &mut interface.tries.internal_errors;
         let (first, last) = errors.unwrap_or((self.now, self.now));
@@ -305,8 +321,8 @@ impl Machine {
 
     /// Answers `Unavailable` for a try that got no reply. After `repeats_max` tries that may have reached the receiver,
     /// also logs an error once, and holds the destination if `hold_after_repeats` is set.
-    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, mut failure: Failure) {
-        let sent = failure != Failure::Unsent;
+    pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, mut failure: TryFailure) {
+        let sent = failure != TryFailure::Unsent;
         log!(warn, self, id, sent, reason, "the receiver is unavailable");
         let interface = &mut self.interfaces[id];
         let Some(job) = &interface.job else { return };
@@ -317,10 +333,10 @@ impl Machine {
                 log!(error, self, id, repeats, "{REPEATED_TOO_OFTEN}");
             }
             if self.limits.hold_after_repeats {
-                failure = Failure::Held;
+                failure = TryFailure::Held;
             }
         }
-        self.report(id, with_address(&self.to.address, reason), failure);
+        self.answer_unavailable(id, with_address(&self.to.address, reason), failure);
     }
 
     /// Holds the destination for a message that the receiver has committed, but whose awaited application reply has not
@@ -332,14 +348,18 @@ impl Machine {
         self.metrics.unanswered(&interface.name);
         log!(error, self, id, "{HELD_AFTER_COMMIT}");
         let reason = format!("{COMMITTED}{what}{NOT_RESENT}");
-        self.report(id, reason, Failure::Held);
+        self.answer_unavailable(id, reason, TryFailure::Held);
     }
 
     /// Answers `Unavailable` for a delivery that was not sent because the receiver is unreachable.
-    pub(super) fn pause(&mut self, id: InterfaceId, reason: &str) {
+    pub(super) fn answer_unreachable(&mut self, id: InterfaceId, reason: &str) {
         let job = self.interfaces[id].job.as_ref();
         let has_breaker = job.is_some_and(|job| job.has_breaker);
-        let after = self.report(id, with_address(&self.to.address, reason), Failure::Unsent);
+        let after = self.answer_unavailable(
+            id,
+            with_address(&self.to.address, reason),
+            TryFailure::Unsent,
+        );
         // With the circuit breaker, the leader resumes the interface after the outage. Otherwise the gateway has to.
         if !has_breaker {
             self.receiver.paused_until = self.receiver.paused_until.max(Some(self.now + after));
@@ -348,7 +368,12 @@ impl Machine {
 
     /// Ends an interface's current try by answering `Unavailable`, and returns the pause that the answer asks for. The
     /// flight is kept, so that a reply which still arrives can settle the message.
-    fn report(&mut self, id: InterfaceId, reason: String, failure: Failure) -> Duration {
+    fn answer_unavailable(
+        &mut self,
+        id: InterfaceId,
+        reason: String,
+        failure: TryFailure,
+    ) -> Duration {
         let Some(job) = self.interfaces[id].job.take() else {
             return Duration::ZERO;
         };
@@ -356,34 +381,39 @@ impl Machine {
         self.stop_awaiting(id);
         self.pass_on_doubted(id);
         match &mut self.interfaces[id].flight {
-            Some(flight) if failure == Failure::Held => flight.progress = Progress::Held,
-            Some(flight) if !flight.is_reported() => flight.progress = Progress::Failed,
+            Some(flight) if failure == TryFailure::Held => flight.progress = FlightPhase::Held,
+            Some(flight) if !flight.is_reported() => flight.progress = FlightPhase::Failed,
             _ => {}
         }
         let answer = Answer::Unavailable {
             after,
-            sent: failure != Failure::Unsent,
-            hold: failure == Failure::Held,
+            sent: failure != TryFailure::Unsent,
+            hold: failure == TryFailure::Held,
             reason,
         };
-        self.emit(Output::Answer(id, answer, None));
+        self.emit(SendAction::Answer(id, answer, None));
         after
     }
 
     /// Records that the receiver has accepted or refused a message. Resets the interface's backoff, and resumes the
     /// interfaces that were suspended while the receiver was unreachable.
-    fn answers_again(&mut self, id: InterfaceId) {
+    fn note_receiver_available(&mut self, id: InterfaceId) {
         self.receiver.answers += 1;
         if std::mem::take(&mut self.interfaces[id].failures) > 0 {
             log!(info, self, id, "the receiver is available again");
         }
-        if self.receiver.paused_until.take() > Some(self.now + RESUMED_FROM) {
-            self.emit(Output::Resume);
+        if self.receiver.paused_until.take() > Some(self.now + RESUME_PAUSE_MIN) {
+            self.emit(SendAction::Resume);
         }
     }
 
     /// Counts a failed try, and returns the pause before the next try.
-    fn count_failure(&mut self, id: InterfaceId, job: &Job, failure: Failure) -> Duration {
+    fn count_failure(
+        &mut self,
+        id: InterfaceId,
+        job: &DeliveryJob,
+        failure: TryFailure,
+    ) -> Duration {
         let backoff = self.backoff();
         let interface = &mut self.interfaces[id];
         self.metrics.unavailable(&interface.name);
@@ -396,7 +426,7 @@ impl Machine {
             return pause;
         }
         let answers_others = self.receiver.answers > interface.answers_before;
-        backoff.under_breaker(pause, answers_others, failure != Failure::Unsent)
+        backoff.under_breaker(pause, answers_others, failure != TryFailure::Unsent)
     }
 
     fn backoff(&self) -> Backoff {

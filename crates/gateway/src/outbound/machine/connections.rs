@@ -10,20 +10,23 @@ use ordo_hl7::msh::is_blank;
 use ordo_wire::phrases::gateway::{CLOSED, NO_ACKNOWLEDGEMENT};
 use tokio::time::Instant;
 
-use super::answers::Failure;
-use super::flights::PARTING_SILENCES;
+use super::answers::TryFailure;
+use super::flights::SHORT_WAIT_FACTOR;
 use super::receiver::ClosesAfter;
-use super::tables::{Connection, Flight, Outcome, Phase, Progress, Rank, Sent, Tries};
-use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row};
-use crate::config::Replies;
-use crate::outbound::BEGIN_AGAIN;
-use crate::outbound::socket::{End, ROUND_TRIP_MAX};
+use super::tables::{
+    ConnectionPhase, ConnectionRank, ConnectionRow, Flight, FlightPhase, TryHistory, WriteOutcome,
+    WrittenMessage,
+};
+use super::{ConnectionId, DeliveryJob, InterfaceId, RowId, SendAction, SendMachine};
+use crate::config::ReplyPolicy;
+use crate::outbound::BEGIN_RETRY_PAUSE;
+use crate::outbound::socket::{ROUND_TRIP_MAX, SocketEnd};
 
 /// Maximum number of connections that are being opened at the same time.
 const DIALING_MAX: usize = 128;
 /// Maximum number of half-closed connections that wait for the reply to a skipped or canceled message. They do not
 /// count toward the capacity, and use reserved file descriptors.
-const PARTED_MAX: usize = 16;
+const LINGERING_MAX: usize = 16;
 /// Maximum number of unanswered messages on one connection.
 const AWAITING_MAX: usize = 4;
 /// The number of recent messages that a connection normally remembers, in order to match replies.
@@ -34,7 +37,7 @@ const PENDING_MAX: usize = 64;
 const UNTRACKED_MAX: usize = 1_024;
 /// A receiver that closes a connection within this time after a reply is assumed to want one connection for each
 /// message. Also the pause before a message tries a busy connection again.
-const SHORTLY: Duration = Duration::from_secs(1);
+const QUICK_CLOSE_WITHIN: Duration = Duration::from_secs(1);
 /// A message whose connection broke is retried on new connections. Whenever its count of failures is a multiple of
 /// this, an existing connection may be used instead, in case the receiver serves no new ones.
 const SUSPECT_TRIES: u32 = 4;
@@ -43,7 +46,7 @@ static REPLACED: LazyLock<String> =
 
 /// Whether a message may be written to a given connection, which requires that its reply cannot be confused with
 /// another.
-enum Fit {
+enum ConnectionFit {
     /// The message may be written from this time on.
     From(Instant),
     /// The message needs another connection, but this one cannot be replaced while an interface waits for a reply on
@@ -53,37 +56,37 @@ enum Fit {
     Never,
 }
 
-impl Machine {
+impl SendMachine {
     /// Handles a completed handshake. The connection stays in `Dialing` until its probation, if any, is over.
-    pub fn connected(&mut self, id: ConnectionId) {
+    pub fn on_connected(&mut self, id: ConnectionId) {
         self.connection(id).connected_at = Some(self.now);
-        self.connection(id).last_dialed_with = self.numbered;
-        self.mark(Row::Connection(id));
+        self.connection(id).last_dialed_with = self.last_number;
+        self.mark(RowId::Connection(id));
     }
 
     /// Handles the result of a write. If `is_written`, the wait for the reply begins, and the message joins the
     /// connection's recent messages. Otherwise the grant or a hold forbade the write, which is retried after a pause.
-    pub fn wrote(&mut self, id: ConnectionId, is_written: bool) {
+    pub fn on_written(&mut self, id: ConnectionId, is_written: bool) {
         let now = self.now;
-        self.mark(Row::Connection(id));
+        self.mark(RowId::Connection(id));
         let Some(sent) = self.connection(id).writing.take() else {
             return;
         };
         let owner = sent.interface;
-        self.mark(Row::Interface(owner));
+        self.mark(RowId::Interface(owner));
         let interface = &mut *self.interfaces[owner];
         let pending_max = if interface.is_tracked() {
             PENDING_MAX
         } else {
             UNTRACKED_MAX
         };
-        let is_awaited = interface.listens_to(&sent);
+        let is_awaited = interface.is_current_flight(&sent);
         if is_awaited && let Some(flight) = &mut interface.flight {
-            flight.progress = Progress::Written { unrecognized: None };
-            flight.since = now;
+            flight.progress = FlightPhase::Written { unrecognized: None };
+            flight.waiting_since = now;
             if !is_written {
                 interface.flight = None;
-                return self.postpone(owner, BEGIN_AGAIN);
+                return self.postpone(owner, BEGIN_RETRY_PAUSE);
             }
             if flight.job.repeats > 0 {
                 self.metrics.repeated(&interface.name);
@@ -102,13 +105,13 @@ impl Machine {
         }
         let connection = self.connections.get_mut(&id).expect("it has just written");
         connection.awaiting.extend(is_awaited.then_some(owner));
-        connection.count += 1;
-        connection.user = owner;
+        connection.messages_written += 1;
+        connection.last_interface = owner;
         connection.used_at = Some(now);
         let length = connection.recent.len();
-        let is_dispensable = |sent: &Sent| match sent.outcome {
-            Outcome::Unanswered => !self.interfaces[sent.interface].listens_to(sent),
-            _ => !sent.is_pending() || length >= pending_max,
+        let is_dispensable = |sent: &WrittenMessage| match sent.outcome {
+            WriteOutcome::Unanswered => !self.interfaces[sent.interface].is_current_flight(sent),
+            _ => !sent.may_get_late_reply() || length >= pending_max,
         };
         let excess = (length + 1).saturating_sub(RECENT_MAX);
         let oldest = connection.recent.range(..excess).position(is_dispensable);
@@ -122,13 +125,13 @@ impl Machine {
 
     /// Handles the notice that the receiver's TCP has acknowledged all written messages. Their reply timeouts restart
     /// now.
-    pub fn transmitted(&mut self, id: ConnectionId) {
+    pub fn on_transmitted(&mut self, id: ConnectionId) {
         for owner in self.connection(id).awaiting.clone() {
             if let Some(flight) = &mut self.interfaces[owner].flight
                 && !std::mem::replace(&mut flight.is_transmitted, true)
             {
-                flight.since = self.now;
-                self.mark(Row::Interface(owner));
+                flight.waiting_since = self.now;
+                self.mark(RowId::Interface(owner));
             }
         }
     }
@@ -152,63 +155,78 @@ impl Machine {
     ///
     /// For example, a connection breaks on which message 7 of interface A awaits its reply, while message 3 of
     /// interface B is half written. Both are answered `Unavailable`, but only the next try of message 7 is a repeat.
-    pub fn ended(&mut self, id: ConnectionId, mut end: End, interrupted: Option<&[Bytes]>) {
+    pub fn on_connection_ended(
+        &mut self,
+        id: ConnectionId,
+        mut end: SocketEnd,
+        interrupted: Option<&[Bytes]>,
+    ) {
         for frame in interrupted.unwrap_or_default() {
-            self.received_while_writing(id, frame);
+            self.on_frame_during_write(id, frame);
         }
-        self.unlist(id);
+        self.remove_from_available(id);
         let now = self.now;
         let connection = self.connection(id);
         let has_worked = connection.answered_through > 0;
-        let is_own_end = matches!(connection.phase, Phase::Closing(_));
-        let is_shortly = !is_own_end && connection.replied_at.is_some_and(|at| now < at + SHORTLY);
-        if let Phase::Closing(reason) = connection.phase {
-            end = End::Failed(reason.to_owned());
+        let is_own_end = matches!(connection.phase, ConnectionPhase::Closing(_));
+        let is_shortly = !is_own_end
+            && connection
+                .replied_at
+                .is_some_and(|at| now < at + QUICK_CLOSE_WITHIN);
+        if let ConnectionPhase::Closing(reason) = connection.phase {
+            end = SocketEnd::Failed(reason.to_owned());
         }
         let reason = match &end {
-            End::Closed => CLOSED,
-            End::Refused(reason) | End::Dead(reason) | End::Failed(reason) => reason,
+            SocketEnd::Closed => CLOSED,
+            SocketEnd::Refused(reason) | SocketEnd::Dead(reason) | SocketEnd::Failed(reason) => {
+                reason
+            }
         };
         let writing = connection.writing.take();
         for interface in connection.awaiting.clone() {
             self.interfaces[interface].tries.is_suspect |= has_worked && !is_own_end;
-            self.cut_off(interface, &end);
+            self.interrupt_flight(interface, &end);
         }
-        if let Some(sent) = writing.filter(|sent| self.interfaces[sent.interface].listens_to(sent))
+        if let Some(sent) =
+            writing.filter(|sent| self.interfaces[sent.interface].is_current_flight(sent))
         {
             self.interfaces[sent.interface].flight = None;
             if interrupted.is_some() || !has_worked {
                 // No receiver accepts an incomplete frame, so the next try is not a repeat.
-                self.fail(sent.interface, reason, Failure::Unsent);
+                self.fail(sent.interface, reason, TryFailure::Unsent);
             }
-            self.mark(Row::Interface(sent.interface));
+            self.mark(RowId::Interface(sent.interface));
         }
         let connection = self.connections.remove(&id).expect("it was just read");
         if is_shortly {
             self.learn_from_close(&connection);
         }
-        self.make_up_for_brief_waits(&connection, &end);
-        if connection.recent.iter().any(Sent::is_pending) {
-            self.tangle();
+        self.handle_unread_forwarded(&connection, &end);
+        if connection
+            .recent
+            .iter()
+            .any(WrittenMessage::may_get_late_reply)
+        {
+            self.expect_replies_on_any_connection();
         }
         self.dialing.remove(&id);
-        self.parted.remove(&id);
+        self.lingering.remove(&id);
         self.limit_after_end(&connection, &end);
-        let is_unused = connection.count == 0 && !has_worked && !is_own_end;
+        let is_unused = connection.messages_written == 0 && !has_worked && !is_own_end;
         self.requeue(connection, is_unused.then_some(reason));
     }
 
     /// Records that the receiver closes connections shortly after a reply, and after which kind of reply. Later
     /// messages then wait for that close instead of being written to a connection that is about to end.
-    fn learn_from_close(&mut self, connection: &Connection) {
+    fn learn_from_close(&mut self, connection: &ConnectionRow) {
         self.receiver.closes_after = Some(ClosesAfter::AnyReply);
-        if connection.count <= 2
+        if connection.messages_written <= 2
             && let Some(first) = connection.recent.front()
             && first.flight == connection.answered_through
         {
-            self.interfaces[first.interface].is_cut = true;
-            if first.outcome == Outcome::Filed && connection.replied_late_at.is_some() {
-                self.receiver.closes_after = Some(ClosesAfter::Filing);
+            self.interfaces[first.interface].was_closed_after_reply = true;
+            if first.outcome == WriteOutcome::Processed && connection.replied_late_at.is_some() {
+                self.receiver.closes_after = Some(ClosesAfter::ApplicationReply);
             }
         }
     }
@@ -216,7 +234,7 @@ impl Machine {
     /// Reschedules the interfaces that were queued for a connection which has ended. `refusal` is the reason if the
     /// connection failed before it carried any message. If no other connection is healthy, such a failure is an outage,
     /// and every waiting interface is answered `Unavailable`.
-    fn requeue(&mut self, connection: Connection, refusal: Option<&str>) {
+    fn requeue(&mut self, connection: ConnectionRow, refusal: Option<&str>) {
         let outage = if self.healthy.is_empty() {
             refusal
         } else {
@@ -226,7 +244,7 @@ impl Machine {
         if let Some(reason) = outage {
             // One failed connection attempt counts for all waiting interfaces, so that each of them shows the outage.
             waiting.append(&mut self.queue);
-            let user = connection.user;
+            let user = connection.last_interface;
             log!(warn, self, user, reason, "the receiver is unavailable");
         }
         for interface in waiting {
@@ -235,7 +253,7 @@ impl Machine {
             if let Some(reason) = outage
                 && self.interfaces[interface].wants_to_send()
             {
-                self.pause(interface, reason);
+                self.answer_unreachable(interface, reason);
             }
         }
     }
@@ -247,11 +265,11 @@ impl Machine {
     }
 
     pub(super) fn close(&mut self, id: ConnectionId, reason: &'static str) {
-        self.connection(id).phase = Phase::Closing(reason);
+        self.connection(id).phase = ConnectionPhase::Closing(reason);
         self.connection(id).read_until = None;
         self.dialing.remove(&id);
-        self.unlist(id);
-        self.emit(Output::Close(id));
+        self.remove_from_available(id);
+        self.emit(SendAction::Close(id));
     }
 
     /// Closes a connection that has been drained. The connection is only half-closed if a reply may still arrive: the
@@ -259,15 +277,19 @@ impl Machine {
     fn retire(&mut self, id: ConnectionId) {
         // Some receivers reply on their newest connection, whichever connection brought the message.
         let awaits_reply =
-            |(other, row): (&ConnectionId, &Connection)| *other != id && !row.bound.is_empty();
+            |(other, row): (&ConnectionId, &ConnectionRow)| *other != id && !row.bound.is_empty();
         let may_get_stray = self.commits()
             && !self.habits().replies_at_listener()
             && self.to.application_replies != Some(false)
             && self.connections.iter().any(awaits_reply);
         let until = if let Some(until) = self.withdrawn_reply_due_at(id) {
-            self.parted.insert(id);
-            if self.connections[&id].recent.iter().any(Sent::is_pending) {
-                self.tangle();
+            self.lingering.insert(id);
+            if self.connections[&id]
+                .recent
+                .iter()
+                .any(WrittenMessage::may_get_late_reply)
+            {
+                self.expect_replies_on_any_connection();
             }
             until
         } else if may_get_stray {
@@ -276,15 +298,15 @@ impl Machine {
             return self.close(id, &REPLACED);
         };
         let connection = self.connection(id);
-        connection.phase = Phase::Closing(&REPLACED);
+        connection.phase = ConnectionPhase::Closing(&REPLACED);
         connection.read_until = Some(until);
         let waiting = std::mem::take(&mut connection.queue);
         waiting
             .into_iter()
             .for_each(|interface| self.dequeue(interface));
-        self.unlist(id);
-        self.emit(Output::HalfClose(id));
-        self.mark(Row::Connection(id));
+        self.remove_from_available(id);
+        self.emit(SendAction::HalfClose(id));
+        self.mark(RowId::Connection(id));
     }
 
     /// Returns the time until which a connection should be read for the reply to a skipped or canceled message:
@@ -292,7 +314,8 @@ impl Machine {
     /// it.
     fn withdrawn_reply_due_at(&self, id: ConnectionId) -> Option<Instant> {
         let connection = &self.connections[&id];
-        let is_open = |sent: &&Sent| sent.is_withdrawn && sent.outcome == Outcome::Unanswered;
+        let is_open =
+            |sent: &&WrittenMessage| sent.is_withdrawn && sent.outcome == WriteOutcome::Unanswered;
         let due_at = connection.recent.iter().rfind(is_open)?.begun_at + self.limits.ack_max;
         let is_possible = !self.is_stopping
             && connection.awaiting.is_empty()
@@ -300,15 +323,15 @@ impl Machine {
                 .recent
                 .iter()
                 .any(|sent| connection.may_be_unread(sent))
-            && (self.parted.len() < PARTED_MAX || self.parted.contains(&id));
+            && (self.lingering.len() < LINGERING_MAX || self.lingering.contains(&id));
         (is_possible && self.now < due_at).then_some(due_at)
     }
 
     /// Closes a half-closed connection once the expected reply has arrived or `until` has passed. The gateway cannot
     /// wait for the receiver to close its side, which may never happen.
     fn examine_half_closed(&mut self, id: ConnectionId, until: Instant) {
-        let is_done = self.parted.contains(&id) && self.withdrawn_reply_due_at(id).is_none();
-        if is_done || self.reach_or_wake_at(until, Row::Connection(id)) {
+        let is_done = self.lingering.contains(&id) && self.withdrawn_reply_due_at(id).is_none();
+        if is_done || self.is_due_or_wake_at(until, RowId::Connection(id)) {
             self.close(id, &REPLACED);
         }
     }
@@ -316,13 +339,13 @@ impl Machine {
     /// Stops using a connection for new messages. The connection is closed once no reply is expected on it.
     pub(super) fn drain(&mut self, id: ConnectionId) {
         match self.connection(id).phase {
-            Phase::Dialing => self.close(id, &REPLACED),
-            phase @ (Phase::Open | Phase::Spent) => {
-                let is_spent = phase == Phase::Spent;
-                self.connection(id).phase = Phase::Draining { is_spent };
-                self.mark(Row::Connection(id));
+            ConnectionPhase::Dialing => self.close(id, &REPLACED),
+            phase @ (ConnectionPhase::Open | ConnectionPhase::Spent) => {
+                let is_spent = phase == ConnectionPhase::Spent;
+                self.connection(id).phase = ConnectionPhase::Draining { is_spent };
+                self.mark(RowId::Connection(id));
             }
-            Phase::Draining { .. } | Phase::Closing(_) => {}
+            ConnectionPhase::Draining { .. } | ConnectionPhase::Closing(_) => {}
         }
     }
 
@@ -336,16 +359,16 @@ impl Machine {
             connection.awaiting.retain(|other| *other != id);
             match &mut connection.phase {
                 _ if connection.answered_through >= flight.number => {}
-                Phase::Draining { is_spent } => *is_spent = true,
-                Phase::Closing(_) => {}
-                open => *open = Phase::Spent,
+                ConnectionPhase::Draining { is_spent } => *is_spent = true,
+                ConnectionPhase::Closing(_) => {}
+                open => *open = ConnectionPhase::Spent,
             }
-            self.mark(Row::Connection(flight.connection));
+            self.mark(RowId::Connection(flight.connection));
         }
     }
 
     /// Removes a connection from the `healthy` and `free` sets.
-    fn unlist(&mut self, id: ConnectionId) {
+    fn remove_from_available(&mut self, id: ConnectionId) {
         self.healthy.remove(&id);
         if let Some((rank, since)) = self.connection(id).free.take() {
             self.free.remove(&(rank, since, id));
@@ -354,12 +377,12 @@ impl Machine {
 
     fn dequeue(&mut self, id: InterfaceId) {
         self.interfaces[id].is_queued = false;
-        self.mark(Row::Interface(id));
+        self.mark(RowId::Interface(id));
     }
 
     pub(super) fn assign(&mut self, interface: InterfaceId, id: ConnectionId) {
         self.connection(id).queue.push_back(interface);
-        self.mark(Row::Connection(id));
+        self.mark(RowId::Connection(id));
     }
 
     /// Assigns a connection to the first interface in the machine's queue. Returns false if the queue is empty or that
@@ -388,8 +411,8 @@ impl Machine {
         let is_repeat = interface.job.as_ref().is_some_and(|job| job.repeats > 0);
         let is_attractive = free.is_some_and(|(rank, _, free)| {
             let connection = &self.connections[&free];
-            rank < Rank::Spent
-                && (connection.count == 0
+            rank < ConnectionRank::Spent
+                && (connection.messages_written == 0
                     || (self.is_pool() && !needs_new && connection.bound.is_empty()))
         });
         let trial = if !is_repeat || is_suspect {
@@ -408,7 +431,7 @@ impl Machine {
             _ if let Some(trial) = trial => trial,
             _ if prefers_new && self.dialing.len() >= DIALING_MAX => return false,
             _ if prefers_new => self.dial(id),
-            Some((Rank::Stalled, ..)) if has_better => return false,
+            Some((ConnectionRank::Stalled, ..)) if has_better => return false,
             Some((.., free)) => free,
             None => return false,
         };
@@ -428,20 +451,23 @@ impl Machine {
         }
         let last = connection.recent.back().map(|sent| sent.outcome);
         if let Some(connected_at) = connection.connected_at
-            && connection.phase == Phase::Dialing
-            && self.reach_or_wake_at(connected_at + self.probation(id), Row::Connection(id))
+            && connection.phase == ConnectionPhase::Dialing
+            && self.is_due_or_wake_at(connected_at + self.probation(id), RowId::Connection(id))
         {
             self.dialing.remove(&id);
-            self.connection(id).phase = Phase::Open;
+            self.connection(id).phase = ConnectionPhase::Open;
         }
-        let is_last_awaited = last == Some(Outcome::Unanswered);
+        let is_last_awaited = last == Some(WriteOutcome::Unanswered);
         let is_used_up = self.is_one_per_connection() && last.is_some() && !is_last_awaited;
         if self.is_stopping || is_used_up {
             self.drain(id);
         }
-        self.unlist(id);
+        self.remove_from_available(id);
         let connection = &self.connections[&id];
-        if matches!(connection.phase, Phase::Dialing | Phase::Closing(_)) {
+        if matches!(
+            connection.phase,
+            ConnectionPhase::Dialing | ConnectionPhase::Closing(_)
+        ) {
             return;
         }
         let awaiting = connection.awaiting.len();
@@ -449,45 +475,45 @@ impl Machine {
         let is_busy = connection.writing.is_some()
             || (awaiting > 0
                 && is_last_awaited
-                && !self.reach_or_wake_at(stalled_at, Row::Connection(id)));
+                && !self.is_due_or_wake_at(stalled_at, RowId::Connection(id)));
         let connection = &self.connections[&id];
         let rank = if connection.is_spent() {
-            Rank::Spent
+            ConnectionRank::Spent
         } else if awaiting > 0 && is_last_awaited && !is_busy {
-            Rank::Stalled
+            ConnectionRank::Stalled
         } else if connection.answered_through > 0 {
-            Rank::Working
+            ConnectionRank::Working
         } else {
-            Rank::Untried
+            ConnectionRank::Untried
         };
-        if rank < Rank::Spent {
+        if rank < ConnectionRank::Spent {
             self.healthy.insert(id);
-        } else if rank == Rank::Stalled {
+        } else if rank == ConnectionRank::Stalled {
             self.receiver.silent_since = self.receiver.silent_since.max(connection.used_at);
             self.limit_after_silence(id);
         }
         if is_busy {
             return;
         }
-        if rank == Rank::Working {
+        if rank == ConnectionRank::Working {
             self.make_room(id);
         }
         let connection = &self.connections[&id];
         let unread = connection.recent.iter().filter(|sent| {
-            sent.flight > connection.answered_through && sent.outcome == Outcome::Unanswered
+            sent.flight > connection.answered_through && sent.outcome == WriteOutcome::Unanswered
         });
-        if matches!(connection.phase, Phase::Draining { .. }) {
+        if matches!(connection.phase, ConnectionPhase::Draining { .. }) {
             let is_pending = self.may_bring_reply(connection);
             if (awaiting == 0 || !self.is_stopping)
-                && self.reach_or_wake_at(self.drained_at(connection), Row::Connection(id))
+                && self.is_due_or_wake_at(self.drained_at(connection), RowId::Connection(id))
             {
-                self.receiver.was_awaited_in_vain |= is_pending;
+                self.receiver.has_reply_wait_expired |= is_pending;
                 self.retire(id);
             }
-        } else if rank == Rank::Stalled && unread.count() >= AWAITING_MAX {
+        } else if rank == ConnectionRank::Stalled && unread.count() >= AWAITING_MAX {
             // The receiver is not reading this connection, so no further message is written to it.
         } else if let Some(&next) = connection.queue.front() {
-            self.serve(id, next, rank);
+            self.serve_next(id, next, rank);
         } else {
             self.connection(id).free = Some((rank, self.now));
             self.free.insert((rank, self.now, id));
@@ -495,8 +521,9 @@ impl Machine {
     }
 
     /// Returns true if a reply to an already delivered message may still arrive on this connection.
-    fn may_bring_reply(&self, connection: &Connection) -> bool {
-        let is_unfiled = |sent: &Sent| sent.is_pending() || connection.may_be_unread(sent);
+    fn may_bring_reply(&self, connection: &ConnectionRow) -> bool {
+        let is_unfiled =
+            |sent: &WrittenMessage| sent.may_get_late_reply() || connection.may_be_unread(sent);
         !connection.bound.is_empty()
             && !self.habits().replies_at_listener()
             && connection.recent.iter().any(is_unfiled)
@@ -509,7 +536,7 @@ impl Machine {
     /// reply may still come, the wait is `affinity_ms` for a receiver that is known to send application replies. For
     /// other receivers it is ten times `silence_ms`, or just `silence_ms` during a shutdown or after such a wait has
     /// expired. A connection that could still carry messages waits at least `affinity_ms`.
-    fn drained_at(&self, connection: &Connection) -> Instant {
+    fn drained_at(&self, connection: &ConnectionRow) -> Instant {
         let limits = &self.limits;
         let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
         let last_bound = connection.bound.iter().filter_map(since).max();
@@ -517,13 +544,13 @@ impl Machine {
             Duration::ZERO
         } else if self.replies_later() {
             limits.affinity.max(limits.silence)
-        } else if self.is_stopping || self.receiver.was_awaited_in_vain {
+        } else if self.is_stopping || self.receiver.has_reply_wait_expired {
             limits.silence
         } else {
-            limits.silence * PARTING_SILENCES
+            limits.silence * SHORT_WAIT_FACTOR
         };
         let is_reusable = !self.is_one_per_connection() && !connection.is_spent();
-        if is_reusable && !self.is_stopping && !self.ours.is_empty() {
+        if is_reusable && !self.is_stopping && !self.owned_interfaces.is_empty() {
             patience = patience.max(limits.affinity);
         }
         last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience)
@@ -531,7 +558,7 @@ impl Machine {
 
     /// Returns true if a connection should be replaced as a precaution. That applies if the connection has been idle
     /// since a message went unanswered on another one, and so may be dead too, and if closing it loses no reply.
-    fn may_be_dead(&self, connection: &Connection) -> bool {
+    fn may_be_dead(&self, connection: &ConnectionRow) -> bool {
         connection.replied_at.max(connection.used_at) < self.receiver.silent_since
             && connection.awaiting.is_empty()
             && !(self.replies_later() && self.may_bring_reply(connection))
@@ -540,23 +567,23 @@ impl Machine {
 
     /// Writes the message of `next`, the first interface in a connection's queue, if `fit` allows that now. Otherwise
     /// waits, postpones the interface, or drains the connection.
-    fn serve(&mut self, id: ConnectionId, next: InterfaceId, rank: Rank) {
+    fn serve_next(&mut self, id: ConnectionId, next: InterfaceId, rank: ConnectionRank) {
         let interface = &self.interfaces[next];
-        let may_send =
-            interface.wants_to_send() && (interface.home == Some(id) || !self.must_wait(next));
+        let may_send = interface.wants_to_send()
+            && (interface.last_connection == Some(id) || !self.must_wait(next));
         if may_send && let Some(job) = interface.job.as_deref().cloned() {
             match self.fit(&self.connections[&id], &job, &interface.tries, rank) {
-                Fit::Never => return self.drain(id),
-                Fit::Busy => self.postpone(next, SHORTLY),
-                Fit::From(at) if self.reach_or_wake_at(at, Row::Connection(id)) => {
+                ConnectionFit::Never => return self.drain(id),
+                ConnectionFit::Busy => self.postpone(next, QUICK_CLOSE_WITHIN),
+                ConnectionFit::From(at) if self.is_due_or_wake_at(at, RowId::Connection(id)) => {
                     self.write(id, next, job)
                 }
-                Fit::From(_) => return,
+                ConnectionFit::From(_) => return,
             }
         }
         self.connection(id).queue.pop_front();
         self.dequeue(next);
-        self.mark(Row::Connection(id));
+        self.mark(RowId::Connection(id));
     }
 
     /// Decides whether and when `job` may be written to a connection.
@@ -570,51 +597,57 @@ impl Machine {
     ///
     /// For example, interfaces A and B both send control id 7 for the same sender. While A's message is unanswered, B's
     /// message is not written to that connection.
-    fn fit(&self, connection: &Connection, job: &Job, tries: &Tries, rank: Rank) -> Fit {
+    fn fit(
+        &self,
+        connection: &ConnectionRow,
+        job: &DeliveryJob,
+        tries: &TryHistory,
+        rank: ConnectionRank,
+    ) -> ConnectionFit {
         let header = &job.header;
         let Some(last) = connection.recent.back() else {
-            return Fit::From(self.now);
+            return ConnectionFit::From(self.now);
         };
         if connection.is_spent() || self.may_be_dead(connection) {
-            return Fit::Never;
+            return ConnectionFit::Never;
         }
         // A connection is not replaced while messages await replies on it, because a slow receiver would then get those
         // messages twice.
         let other_connection = if connection.awaiting.is_empty() {
-            Fit::Never
+            ConnectionFit::Never
         } else {
-            Fit::Busy
+            ConnectionFit::Busy
         };
         if self.is_one_per_connection()
             || is_blank(&header.id)
             || tries.timed_out_at > connection.replied_at
-            || (rank == Rank::Stalled && self.is_silence_consent(header))
+            || (rank == ConnectionRank::Stalled && self.is_settled_by_silence(header))
         {
             return other_connection;
         }
         let quiet_since = match self.receiver.closes_after {
-            Some(ClosesAfter::Filing) if last.is_pending() => {
+            Some(ClosesAfter::ApplicationReply) if last.may_get_late_reply() => {
                 Some(last.begun_at + self.short_wait())
             }
-            Some(ClosesAfter::Filing) => connection.replied_at,
+            Some(ClosesAfter::ApplicationReply) => connection.replied_at,
             _ => connection.replied_at.min(connection.used_at),
         };
         let quiet_at = quiet_since.map_or(self.now, |since| since + self.limits.silence);
         // A receiver that closes after a reply would never read a message written during the close, so the write waits
         // for `silence_ms`.
         let mut needs_quiet = self.receiver.closes_after.is_some();
-        let is_twin = |sent: &&Sent| self.are_twins(&sent.job.header, header);
+        let is_twin = |sent: &&WrittenMessage| self.have_confusable_ids(&sent.job.header, header);
         for twin in connection.recent.iter().filter(is_twin) {
-            if self.tells_apart(twin.job.header.sender, header.sender) {
+            if self.distinguishes_senders(twin.job.header.sender_hash, header.sender_hash) {
                 continue;
             }
             // The receiver may still reply to a message that asked for no reply.
-            let may_be_answered = twin.outcome == Outcome::Silent
+            let may_be_answered = twin.outcome == WriteOutcome::Silent
                 && twin.flight > connection.answered_through
-                && matches!(self.to.replies, None | Some(Replies::Always));
-            let is_open = twin.outcome == Outcome::Unanswered
-                || (may_be_answered && !self.is_silence_consent(header))
-                || (twin.is_pending() && self.may_get_rival_reply(twin, job));
+                && matches!(self.to.replies, None | Some(ReplyPolicy::Always));
+            let is_open = twin.outcome == WriteOutcome::Unanswered
+                || (may_be_answered && !self.is_settled_by_silence(header))
+                || (twin.may_get_late_reply() && self.may_get_rival_reply(twin, job));
             // If the earlier message can get no further reply, only a duplicate of its reply could be confused. A new
             // connection rules that out, but is not used while interfaces rely on this connection for their order or
             // their replies.
@@ -624,14 +657,14 @@ impl Machine {
             }
             needs_quiet |= twin.flight == last.flight;
         }
-        Fit::From(if needs_quiet { quiet_at } else { self.now })
+        ConnectionFit::From(if needs_quiet { quiet_at } else { self.now })
     }
 
     /// Returns true if a late reply to the delivered message `settled` could be mistaken for the first reply to `job`,
     /// which has the same control id.
-    fn may_get_rival_reply(&self, settled: &Sent, job: &Job) -> bool {
-        if settled.outcome != Outcome::Committed {
-            return self.to.replies != Some(Replies::Never);
+    fn may_get_rival_reply(&self, settled: &WrittenMessage, job: &DeliveryJob) -> bool {
+        if settled.outcome != WriteOutcome::Committed {
+            return self.to.replies != Some(ReplyPolicy::Never);
         }
         // There is no confusion if the first reply to `job` will be a commit: because `job` asks for one, or because it
         // resends a message that got one.
@@ -640,19 +673,19 @@ impl Machine {
     }
 
     /// Starts a new flight: asks the driver to write `job`, the message of interface `owner`, to the connection.
-    fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: Job) {
-        self.numbered += 1;
-        let number = self.numbered;
+    fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: DeliveryJob) {
+        self.last_number += 1;
+        let number = self.last_number;
         let begun_at = self.now;
-        if self.interfaces[owner].home != Some(id) {
+        if self.interfaces[owner].last_connection != Some(id) {
             self.unbind(owner);
         }
-        self.connection(id).writing = Some(Sent {
+        self.connection(id).writing = Some(WrittenMessage {
             flight: number,
             interface: owner,
             job: job.clone(),
             begun_at,
-            outcome: Outcome::Unanswered,
+            outcome: WriteOutcome::Unanswered,
             is_withdrawn: false,
             is_addressed: false,
             digest: None,
@@ -662,17 +695,17 @@ impl Machine {
             self.receiver.closes_after = None;
         }
         let interface = &mut self.interfaces[owner];
-        interface.home = Some(id);
+        interface.last_connection = Some(id);
         interface.flight = Some(Box::new(Flight {
             number,
             connection: id,
             job,
             begun_at,
-            since: begun_at,
+            waiting_since: begun_at,
             is_transmitted: false,
             commit: None,
-            progress: Progress::Writing,
+            progress: FlightPhase::Writing,
         }));
-        self.emit(Output::Write(id, owner));
+        self.emit(SendAction::Write(id, owner));
     }
 }

@@ -5,34 +5,34 @@ use ordo_wire::phrases::gateway::{
 };
 use std::time::Duration;
 
-use super::answers::Failure;
-use super::receiver::AskingAcks;
-use super::tables::Progress::{Answered, Committed, Doubted, Failed, Held, Writing, Written};
-use super::tables::{Connection, Outcome, Phase, Sent};
-use super::{InterfaceId, Machine, Output, Row};
-use crate::outbound::header::Commit;
-use crate::outbound::socket::End;
+use super::answers::TryFailure;
+use super::receiver::AckHandling;
+use super::tables::FlightPhase::{Answered, Committed, Doubted, Failed, Held, Writing, Written};
+use super::tables::{ConnectionPhase, ConnectionRow, WriteOutcome, WrittenMessage};
+use super::{InterfaceId, RowId, SendAction, SendMachine};
+use crate::outbound::header::CommitEffect;
+use crate::outbound::socket::SocketEnd;
 
 /// Time that the gateway waits after forwarding an HL7 reply, such as an ACK, which needs no answer. The wait only
 /// serves to notice a connection that has ended.
-const FINAL_SILENCE: Duration = Duration::from_millis(20);
+const FORWARDED_REPLY_WAIT: Duration = Duration::from_millis(20);
 /// Upper limit on the number of messages that a connection must have carried before a forwarded reply on it waits only
 /// for `FORWARDED_REPLY_WAIT`.
 const PROVEN_AFTER: u64 = 32;
 /// The wait for a reply that is possible but not certain to come, as a multiple of `silence_ms`.
-pub(super) const PARTING_SILENCES: u32 = 10;
+pub(super) const SHORT_WAIT_FACTOR: u32 = 10;
 
-impl Machine {
+impl SendMachine {
     /// Returns the wait for a reply that is possible but not certain: ten times `silence_ms`, at most `affinity_ms`.
     pub(super) fn short_wait(&self) -> Duration {
-        (self.limits.silence * PARTING_SILENCES).min(self.limits.affinity)
+        (self.limits.silence * SHORT_WAIT_FACTOR).min(self.limits.affinity)
     }
 
     /// Returns true if a connection has carried enough messages to expect that the receiver will also read further
     /// ones.
-    fn is_proven(&self, connection: &Connection) -> bool {
+    fn is_proven(&self, connection: &ConnectionRow) -> bool {
         let needed = u64::from(!self.is_one_per_connection());
-        connection.count > needed.max(self.receiver.dropped_after)
+        connection.messages_written > needed.max(self.receiver.dropped_after)
     }
 
     /// Applies the timeout of an interface's flight, or schedules the next check. The timeout depends on the phase:
@@ -53,9 +53,11 @@ impl Machine {
         };
         let header = &flight.job.header;
         let limits = &self.limits;
-        let is_consent = flight.is_transmitted && self.is_silence_consent(header);
-        let needs_application = header.commit == Commit::Waits;
-        let is_proven = self.home(id).is_some_and(|(_, home)| self.is_proven(home));
+        let is_consent = flight.is_transmitted && self.is_settled_by_silence(header);
+        let needs_application = header.commit_effect == CommitEffect::Waits;
+        let is_proven = self
+            .last_connection(id)
+            .is_some_and(|(_, home)| self.is_proven(home));
         let is_brief = is_consent && header.forwarded.is_some() && is_proven;
         let patience = match &flight.progress {
             Failed if flight.commit.is_some() => {
@@ -67,21 +69,21 @@ impl Machine {
             Doubted { .. } if !(header.asks_commit && self.commits()) => Duration::ZERO,
             Committed | Doubted { .. } => limits.silence,
             Written { .. } if is_consent && self.usually_answers(header) => {
-                limits.silence * PARTING_SILENCES
+                limits.silence * SHORT_WAIT_FACTOR
             }
             Written { .. }
                 if self.may_go_unanswered(header)
-                    && self.receiver.asking_acks == AskingAcks::Untried
+                    && self.receiver.ack_handling == AckHandling::Untried
                     && is_consent =>
             {
                 limits.ack
             }
-            Written { .. } if is_brief => limits.silence.min(FINAL_SILENCE),
+            Written { .. } if is_brief => limits.silence.min(FORWARDED_REPLY_WAIT),
             Written { .. } if is_consent => limits.silence,
             Written { unrecognized } if unrecognized.is_some() => limits.ack,
             Written { .. } => limits.ack_max.max(limits.ack),
         };
-        if !self.reach_or_wake_at(flight.since + patience, Row::Interface(id)) {
+        if !self.is_due_or_wake_at(flight.waiting_since + patience, RowId::Interface(id)) {
             return;
         }
         let interface = &mut *self.interfaces[id];
@@ -92,8 +94,9 @@ impl Machine {
             }
             Doubted { question, .. } if question.is_some() => {}
             Doubted { reply, question } => {
-                self.numbered += 1;
-                let output = Output::FindRivals(id, *question.insert(self.numbered), reply.query());
+                self.last_number += 1;
+                let output =
+                    SendAction::FindRivals(id, *question.insert(self.last_number), reply.query());
                 self.emit(output);
             }
             Written { unrecognized } if !is_consent => {
@@ -104,7 +107,7 @@ impl Machine {
                 let connection = flight.connection;
                 self.limit_after_silence(connection);
                 self.note_timeout(id);
-                self.fail(id, &reason, Failure::Sent);
+                self.fail(id, &reason, TryFailure::Sent);
             }
             _ => {
                 let commit = flight.commit.clone();
@@ -123,7 +126,7 @@ impl Machine {
         interface.tries.repeats_waited = flight.job.repeats + 1;
         interface.tries.timed_out_at = Some(self.now);
         interface.tries.is_suspect = false;
-        self.receiver.silent_since = self.receiver.silent_since.max(Some(flight.since));
+        self.receiver.silent_since = self.receiver.silent_since.max(Some(flight.waiting_since));
     }
 
     /// Handles the forwarded replies (outgoing ACKs and responses) that counted as delivered after a brief wait, but
@@ -132,14 +135,15 @@ impl Machine {
     /// The next message of each such interface waits until `silence_ms` after the forwarded reply was written, so that
     /// it cannot overtake. If the connection ended abruptly within `ack_ms` of the write, the cluster is also told that
     /// the receiver's reply is missing.
-    pub(super) fn make_up_for_brief_waits(&mut self, connection: &Connection, end: &End) {
-        let is_idle = |last: &Sent| {
-            last.outcome != Outcome::Unanswered && self.now >= last.begun_at + self.limits.silence
+    pub(super) fn handle_unread_forwarded(&mut self, connection: &ConnectionRow, end: &SocketEnd) {
+        let is_idle = |last: &WrittenMessage| {
+            last.outcome != WriteOutcome::Unanswered
+                && self.now >= last.begun_at + self.limits.silence
         };
         let is_abrupt = match (connection.phase, end) {
-            (Phase::Closing(_), _) => false,
-            (_, End::Closed) if connection.recent.back().is_none_or(is_idle) => false,
-            (_, End::Closed) => connection.count > 1 && self.is_proven(connection),
+            (ConnectionPhase::Closing(_), _) => false,
+            (_, SocketEnd::Closed) if connection.recent.back().is_none_or(is_idle) => false,
+            (_, SocketEnd::Closed) => connection.messages_written > 1 && self.is_proven(connection),
             _ => true,
         };
         let written = connection.older.iter().chain(&connection.recent);
@@ -147,7 +151,7 @@ impl Machine {
             let not_before = &mut self.interfaces[sent.interface].not_before;
             *not_before = Some(sent.begun_at + self.limits.silence).max(*not_before);
             if is_abrupt && self.now < sent.begun_at + self.limits.ack {
-                self.receiver.dropped_after = connection.count.min(PROVEN_AFTER);
+                self.receiver.dropped_after = connection.messages_written.min(PROVEN_AFTER);
                 let sequence = sent.job.position.sequence;
                 self.track(sent.interface, |changes| changes.missing = sequence);
             }
@@ -164,7 +168,7 @@ impl Machine {
     /// 3. After an orderly close, a message with an ambiguous reply keeps waiting for the lookup in the cluster.
     /// 4. After a refused TLS handshake the receiver has read nothing, so the message fails as unsent.
     /// 5. Any other message fails as sent, and its next try is a repeat.
-    pub(super) fn cut_off(&mut self, id: InterfaceId, end: &End) {
+    pub(super) fn interrupt_flight(&mut self, id: InterfaceId, end: &SocketEnd) {
         let Some(flight) = &self.interfaces[id].flight else {
             return;
         };
@@ -172,24 +176,27 @@ impl Machine {
         let repeats = flight.job.repeats;
         // A clean close shows that the receiver has read the message, since unread data causes a reset. This is trusted
         // only for a connection's first message; for a later message, a close is a failure.
-        let is_first = self.home(id).is_some_and(|(_, home)| home.count == 1);
+        let is_first = self
+            .last_connection(id)
+            .is_some_and(|(_, home)| home.messages_written == 1);
         // The exception is an ACK that may go unanswered, whose wait can outlast the receiver's idle timeout.
-        let is_orderly = (is_first || self.may_go_unanswered(header)) && matches!(end, End::Closed);
+        let is_orderly =
+            (is_first || self.may_go_unanswered(header)) && matches!(end, SocketEnd::Closed);
         let reason = match (&flight.progress, end) {
-            (Committed, _) if header.commit == Commit::Waits => {
+            (Committed, _) if header.commit_effect == CommitEffect::Waits => {
                 return self.hold_committed(id, " and had not answered when the connection ended");
             }
             (Committed, _) => return self.settle(id, flight.commit.clone()),
-            _ if is_orderly && flight.is_transmitted && self.is_silence_consent(header) => {
+            _ if is_orderly && flight.is_transmitted && self.is_settled_by_silence(header) => {
                 return self.settle(id, None);
             }
             (Doubted { .. }, _) if is_orderly => return,
-            (_, End::Refused(reason)) => return self.fail(id, reason, Failure::Unsent),
-            (_, End::Dead(reason)) => {
+            (_, SocketEnd::Refused(reason)) => return self.fail(id, reason, TryFailure::Unsent),
+            (_, SocketEnd::Dead(reason)) => {
                 self.note_timeout(id);
                 reason.clone()
             }
-            (_, End::Failed(reason)) => reason.clone(),
+            (_, SocketEnd::Failed(reason)) => reason.clone(),
             (
                 Written {
                     unrecognized: Some(why),
@@ -200,8 +207,9 @@ impl Machine {
         };
         // A receiver with no earlier message to process handles this copy at once, as in HL7's original mode, so the
         // repeat need not wait for it.
-        let was_idle = self.home(id).is_some_and(|(_, home)| {
-            let has_unfiled = !home.bound.is_empty() && home.recent.iter().any(Sent::is_pending);
+        let was_idle = self.last_connection(id).is_some_and(|(_, home)| {
+            let has_unfiled = !home.bound.is_empty()
+                && home.recent.iter().any(WrittenMessage::may_get_late_reply);
             !has_unfiled && home.awaiting.len() == 1
         });
         let tries = &mut self.interfaces[id].tries;
@@ -209,6 +217,6 @@ impl Machine {
         if was_idle {
             tries.repeats_waited = tries.repeats_waited.max(repeats + 1);
         }
-        self.fail(id, &reason, Failure::Sent);
+        self.fail(id, &reason, TryFailure::Sent);
     }
 }

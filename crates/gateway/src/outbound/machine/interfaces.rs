@@ -10,19 +10,19 @@ use ordo_wire::phrases::gateway::{MESSAGE_NUMBER, REVOKED};
 use tokio::time::Instant;
 
 use super::pool_limit::describe_limit;
-use super::tables::{Connection, Expects, Phase, Progress, Tries};
-use super::{ConnectionId, InterfaceId, Job, Machine, Output, Row, SENDERS_MAX};
+use super::tables::{ConnectionPhase, ConnectionRow, FlightPhase, ReplyExpectation, TryHistory};
+use super::{ConnectionId, DeliveryJob, InterfaceId, RowId, SENDERS_MAX, SendAction, SendMachine};
 use crate::outbound::{is_withdrawn, with_address};
 
 /// Time after which an unanswered delivery is reported as a problem in `ordo status`.
 const LATE_AFTER: Duration = Duration::from_secs(35);
 /// Pause before the cluster is asked again to mark the replies that the receiver owes as overdue.
-const ABANDON_AGAIN: Duration = Duration::from_secs(5);
+const ABANDON_RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-impl Machine {
+impl SendMachine {
     /// Applies the state of an interface's grant, and the leader's latest update about the destination. If this gateway
     /// no longer delivers the interface, the current message is dropped and unneeded connections are closed.
-    pub fn follow(&mut self, id: InterfaceId, grant: &GrantState, update: RelayUpdate) {
+    pub fn update_grant(&mut self, id: InterfaceId, grant: &GrantState, update: RelayUpdate) {
         let interface = &mut *self.interfaces[id];
         let before = std::mem::replace(&mut interface.update, update);
         interface.epoch = match grant {
@@ -32,25 +32,25 @@ impl Machine {
         let is_granted = interface.epoch.is_some();
         let is_switched_back = update.is_switched_back && interface.epoch == Some(update.epoch);
         let is_ours = match grant {
-            GrantState::Connecting => self.ours.contains(&id),
+            GrantState::Connecting => self.owned_interfaces.contains(&id),
             _ => is_granted && !is_switched_back,
         };
         if is_ours {
-            self.ours.insert(id);
-        } else if self.ours.remove(&id) || (is_granted && !before.is_switched_back) {
-            self.leave(id, is_granted);
+            self.owned_interfaces.insert(id);
+        } else if self.owned_interfaces.remove(&id) || (is_granted && !before.is_switched_back) {
+            self.give_up_interface(id, is_granted);
         }
         let stored = update.habits.unwrap_or_default();
         self.learn(learned_habits(stored, receiver_hash(&self.to.address)));
         if before != update {
-            self.follow_replies(id, before);
+            self.update_owed_replies(id, before);
         }
-        self.mark(Row::Interface(id));
+        self.mark(RowId::Interface(id));
     }
 
     /// Applies a change in the application replies that the receiver owes for an interface. `before` is the previous
     /// update. Once the newest owed reply has arrived, the interface no longer has to stay on its connection.
-    fn follow_replies(&mut self, id: InterfaceId, before: RelayUpdate) {
+    fn update_owed_replies(&mut self, id: InterfaceId, before: RelayUpdate) {
         let shortly = self.short_wait();
         let interface = &mut self.interfaces[id];
         let update = interface.update;
@@ -65,13 +65,15 @@ impl Machine {
             interface.not_before = None;
         }
         match interface.binding {
-            Some(binding) if is_newest_answered && binding.expects == Expects::Owed => {
-                self.receiver.was_awaited_in_vain &= self.now >= binding.since + shortly;
+            Some(binding) if is_newest_answered && binding.expects == ReplyExpectation::Owed => {
+                self.receiver.has_reply_wait_expired &= self.now >= binding.since + shortly;
                 self.unbind(id);
             }
             // This gateway has sent nothing for the interface, so the replies are owed for an earlier gateway's
             // connections.
-            None if update.owes_replies && interface.home.is_none() => self.tangle(),
+            None if update.owes_replies && interface.last_connection.is_none() => {
+                self.expect_replies_on_any_connection()
+            }
             _ => {}
         }
         if before.habits != update.habits && update.owes_replies {
@@ -81,12 +83,12 @@ impl Machine {
 
     /// Stops delivering an interface, and frees the receiver's connections for the gateway or system that takes over.
     /// The connections are drained if `may_drain` is set, and closed at once otherwise.
-    fn leave(&mut self, id: InterfaceId, may_drain: bool) {
+    fn give_up_interface(&mut self, id: InterfaceId, may_drain: bool) {
         self.withdraw(id);
         // With the last interface, all connections are closed. The owner of a prefix keeps shared ones for future
         // interfaces, unless another system is taking over.
         let unneeded: Vec<ConnectionId> =
-            if self.ours.is_empty() && (may_drain || !self.owns_prefix) {
+            if self.owned_interfaces.is_empty() && (may_drain || !self.owns_prefix) {
                 self.connections.keys().copied().collect()
             } else {
                 self.own_connection(id).into_iter().collect()
@@ -100,27 +102,27 @@ impl Machine {
         }
         if !may_drain {
             self.unbind(id);
-            self.interfaces[id].home = None;
+            self.interfaces[id].last_connection = None;
             self.interfaces[id].tries.orphaned_at = None;
         }
     }
 
     /// Handles a change in an interface's subscription, and drops the current message if the cluster no longer needs an
     /// answer for it.
-    pub fn review(&mut self, id: InterfaceId, standing: &Standing) {
+    pub fn on_subscription_changed(&mut self, id: InterfaceId, standing: &Standing) {
         let current = self.interfaces[id].current;
         if current.is_some_and(|position| is_withdrawn(standing, position)) {
-            self.keep_listening(id);
+            self.mark_flight_withdrawn(id);
             self.withdraw(id);
         }
-        self.follow(id, &standing.grant, standing.update);
+        self.update_grant(id, &standing.grant, standing.update);
     }
 
     /// Stops working on an interface's current message, and drops the delivery without an answer.
     pub fn withdraw(&mut self, id: InterfaceId) {
         self.abandon_flight(id);
         if self.interfaces[id].job.take().is_some() {
-            self.emit(Output::Drop(id));
+            self.emit(SendAction::Drop(id));
         }
     }
 
@@ -132,9 +134,9 @@ impl Machine {
 
     /// Handles a delivery from the cluster. After a change of leader this may be the message that is already in flight,
     /// whose try then continues. A different or edited message abandons that try.
-    pub fn deliver(&mut self, id: InterfaceId, job: Job) {
+    pub fn deliver(&mut self, id: InterfaceId, job: DeliveryJob) {
         if self.receiver.senders.len() < SENDERS_MAX {
-            self.receiver.senders.insert(job.header.sender);
+            self.receiver.senders.insert(job.header.sender_hash);
         }
         // With a limited pool, each message may wait only briefly while the backlogs grow. The delay is therefore
         // reported at once if interfaces have been queueing for `LATE_AFTER` without a break.
@@ -151,10 +153,10 @@ impl Machine {
         if interface.current != Some(job.position) {
             let expected = interface.current.map(|before| before.sequence + 1);
             interface.current = Some(job.position);
-            interface.tries = Tries {
+            interface.tries = TryHistory {
                 has_predecessor: expected == Some(job.position.sequence),
                 unanswered: (job.repeats > 0).then(|| job.header.clone()),
-                ..Tries::default()
+                ..TryHistory::default()
             };
             interface.job = None;
         }
@@ -167,11 +169,11 @@ impl Machine {
         interface.job = Some(Box::new(job));
         if is_other {
             if !is_edited {
-                self.keep_listening(id);
+                self.mark_flight_withdrawn(id);
             }
             self.abandon_flight(id);
         }
-        self.mark(Row::Interface(id));
+        self.mark(RowId::Interface(id));
     }
 
     /// Derives an interface's next step from its state: applies the flight's timeout, queues the message for a
@@ -192,16 +194,16 @@ impl Machine {
             return;
         }
         // A write in progress is not reported as a delay, because the socket has its own timeout for a stalled write.
-        if let Some(Progress::Writing) = interface.progress() {
+        if let Some(FlightPhase::Writing) = interface.progress() {
             return;
         }
         let late_at = *interface.late_at.get_or_insert(self.now + LATE_AFTER);
-        if !self.reach_or_wake_at(late_at, Row::Interface(id)) {
+        if !self.is_due_or_wake_at(late_at, RowId::Interface(id)) {
             return;
         }
         // If the receiver's connection limit may explain the silence, that will soon be confirmed or ruled out, so the
         // reason is updated sooner.
-        let home = self.interfaces[id].home;
+        let home = self.interfaces[id].last_connection;
         let is_provisional =
             is_out && home.is_some_and(|home| self.limit_behind_silence(home).is_some());
         let late_at = self.now
@@ -211,12 +213,15 @@ impl Machine {
                 LATE_AFTER
             };
         self.interfaces[id].late_at = Some(late_at);
-        self.reach_or_wake_at(late_at, Row::Interface(id));
+        self.is_due_or_wake_at(late_at, RowId::Interface(id));
         if is_out {
             log!(warn, self, id, "no acknowledgement yet; still waiting");
         }
         let cause = self.cause_of_delay(id, sequence);
-        self.emit(Output::Delay(id, with_address(&self.to.address, &cause)));
+        self.emit(SendAction::Delay(
+            id,
+            with_address(&self.to.address, &cause),
+        ));
     }
 
     /// Returns the human-readable reason why an interface's message is delayed. If the reason contains `message #`,
@@ -225,7 +230,7 @@ impl Machine {
         let interface = &self.interfaces[id];
         if !interface.is_idle() {
             return match interface
-                .home
+                .last_connection
                 .and_then(|home| self.limit_behind_silence(home))
             {
                 Some(served) => format!(
@@ -254,11 +259,11 @@ impl Machine {
     /// reuses its own free connection under `"each"`, or joins the machine's queue.
     fn enqueue(&mut self, id: InterfaceId) {
         if let Some(at) = self.interfaces[id].not_before
-            && !self.reach_or_wake_at(at, Row::Interface(id))
+            && !self.is_due_or_wake_at(at, RowId::Interface(id))
         {
             return;
         }
-        if let Some(home) = self.bound_to(id) {
+        if let Some(home) = self.bound_connection(id) {
             // One interface from the machine's queue goes first. Otherwise two bound interfaces with backlogs could
             // keep the connection to themselves and starve the others.
             if self.free.is_empty()
@@ -276,8 +281,10 @@ impl Machine {
         }
         self.unbind(id);
         self.interfaces[id].is_queued = true;
-        let own = self.home(id).filter(|(_, connection)| {
-            connection.free.is_some() && connection.queue.is_empty() && connection.user == id
+        let own = self.last_connection(id).filter(|(_, connection)| {
+            connection.free.is_some()
+                && connection.queue.is_empty()
+                && connection.last_interface == id
         });
         match own {
             // Under `"each"`, an interface reuses its own connection, unless others are waiting and no new connection
@@ -291,32 +298,35 @@ impl Machine {
 
     /// Returns the connection that carried an interface's last message, unless that connection has ended or is
     /// lingering.
-    pub(super) fn home(&self, id: InterfaceId) -> Option<(ConnectionId, &Connection)> {
+    pub(super) fn last_connection(
+        &self,
+        id: InterfaceId,
+    ) -> Option<(ConnectionId, &ConnectionRow)> {
         let home = self.interfaces[id]
-            .home
-            .filter(|home| !self.parted.contains(home))?;
+            .last_connection
+            .filter(|home| !self.lingering.contains(home))?;
         Some((home, self.connections.get(&home)?))
     }
 
     /// Returns the connection of an interface's last message, unless another interface has recently used that
     /// connection, or any is queued there.
     pub(super) fn own_connection(&self, id: InterfaceId) -> Option<ConnectionId> {
-        let (home, connection) = self.home(id)?;
+        let (home, connection) = self.last_connection(id)?;
         let mut carried = connection.recent.iter().chain(&connection.writing);
         (connection.queue.is_empty() && carried.all(|sent| sent.interface == id)).then_some(home)
     }
 
     /// Returns the connection on which the receiver may still be processing an interface's last message. The next
     /// message must use the same connection, so that it cannot overtake.
-    pub(super) fn bound_to(&self, id: InterfaceId) -> Option<ConnectionId> {
+    pub(super) fn bound_connection(&self, id: InterfaceId) -> Option<ConnectionId> {
         let interface = &self.interfaces[id];
-        let (home, connection) = self.home(id)?;
+        let (home, connection) = self.last_connection(id)?;
         let affinity = self.limits.affinity;
         let is_bound = interface.flight.is_some()
             || connection.is_spent()
-            || (interface.is_owed(self.now) && !affinity.is_zero())
+            || (interface.is_owed_reply(self.now) && !affinity.is_zero())
             || interface.binding.is_some_and(|binding| {
-                binding.expects != Expects::Owed
+                binding.expects != ReplyExpectation::Owed
                     && self.now < connection.quiet_since(binding.since) + affinity
             });
         is_bound.then_some(home)
@@ -324,8 +334,9 @@ impl Machine {
 
     /// Returns true if the receiver sends application replies and seems to process each connection separately. A
     /// message on a new connection could then overtake, and outstanding replies are lost with their connection.
-    fn is_tied(&self, id: InterfaceId) -> bool {
-        let is_untied = self.interfaces[id].is_cut || self.receiver.learned.replies_at_listener();
+    fn is_order_per_connection(&self, id: InterfaceId) -> bool {
+        let is_untied = self.interfaces[id].was_closed_after_reply
+            || self.receiver.learned.replies_at_listener();
         self.replies_later() && !self.to.files_in_commit_order.unwrap_or(is_untied)
     }
 
@@ -340,16 +351,18 @@ impl Machine {
     ///
     /// For example, with the defaults, message 7 is committed at 0 s and its connection breaks at 2 s. Unless the
     /// application reply arrives first, message 8 waits until 30 s in the first case, and until 10 s in the last.
-    fn overtakes_until(&self, id: InterfaceId) -> Option<Instant> {
+    fn may_overtake_until(&self, id: InterfaceId) -> Option<Instant> {
         let interface = &self.interfaces[id];
-        let patience = if self.is_tied(id) {
+        let patience = if self.is_order_per_connection(id) {
             self.limits.affinity
-        } else if self.receiver.was_awaited_in_vain || self.to.files_in_commit_order == Some(true) {
+        } else if self.receiver.has_reply_wait_expired
+            || self.to.files_in_commit_order == Some(true)
+        {
             Duration::ZERO
         } else {
             self.short_wait()
         };
-        let is_owed = interface.is_owed(self.now) && self.replies_later();
+        let is_owed = interface.is_owed_reply(self.now) && self.replies_later();
         let due_at = if is_owed {
             interface.replies_due_at
         } else {
@@ -363,7 +376,7 @@ impl Machine {
         let is_unknown = self.to.application_replies.is_none() && is_learned == Some(false);
         let first = interface
             .binding
-            .filter(|binding| is_unknown && binding.expects == Expects::Requested)
+            .filter(|binding| is_unknown && binding.expects == ReplyExpectation::Requested)
             .map(|binding| binding.since + patience.min(self.short_wait()));
         let tries = &interface.tries;
         let has_copy =
@@ -375,14 +388,16 @@ impl Machine {
     /// Returns true if replies that the receiver owes keep an interface from using a new connection. Replies can become
     /// owed while the interface is already queued.
     pub(super) fn must_wait(&self, id: InterfaceId) -> bool {
-        self.interfaces[id].is_owed(self.now)
-            && (self.must_abandon(id) || self.overtakes_until(id).is_some())
+        self.interfaces[id].is_owed_reply(self.now)
+            && (self.must_abandon(id) || self.may_overtake_until(id).is_some())
     }
 
     /// Returns true if the cluster must mark the owed replies as overdue before the interface may use another
     /// connection.
     fn must_abandon(&self, id: InterfaceId) -> bool {
-        self.interfaces[id].is_owed(self.now) && self.is_tied(id) && !self.limits.affinity.is_zero()
+        self.interfaces[id].is_owed_reply(self.now)
+            && self.is_order_per_connection(id)
+            && !self.limits.affinity.is_zero()
     }
 
     /// Returns true if an interface has to wait for replies to messages whose connection is gone, and schedules its
@@ -393,11 +408,11 @@ impl Machine {
     fn wait_for_gone_connection(&mut self, id: InterfaceId) -> bool {
         let tries = &mut self.interfaces[id].tries;
         tries.orphaned_at.get_or_insert(self.now);
-        if let Some(until) = self.overtakes_until(id) {
-            self.reach_or_wake_at(until, Row::Interface(id));
+        if let Some(until) = self.may_overtake_until(id) {
+            self.is_due_or_wake_at(until, RowId::Interface(id));
             // Some receivers send the outstanding replies on any connection that they have, so one is opened for that
             // purpose.
-            let needs_one = self.is_tied(id) && !self.is_one_per_connection();
+            let needs_one = self.is_order_per_connection(id) && !self.is_one_per_connection();
             if needs_one && self.pool_size() == 0 && self.may_dial() {
                 self.dial(id);
             }
@@ -408,33 +423,33 @@ impl Machine {
             // The next message is sent only after the cluster has recorded the missing replies as overdue.
             let sequence = interface.current.map_or(1, |position| position.sequence);
             self.track(id, |changes| changes.abandoned_through = sequence - 1);
-            self.postpone(id, ABANDON_AGAIN);
+            self.postpone(id, ABANDON_RETRY_PAUSE);
             return true;
         }
         let expects = interface.binding.map(|binding| binding.expects);
-        self.receiver.was_awaited_in_vain |= match expects {
-            Some(Expects::Owed) => interface.is_owed(self.now),
-            Some(Expects::Requested) => !self.replies_later(),
-            Some(Expects::Nothing) | None => false,
+        self.receiver.has_reply_wait_expired |= match expects {
+            Some(ReplyExpectation::Owed) => interface.is_owed_reply(self.now),
+            Some(ReplyExpectation::Requested) => !self.replies_later(),
+            Some(ReplyExpectation::Nothing) | None => false,
         };
         false
     }
 
     pub(super) fn postpone(&mut self, id: InterfaceId, pause: Duration) {
         self.interfaces[id].not_before = Some(self.now + pause);
-        self.mark(Row::Interface(id));
+        self.mark(RowId::Interface(id));
     }
 
     /// Ends an interface's binding to its last connection, which may then finish draining.
     pub(super) fn unbind(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
         if interface.binding.take().is_some()
-            && let Some(home) = interface.home
+            && let Some(home) = interface.last_connection
             && let Some(connection) = self.connections.get_mut(&home)
         {
             connection.bound.remove(&id);
-            if matches!(connection.phase, Phase::Draining { .. }) {
-                self.mark(Row::Connection(home));
+            if matches!(connection.phase, ConnectionPhase::Draining { .. }) {
+                self.mark(RowId::Connection(home));
             }
         }
     }

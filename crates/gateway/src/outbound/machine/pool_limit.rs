@@ -14,10 +14,10 @@ use std::time::Duration;
 use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
 use tokio::time::Instant;
 
-use super::tables::{Connection, Outcome, Phase, Sent};
-use super::{ConnectionId, InterfaceId, Machine, Output, Row};
+use super::tables::{ConnectionPhase, ConnectionRow, WriteOutcome, WrittenMessage};
+use super::{ConnectionId, InterfaceId, RowId, SendAction, SendMachine};
 use crate::backoff::Backoff;
-use crate::outbound::socket::End;
+use crate::outbound::socket::SocketEnd;
 
 /// Maximum pause before the first connection attempt after a failed connection.
 const DIAL_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ enum LimitCause {
     Silent,
 }
 
-impl Machine {
+impl SendMachine {
     /// Returns true if a new connection may be opened for a message: the pool is below both the capacity and the limit,
     /// or no connection is healthy and the next attempt is due.
     pub(super) fn may_dial(&self) -> bool {
@@ -59,7 +59,7 @@ impl Machine {
             self.pool_size() < limit.connections
                 || (self.healthy.is_empty() && self.dialing.is_empty() && self.now >= limit.dial_at)
         };
-        self.pool_size() < self.capacity && self.limit.as_ref().is_none_or(is_allowed)
+        self.pool_size() < self.capacity && self.pool_limit.as_ref().is_none_or(is_allowed)
     }
 
     /// Returns true if it is time to try one connection beyond the pool limit.
@@ -69,35 +69,35 @@ impl Machine {
         };
         self.pool_size() < self.capacity
             && self.dialing.is_empty()
-            && self.limit.as_ref().is_some_and(is_due)
+            && self.pool_limit.as_ref().is_some_and(is_due)
     }
 
     /// Returns the times at which `may_dial` and `is_trial_due` may become true without any event.
     pub(super) fn dial_times(&self) -> impl Iterator<Item = Instant> {
-        self.limit
+        self.pool_limit
             .iter()
             .flat_map(|limit| [limit.dial_at, limit.trial_at])
     }
 
     pub(super) fn dial(&mut self, interface: InterfaceId) -> ConnectionId {
-        self.numbered += 1;
-        let id = self.numbered;
+        self.last_number += 1;
+        let id = self.last_number;
         let pool_size = self.pool_size();
-        if let Some(limit) = &mut self.limit
+        if let Some(limit) = &mut self.pool_limit
             && pool_size >= limit.connections
         {
             limit.trial = Some(id);
         }
         self.dialing.insert(id);
-        self.connections.entry(id).or_default().user = interface;
-        self.emit(Output::Dial(id, interface));
+        self.connections.entry(id).or_default().last_interface = interface;
+        self.emit(SendAction::Dial(id, interface));
         id
     }
 
     /// Returns the time for which a new connection has to stay open before a message is written to it. This is zero
     /// except for a trial after the receiver has closed a new connection.
     pub(super) fn probation(&self, id: ConnectionId) -> Duration {
-        match &self.limit {
+        match &self.pool_limit {
             Some(limit) if limit.cause == LimitCause::Closed && limit.trial == Some(id) => {
                 self.limits.silence
             }
@@ -107,9 +107,9 @@ impl Machine {
 
     /// Returns the trial connection (opened beyond the pool limit), if it is free and has carried no message yet.
     pub(super) fn unused_trial(&self) -> Option<ConnectionId> {
-        let id = self.limit.as_ref()?.trial?;
+        let id = self.pool_limit.as_ref()?.trial?;
         let trial = self.connections.get(&id)?;
-        (trial.free.is_some() && trial.count == 0).then_some(id)
+        (trial.free.is_some() && trial.messages_written == 0).then_some(id)
     }
 
     /// Records that a connection works, because a message whose write began at `begun_at` was settled on it.
@@ -117,13 +117,15 @@ impl Machine {
     /// If this is the trial connection, the pool limit ends when more connections are open than the limit allows. If
     /// another connection was closed to make room, the limit ends only if the reply came more than `short_wait` after
     /// that close.
-    pub(super) fn connection_worked(&mut self, id: ConnectionId, begun_at: Instant) {
+    pub(super) fn note_connection_worked(&mut self, id: ConnectionId, begun_at: Instant) {
         self.receiver.newest_working = self.receiver.newest_working.max(id);
         let mut room_made_at = self
             .connections
             .get_mut(&id)
             .and_then(|it| it.room_made_at.take());
-        if room_made_at.is_none() && self.limit.is_some() && self.now >= begun_at + self.limits.ack
+        if room_made_at.is_none()
+            && self.pool_limit.is_some()
+            && self.now >= begun_at + self.limits.ack
         {
             // This reply was slow, so the receiver has given this connection the slot that was freed for another.
             room_made_at = self
@@ -138,31 +140,31 @@ impl Machine {
             None => self.open_connections() > limit,
         };
         let ends_limit = self
-            .limit
+            .pool_limit
             .as_ref()
             .is_some_and(|limit| is_beyond_limit(limit.connections));
-        if let Some(limit) = &mut self.limit
+        if let Some(limit) = &mut self.pool_limit
             && limit.trial.take_if(|trial| *trial == id).is_some()
             && ends_limit
         {
-            self.limit = None;
+            self.pool_limit = None;
         }
     }
 
     /// Limits the pool to the open connections if a connection has ended without ever working, unless the gateway
     /// closed it. The caller has already removed the connection's row.
-    pub(super) fn limit_after_end(&mut self, connection: &Connection, end: &End) {
+    pub(super) fn limit_after_end(&mut self, connection: &ConnectionRow, end: &SocketEnd) {
         let has_worked = connection.answered_through > 0
             || connection
                 .recent
                 .iter()
-                .any(|sent| sent.outcome == Outcome::Silent);
-        if has_worked || matches!(connection.phase, Phase::Closing(_)) {
+                .any(|sent| sent.outcome == WriteOutcome::Silent);
+        if has_worked || matches!(connection.phase, ConnectionPhase::Closing(_)) {
             return;
         }
-        let earlier = self.limit.as_ref();
+        let earlier = self.pool_limit.as_ref();
         let written_at = match earlier {
-            Some(limit) if connection.count == 0 => limit.written_at,
+            Some(limit) if connection.messages_written == 0 => limit.written_at,
             _ => self.now,
         };
         // A close that may be the receiver's idle timeout counts as a refusal, which needs no probation. With an idle
@@ -172,7 +174,7 @@ impl Machine {
                 && self.now >= written_at + self.limits.ack
         };
         let cause = match (connection.connected_at, end) {
-            (Some(at), End::Closed | End::Failed(_)) if !may_be_idle_timeout(at) => {
+            (Some(at), SocketEnd::Closed | SocketEnd::Failed(_)) if !may_be_idle_timeout(at) => {
                 LimitCause::Closed
             }
             _ => LimitCause::Refused,
@@ -186,7 +188,7 @@ impl Machine {
         let failures = earlier
             .filter(is_trial)
             .map_or(0, |limit| limit.failures.saturating_add(1));
-        self.limit = Some(PoolLimit {
+        self.pool_limit = Some(PoolLimit {
             connections: self.open_connections(),
             cause,
             trial: earlier.and_then(|limit| limit.trial),
@@ -200,10 +202,10 @@ impl Machine {
     /// Limits the pool after a message has waited `ack_ms` on a connection, if the receiver seems to have accepted that
     /// connection without serving it.
     pub(super) fn limit_after_silence(&mut self, id: ConnectionId) {
-        let Some(connections) = self.served_besides(id) else {
+        let Some(connections) = self.infer_receiver_limit(id) else {
             return;
         };
-        self.limit = Some(PoolLimit {
+        self.pool_limit = Some(PoolLimit {
             connections,
             cause: LimitCause::Silent,
             trial: Some(id),
@@ -213,7 +215,7 @@ impl Machine {
             written_at: self.now,
         });
         self.marked
-            .extend(self.healthy.iter().copied().map(Row::Connection));
+            .extend(self.healthy.iter().copied().map(RowId::Connection));
     }
 
     /// Drains this working connection if it is idle, and a silent connection may be waiting for the receiver to free a
@@ -221,13 +223,16 @@ impl Machine {
     pub(super) fn make_room(&mut self, id: ConnectionId) {
         let connection = &self.connections[&id];
         let is_limited = self
-            .limit
+            .pool_limit
             .as_ref()
             .is_some_and(|limit| limit.cause == LimitCause::Silent);
-        let has_unfiled =
-            !connection.bound.is_empty() && connection.recent.iter().any(Sent::is_pending);
+        let has_unfiled = !connection.bound.is_empty()
+            && connection
+                .recent
+                .iter()
+                .any(WrittenMessage::may_get_late_reply);
         if !is_limited
-            || connection.phase != Phase::Open
+            || connection.phase != ConnectionPhase::Open
             || !connection.awaiting.is_empty()
             || has_unfiled
         {
@@ -235,7 +240,7 @@ impl Machine {
         }
         let unserved = self.connections.iter_mut().find(|(other, row)| {
             row.replied_at.or(row.room_made_at).is_none()
-                && row.phase == Phase::Open
+                && row.phase == ConnectionPhase::Open
                 && !row.awaiting.is_empty()
                 && row
                     .used_at
@@ -244,7 +249,7 @@ impl Machine {
         });
         if let Some((_, unserved)) = unserved {
             unserved.room_made_at = Some(self.now);
-            if let Some(limit) = &mut self.limit {
+            if let Some(limit) = &mut self.pool_limit {
                 limit.dial_at = self.now + self.limits.silence;
             }
             self.drain(id);
@@ -256,7 +261,7 @@ impl Machine {
     ///
     /// That is the case if other connections work, but neither this one nor any that was dialed after its handshake.
     /// Connections that were dialed at the same time prove nothing, because they reach the receiver in any order.
-    fn served_besides(&self, id: ConnectionId) -> Option<usize> {
+    fn infer_receiver_limit(&self, id: ConnectionId) -> Option<usize> {
         let silent = self.connections.get(&id)?;
         if self.receiver.newest_working > silent.last_dialed_with
             || silent.replied_at.or(silent.room_made_at).is_some()
@@ -264,12 +269,12 @@ impl Machine {
             return None;
         }
         let is_working = |other: &ConnectionId| self.connections[other].answered_through > 0;
-        let has_place = |other: &&Connection| {
-            matches!(other.phase, Phase::Open | Phase::Spent)
+        let has_place = |other: &&ConnectionRow| {
+            matches!(other.phase, ConnectionPhase::Open | ConnectionPhase::Spent)
                 && other.replied_at.or(other.room_made_at).is_some()
         };
         let is_limited = self
-            .limit
+            .pool_limit
             .as_ref()
             .is_some_and(|limit| limit.cause == LimitCause::Silent);
         if !is_limited && !self.healthy.iter().any(is_working) {
@@ -281,15 +286,17 @@ impl Machine {
     /// Returns the receiver's presumed connection limit, if that limit may explain why a connection has had no reply.
     pub(super) fn limit_behind_silence(&self, id: ConnectionId) -> Option<usize> {
         match self.connections.get(&id)?.room_made_at {
-            None => self.served_besides(id),
-            Some(at) if self.now < at + self.short_wait() => Some(self.limit.as_ref()?.connections),
+            None => self.infer_receiver_limit(id),
+            Some(at) if self.now < at + self.short_wait() => {
+                Some(self.pool_limit.as_ref()?.connections)
+            }
             Some(_) => None,
         }
     }
 
     /// Returns the current pool limit; `None` if there is no limit, or if no connection is healthy.
     pub(super) fn served_connections(&self) -> Option<usize> {
-        let limit = self.limit.as_ref()?;
+        let limit = self.pool_limit.as_ref()?;
         (!self.healthy.is_empty()).then_some(limit.connections.max(1))
     }
 

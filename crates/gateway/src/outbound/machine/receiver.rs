@@ -3,26 +3,26 @@
 use std::collections::BTreeSet;
 
 use ordo_client::proto::{ReceiverHabits, ReplyChanges, TrackRepliesRequest};
-use ordo_wire::awaited::{are_untold, merged_habits, receiver_hash};
+use ordo_wire::awaited::{habits_need_reporting, merged_habits, receiver_hash};
 use tokio::time::Instant;
 
-use super::{ConnectionId, InterfaceId, Machine, Output};
-use crate::config::Replies;
-use crate::outbound::header::{Forwarded, Header};
+use super::{ConnectionId, InterfaceId, SendAction, SendMachine};
+use crate::config::ReplyPolicy;
+use crate::outbound::header::{ForwardedKind, OutgoingHeader};
 
 /// The behavior that the gateway has observed of a receiver. Only `learned` is also stored in the cluster.
 #[derive(Default)]
-pub(super) struct Receiver {
+pub(super) struct ReceiverProfile {
     pub(super) learned: ReceiverHabits,
     /// Whether the receiver sent a commit (CA) for the last accepted message that got or asked for one; `None` before
     /// any such message.
     pub(super) commits: Option<bool>,
     /// How the receiver has treated outgoing ACKs whose MSH-15 asks for a commit.
-    pub(super) asking_acks: AskingAcks,
+    pub(super) ack_handling: AckHandling,
     /// True if the receiver sends replies without a matching control id. Each message then needs its own connection.
-    pub(super) is_nameless: bool,
+    pub(super) omits_control_id: bool,
     /// True if the receiver has echoed only the first component of a control id.
-    pub(super) cuts_components: bool,
+    pub(super) truncates_to_component: bool,
     /// Set if the receiver has closed a connection shortly after a reply.
     pub(super) closes_after: Option<ClosesAfter>,
     /// The number of messages, at most `PROVEN_AFTER`, on the last connection that the receiver ended while forwarded
@@ -30,9 +30,9 @@ pub(super) struct Receiver {
     pub(super) dropped_after: u64,
     /// True if the last wait for an application reply has expired, and no reply has come in time since. Later waits are
     /// then shortened.
-    pub(super) was_awaited_in_vain: bool,
+    pub(super) has_reply_wait_expired: bool,
     /// The time until which a reply may arrive on a different connection than the one that carried its message.
-    pub(super) tangled_until: Option<Instant>,
+    pub(super) stray_replies_until: Option<Instant>,
     /// When the newest message that went unanswered for at least `ack_ms` was written. Connections that have been idle
     /// since then may be dead too.
     pub(super) silent_since: Option<Instant>,
@@ -52,7 +52,7 @@ pub(super) struct Receiver {
 
 /// How a receiver has treated outgoing ACKs whose MSH-15 asks for a commit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum AskingAcks {
+pub(super) enum AckHandling {
     /// No such ACK has been sent yet. The first waits `ack_ms` for a reply.
     #[default]
     Untried,
@@ -67,17 +67,17 @@ pub(super) enum AskingAcks {
 pub(super) enum ClosesAfter {
     AnyReply,
     /// The application reply to the connection's first message, which may come long after the commit.
-    Filing,
+    ApplicationReply,
 }
 
-impl Machine {
+impl SendMachine {
     /// Merges newly observed reply behavior into what is known, and shares any change with the other `[[send]]` tables
     /// for this address.
     pub fn learn(&mut self, habits: ReceiverHabits) {
         let learned = merged_habits(self.receiver.learned, habits);
         let before = std::mem::replace(&mut self.receiver.learned, learned);
         if before != learned {
-            self.receiver.was_awaited_in_vain &= before.replies_later == learned.replies_later;
+            self.receiver.has_reply_wait_expired &= before.replies_later == learned.replies_later;
             let shared = &self.address.habits;
             shared.send_modify(|shared| *shared = merged_habits(*shared, learned));
         }
@@ -85,14 +85,14 @@ impl Machine {
 
     /// Learns which optional replies the receiver sends, from its plain acceptance (AA or CA) of the message with this
     /// header.
-    pub(super) fn learn_from_acceptance(&mut self, header: &Header) {
-        if header.is_asking_ack {
-            self.receiver.asking_acks = AskingAcks::Answered;
+    pub(super) fn learn_from_acceptance(&mut self, header: &OutgoingHeader) {
+        if header.is_ack_asking_commit {
+            self.receiver.ack_handling = AckHandling::Answered;
         }
         self.learn(ReceiverHabits {
-            answers_unasked: Some(header.is_unasked),
-            answers_acks: Some(header.forwarded == Some(Forwarded::Ack)),
-            answers_responses: Some(header.forwarded == Some(Forwarded::Response)),
+            answers_unasked: Some(header.declines_reply),
+            answers_acks: Some(header.forwarded == Some(ForwardedKind::Ack)),
+            answers_responses: Some(header.forwarded == Some(ForwardedKind::Response)),
             ..Default::default()
         });
     }
@@ -102,8 +102,8 @@ impl Machine {
     pub(super) fn habits(&self) -> ReceiverHabits {
         let to = &self.to;
         let learned = self.receiver.learned;
-        let guesses_answers = to.answers.is_none() && to.replies != Some(Replies::Never);
-        let is_answering_set = to.replies.map(|set| set == Replies::Always);
+        let guesses_answers = to.answers.is_none() && to.replies != Some(ReplyPolicy::Never);
+        let is_answering_set = to.replies.map(|set| set == ReplyPolicy::Always);
         let is_untied = learned.replies_at_listener() && to.files_in_commit_order != Some(false);
         ReceiverHabits {
             answers_unasked: Some(is_answering_set.unwrap_or(learned.answers_unasked())),
@@ -130,41 +130,45 @@ impl Machine {
 
     /// Returns true if the message is a forwarded ACK or response, the receiver has answered that kind before, and no
     /// setting overrides this.
-    pub(super) fn usually_answers(&self, header: &Header) -> bool {
+    pub(super) fn usually_answers(&self, header: &OutgoingHeader) -> bool {
         match header.forwarded {
             None => false,
-            Some(Forwarded::Ack) => self.habits().answers_acks(),
-            Some(Forwarded::Response) => self.habits().answers_responses(),
+            Some(ForwardedKind::Ack) => self.habits().answers_acks(),
+            Some(ForwardedKind::Response) => self.habits().answers_responses(),
         }
     }
 
     /// Returns true for an outgoing ACK that asks for a commit, if the receiver is not known to answer ACKs.
-    pub(super) fn may_go_unanswered(&self, header: &Header) -> bool {
-        header.is_asking_ack
-            && self.to.replies != Some(Replies::Never)
-            && self.receiver.asking_acks != AskingAcks::Answered
+    pub(super) fn may_go_unanswered(&self, header: &OutgoingHeader) -> bool {
+        header.is_ack_asking_commit
+            && self.to.replies != Some(ReplyPolicy::Never)
+            && self.receiver.ack_handling != AckHandling::Answered
             && !self.habits().answers_acks()
     }
 
     /// Returns true if a reply to this message was expected although silence counts as delivery. The cluster is then
     /// told that the reply is missing.
-    pub(super) fn misses_reply(&self, header: &Header) -> bool {
+    pub(super) fn misses_reply(&self, header: &OutgoingHeader) -> bool {
         self.usually_answers(header) || self.may_go_unanswered(header)
     }
 
     /// Returns true if this message counts as delivered when the receiver sends no reply.
-    pub(super) fn is_silence_consent(&self, header: &Header) -> bool {
+    pub(super) fn is_settled_by_silence(&self, header: &OutgoingHeader) -> bool {
         header.forwarded.is_some()
             || self.may_go_unanswered(header)
-            || self.to.replies == Some(Replies::Never)
-            || (header.is_unasked && !self.habits().answers_unasked())
+            || self.to.replies == Some(ReplyPolicy::Never)
+            || (header.declines_reply && !self.habits().answers_unasked())
     }
 
     /// Returns the receiver's effective reply behavior if the cluster's record for this interface needs an update.
     /// `awaits` is true if the cluster is about to start waiting for a reply.
-    pub(super) fn untold_habits(&self, id: InterfaceId, awaits: bool) -> Option<ReceiverHabits> {
+    pub(super) fn unreported_habits(
+        &self,
+        id: InterfaceId,
+        awaits: bool,
+    ) -> Option<ReceiverHabits> {
         let stored = self.interfaces[id].update.habits?;
-        Some(self.habits()).filter(|known| are_untold(*known, stored, awaits))
+        Some(self.habits()).filter(|known| habits_need_reporting(*known, stored, awaits))
     }
 
     /// Reports to the cluster the `change` to an interface's awaited replies, together with any newly learned reply
@@ -172,9 +176,9 @@ impl Machine {
     pub(super) fn track(&mut self, id: InterfaceId, change: impl FnOnce(&mut ReplyChanges)) {
         let mut changes = ReplyChanges::default();
         change(&mut changes);
-        changes.habits = self.untold_habits(id, false);
+        changes.habits = self.unreported_habits(id, false);
         if changes != ReplyChanges::default() {
-            self.emit(Output::Track(TrackRepliesRequest {
+            self.emit(SendAction::Track(TrackRepliesRequest {
                 interface: self.interfaces[id].name.to_string(),
                 destination: self.to.destination.clone(),
                 epoch: self.interfaces[id].update.epoch,
@@ -186,7 +190,7 @@ impl Machine {
 
     /// Records that, for the next `ack_ms_max`, a reply may arrive on a different connection than the one that carried
     /// its message.
-    pub(super) fn tangle(&mut self) {
-        self.receiver.tangled_until = Some(self.now + self.limits.ack_max);
+    pub(super) fn expect_replies_on_any_connection(&mut self) {
+        self.receiver.stray_replies_until = Some(self.now + self.limits.ack_max);
     }
 }

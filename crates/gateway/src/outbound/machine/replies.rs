@@ -5,18 +5,20 @@
 use std::sync::Arc;
 
 use ordo_client::proto::{AwaitingMessage, ReceiverHabits};
-use ordo_hl7::ack::{AckError, Verdict};
+use ordo_hl7::ack::{AckError, AckVerdict};
 use ordo_hl7::msh::is_blank;
 
-use super::tables::{Outcome, Phase, Progress, Sent};
-use super::{ConnectionId, InterfaceId, Machine, Output, Row, SENDERS_MAX};
-use crate::config::Match;
-use crate::outbound::header::{Commit, Header};
-use crate::outbound::late_replies::{Evidence, Hint, LateReply, Origin};
-use crate::outbound::reply::{LENIENT, Reply, is_alike, mismatch, significant};
-use crate::outbound::socket::End;
+use super::tables::{ConnectionPhase, FlightPhase, WriteOutcome, WrittenMessage};
+use super::{ConnectionId, InterfaceId, RowId, SENDERS_MAX, SendAction, SendMachine};
+use crate::config::ReplyMatching;
+use crate::outbound::header::{CommitEffect, OutgoingHeader};
+use crate::outbound::late_replies::{LateReply, MatchEvidence, MatchHint, ReplySource};
+use crate::outbound::reply::{
+    LENIENT, MllpReply, describe_mismatch, matches_leniently, significant_part,
+};
+use crate::outbound::socket::SocketEnd;
 
-impl Machine {
+impl SendMachine {
     /// Handles a frame from the receiver. Among the connection's recent messages to which the reply may refer, the
     /// first rule that fits decides:
     ///
@@ -27,51 +29,52 @@ impl Machine {
     ///
     /// For example, messages 7 and 8 have the same control id. Message 7 was delivered by a CA, and message 8 is in
     /// flight. An AA then belongs to message 7, and a CA to message 8.
-    pub fn received(&mut self, id: ConnectionId, frame: &[u8]) {
-        let reply = match Reply::read(frame, self.to.charset) {
+    pub fn on_frame(&mut self, id: ConnectionId, frame: &[u8]) {
+        let reply = match MllpReply::read(frame, self.to.charset) {
             Ok(reply) => reply,
-            Err(error) => return self.ignore(id, error.to_string()),
+            Err(error) => return self.ignore_frame(id, error.to_string()),
         };
         self.connection(id).replied_at = Some(self.now);
-        if reply.is_lower_case && self.to.matching == Match::Strict {
-            self.ignore(id, format!("{}; {LENIENT}", AckError::CodeInLowerCase));
+        if reply.is_lower_case && self.to.matching == ReplyMatching::Strict {
+            self.ignore_frame(id, format!("{}; {LENIENT}", AckError::CodeInLowerCase));
             return self.pass_on(id, reply, None);
         }
         let (places, is_nameless) = self.candidates(id, &reply);
         let recent = &self.connections[&id].recent;
-        let is_pending = |sent: &Sent| sent.is_pending() && reply.is_of_application();
-        let is_in_flight = |sent: &Sent| {
+        let is_pending =
+            |sent: &WrittenMessage| sent.may_get_late_reply() && reply.is_of_application();
+        let is_in_flight = |sent: &WrittenMessage| {
             let interface = &self.interfaces[sent.interface];
-            interface.listens_to(sent)
-                && !matches!(interface.progress(), Some(Progress::Answered(_)))
+            interface.is_current_flight(sent)
+                && !matches!(interface.progress(), Some(FlightPhase::Answered(_)))
         };
-        let first = |is_meant: &dyn Fn(&Sent) -> bool| {
+        let first = |is_meant: &dyn Fn(&WrittenMessage) -> bool| {
             places.iter().find(|place| is_meant(&recent[**place]))
         };
         let evidence = |place: usize| {
-            let sender = |place: usize| recent[place].job.header.sender;
+            let sender = |place: usize| recent[place].job.header.sender_hash;
             let is_twin = |other: &usize| *other != place && sender(*other) == sender(place);
             match places.len() {
-                _ if is_nameless => Evidence::Certain,
-                1 if self.receiver.tangled_until < Some(self.now) => Evidence::Unbroken,
-                _ if places.iter().any(is_twin) => Evidence::Twinned,
-                _ => Evidence::Likely,
+                _ if is_nameless => MatchEvidence::Certain,
+                1 if self.receiver.stray_replies_until < Some(self.now) => MatchEvidence::Unbroken,
+                _ if places.iter().any(is_twin) => MatchEvidence::Ambiguous,
+                _ => MatchEvidence::Likely,
             }
         };
         if let Some(&place) = first(&is_pending) {
-            self.follow_up(id, place, evidence(place), reply);
+            self.on_late_reply(id, place, evidence(place), reply);
         } else if let Some(&place) = first(&is_in_flight) {
-            self.reply_in_flight(id, place, reply);
+            self.on_reply_in_flight(id, place, reply);
         } else if let [place] = places[..] {
-            self.follow_up(id, place, evidence(place), reply);
+            self.on_late_reply(id, place, evidence(place), reply);
         } else {
             let is_expected = !places.is_empty() || (self.commits() && reply.is_of_application());
             if !is_expected {
                 let why = match recent.back() {
-                    Some(last) => mismatch(&reply, &last.job.header, self.to.matching),
+                    Some(last) => describe_mismatch(&reply, &last.job.header, self.to.matching),
                     None => "the receiver sent a reply before any message".to_owned(),
                 };
-                self.ignore(id, why);
+                self.ignore_frame(id, why);
             }
             self.pass_on(id, reply, None);
         }
@@ -79,61 +82,64 @@ impl Machine {
 
     /// Handles a frame that arrived during a write that then failed. A rejection that unambiguously refers to the
     /// partly written message settles that message. Any other frame is handled as usual.
-    pub(super) fn received_while_writing(&mut self, id: ConnectionId, frame: &[u8]) {
+    pub(super) fn on_frame_during_write(&mut self, id: ConnectionId, frame: &[u8]) {
         let connection = &self.connections[&id];
         if let Some(sent) = &connection.writing
-            && self.interfaces[sent.interface].listens_to(sent)
-            && let Ok(reply) = Reply::read(frame, self.to.charset)
-            && reply.verdict(&self.to) != Verdict::Accept
+            && self.interfaces[sent.interface].is_current_flight(sent)
+            && let Ok(reply) = MllpReply::read(frame, self.to.charset)
+            && reply.verdict(&self.to) != AckVerdict::Accept
         {
-            let is_named = |sent: &Sent| is_alike(&reply.ack.control_id, &sent.job.header.id);
-            let is_rival = |earlier: &Sent| earlier.is_pending() && is_named(earlier);
-            let is_cut = self.to.matching != Match::Strict
+            let is_named = |sent: &WrittenMessage| {
+                matches_leniently(&reply.ack.control_id, &sent.job.header.id)
+            };
+            let is_rival =
+                |earlier: &WrittenMessage| earlier.may_get_late_reply() && is_named(earlier);
+            let is_cut = self.to.matching != ReplyMatching::Strict
                 && sent.job.header.first_component() == reply.ack.control_id.trim_ascii();
-            let is_meant = is_named(sent) || is_cut || self.to.matching == Match::Any;
+            let is_meant = is_named(sent) || is_cut || self.to.matching == ReplyMatching::Any;
             if is_meant && !connection.recent.iter().any(is_rival) {
                 let owner = sent.interface;
                 self.connection(id).answered_through = sent.flight;
-                return self.conclude(owner, reply);
+                return self.settle_or_keep_reply(owner, reply);
             }
         }
-        self.received(id, frame);
+        self.on_frame(id, frame);
     }
 
     /// Handles an application reply that arrived at a listener. The reply settles a waiting message if exactly one was
     /// committed by the same system, with the same control id and addressee.
-    pub fn received_elsewhere(&mut self, reply: Reply) {
+    pub fn on_listener_reply(&mut self, reply: MllpReply) {
         let meant = self.interfaces.iter().filter_map(|(id, interface)| {
             let commit = interface.flight.as_ref()?.commit.as_ref()?;
             (commit.query() == reply.query() && commit.replier == reply.replier).then_some(id)
         });
         if let [id] = meant.take(2).collect::<Vec<_>>()[..] {
-            self.conclude(id, reply);
+            self.settle_or_keep_reply(id, reply);
         }
     }
 
     /// Returns true if the receiver may put the same control id into its replies to two messages.
-    pub(super) fn are_twins(&self, one: &Header, other: &Header) -> bool {
+    pub(super) fn have_confusable_ids(&self, one: &OutgoingHeader, other: &OutgoingHeader) -> bool {
         let matching = self.to.matching;
-        let is_whole = |header: &Header| header.first_component() == header.id.trim_ascii();
+        let is_whole = |header: &OutgoingHeader| header.first_component() == header.id.trim_ascii();
         // Until the receiver is seen to truncate control ids to their first component, `A^1` and `A^2` count as
         // different. But `A` and `A^1` never do, because a reply with `A` could refer to either.
-        let may_be_cut = matching != Match::Strict
-            && (self.receiver.cuts_components || is_whole(one) || is_whole(other));
-        significant(&one.id, matching) == significant(&other.id, matching)
+        let may_be_cut = matching != ReplyMatching::Strict
+            && (self.receiver.truncates_to_component || is_whole(one) || is_whole(other));
+        significant_part(&one.id, matching) == significant_part(&other.id, matching)
             || (may_be_cut && one.first_component() == other.first_component())
     }
 
     /// Returns true if two sender hashes differ and the receiver has addressed replies to both, so that a reply shows
     /// which sender it is for.
-    pub(super) fn tells_apart(&self, one: u32, other: u32) -> bool {
+    pub(super) fn distinguishes_senders(&self, one: u32, other: u32) -> bool {
         let addressed = &self.receiver.addressed;
         one != other && addressed.contains(&one) && addressed.contains(&other)
     }
 
     /// Returns the indexes in the connection's `recent` of the messages to which a reply may refer, oldest first. The
     /// flag is true if the reply names no known control id and the `match` setting allows that.
-    fn candidates(&mut self, id: ConnectionId, reply: &Reply) -> (Vec<usize>, bool) {
+    fn candidates(&mut self, id: ConnectionId, reply: &MllpReply) -> (Vec<usize>, bool) {
         let connection = &self.connections[&id];
         let msa_2 = &reply.ack.control_id[..];
         let matching = self.to.matching;
@@ -144,44 +150,47 @@ impl Machine {
             (0..recent.len()).filter(is_meant).collect()
         };
         let mut places = named(|msa_2, id| msa_2 == id);
-        if places.is_empty() && matching != Match::Strict {
-            places = named(is_alike);
+        if places.is_empty() && matching != ReplyMatching::Strict {
+            places = named(matches_leniently);
         }
-        if places.is_empty() && matching != Match::Strict && !is_blank(msa_2) {
+        if places.is_empty() && matching != ReplyMatching::Strict && !is_blank(msa_2) {
             let is_cut =
                 |place: &usize| recent[*place].job.header.first_component() == msa_2.trim_ascii();
             places = (0..recent.len()).filter(is_cut).collect();
-            let is_unanswered = |place: &&usize| recent[**place].outcome == Outcome::Unanswered;
-            let is_ambiguous =
-                !self.receiver.cuts_components && places.iter().filter(is_unanswered).count() > 1;
+            let is_unanswered =
+                |place: &&usize| recent[**place].outcome == WriteOutcome::Unanswered;
+            let is_ambiguous = !self.receiver.truncates_to_component
+                && places.iter().filter(is_unanswered).count() > 1;
             // From now on, `fit` treats control ids with the same first component as confusable.
-            self.receiver.cuts_components |= !places.is_empty();
+            self.receiver.truncates_to_component |= !places.is_empty();
             if is_ambiguous {
                 return (Vec::new(), false);
             }
         }
         let may_be_stray = self.commits() && reply.is_of_application();
-        let needs_no_id = matching == Match::Any || (matching == Match::Lenient && is_blank(msa_2));
+        let needs_no_id = matching == ReplyMatching::Any
+            || (matching == ReplyMatching::Lenient && is_blank(msa_2));
         if places.is_empty() && needs_no_id {
-            self.receiver.is_nameless |= !may_be_stray || is_blank(msa_2);
-            let is_alone = connection.count == 1 && self.receiver.is_nameless;
+            self.receiver.omits_control_id |= !may_be_stray || is_blank(msa_2);
+            let is_alone = connection.messages_written == 1 && self.receiver.omits_control_id;
             return (is_alone.then_some(0).into_iter().collect(), true);
         }
         if places.len() > 1 || may_be_stray {
             let names_sender =
                 self.receiver.addresses_late || self.receiver.senders.contains(&reply.addressee);
-            let is_for_other = |sent: &Sent| {
-                let differs = reply.addressee != 0 && reply.addressee != sent.job.header.sender;
-                self.tells_apart(reply.addressee, sent.job.header.sender)
+            let is_for_other = |sent: &WrittenMessage| {
+                let differs =
+                    reply.addressee != 0 && reply.addressee != sent.job.header.sender_hash;
+                self.distinguishes_senders(reply.addressee, sent.job.header.sender_hash)
                     || (differs && sent.is_addressed && names_sender)
             };
             places.retain(|place| !is_for_other(&recent[*place]));
         }
         // If a message was resent because its application reply is overdue, only the copy remains a candidate.
         if let Some(&newest) = places.last() {
-            let is_replaced = |sent: &Sent| {
+            let is_replaced = |sent: &WrittenMessage| {
                 sent.interface == recent[newest].interface
-                    && sent.is_pending()
+                    && sent.may_get_late_reply()
                     && sent.begun_at + self.limits.ack_max <= self.now
             };
             places.retain(|place| *place == newest || !is_replaced(&recent[*place]));
@@ -194,7 +203,7 @@ impl Machine {
     /// The reply usually settles the message, with two exceptions. A CA keeps the message waiting if an application
     /// reply may or must follow. An application reply is doubted if a commit should have come first, or if it is
     /// addressed to another sender, because it may be a late reply to another message with the same control id.
-    fn reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: Reply) {
+    fn on_reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: MllpReply) {
         let commits = self.commits();
         let replies_later = self.replies_later();
         let connection = self.connections.get_mut(&id).expect("it has just received");
@@ -206,41 +215,41 @@ impl Machine {
         let header = &flight.job.header;
         let is_first = flight.commit.is_none();
         let stray = match &flight.progress {
-            Progress::Doubted { reply, .. } => Some(reply.clone()),
+            FlightPhase::Doubted { reply, .. } => Some(reply.clone()),
             _ => None,
         };
         let is_doubted = is_first
             && ((header.asks_commit && commits)
-                || (replies_later && ![0, header.sender].contains(&reply.addressee)))
+                || (replies_later && ![0, header.sender_hash].contains(&reply.addressee)))
             && reply.is_of_application()
             && !flight.is_reported();
         let is_open = reply.only_commits()
-            && (header.commit == Commit::Waits
-                || (header.commit == Commit::SettlesAlone && !flight.is_reported()));
+            && (header.commit_effect == CommitEffect::Waits
+                || (header.commit_effect == CommitEffect::SettlesAlone && !flight.is_reported()));
         if is_first && !is_doubted {
-            sent.is_addressed = reply.addressee == header.sender && header.sender != 0;
+            sent.is_addressed = reply.addressee == header.sender_hash && header.sender_hash != 0;
             if sent.is_addressed && self.receiver.addressed.len() < SENDERS_MAX {
-                self.receiver.addressed.insert(header.sender);
+                self.receiver.addressed.insert(header.sender_hash);
             }
             connection.answered_through = connection.answered_through.max(flight.number);
         }
         if is_doubted {
             let question = None;
-            flight.progress = Progress::Doubted { reply, question };
-            flight.since = self.now;
+            flight.progress = FlightPhase::Doubted { reply, question };
+            flight.waiting_since = self.now;
         } else if !is_open {
-            self.conclude(owner, reply);
+            self.settle_or_keep_reply(owner, reply);
         } else if is_first {
             flight.commit = Some(reply);
-            flight.since = self.now;
+            flight.waiting_since = self.now;
             if !flight.is_reported() {
-                flight.progress = Progress::Committed;
+                flight.progress = FlightPhase::Committed;
             }
         }
         if let Some(stray) = stray {
             self.pass_on(id, stray, None);
         }
-        self.mark(Row::Interface(owner));
+        self.mark(RowId::Interface(owner));
     }
 
     /// Handles the result of lookup number `asked` for an ambiguous application reply. `senders` has the sender hashes
@@ -248,7 +257,7 @@ impl Machine {
     ///
     /// The reply settles the message in flight unless there is evidence that it belongs to another message. In that
     /// case it is passed on as a late reply, and the message keeps waiting.
-    pub fn found_rivals(&mut self, id: InterfaceId, asked: u64, senders: &[u32]) {
+    pub fn on_rivals_found(&mut self, id: InterfaceId, asked: u64, senders: &[u32]) {
         let replies_later = self.replies_later();
         let Some(interface) = self.interfaces.get_mut(id).map(Box::as_mut) else {
             return;
@@ -257,7 +266,7 @@ impl Machine {
             return;
         };
         let reply = match &flight.progress {
-            Progress::Doubted { reply, question } if *question == Some(asked) => reply.clone(),
+            FlightPhase::Doubted { reply, question } if *question == Some(asked) => reply.clone(),
             _ => return,
         };
         let header = &flight.job.header;
@@ -265,56 +274,56 @@ impl Machine {
         let is_repeated = header.asks_commit
             && !reply.is_rejection(&self.to)
             && self.receiver.addressed.contains(&reply.addressee);
-        let is_for_other =
-            reply.addressee != header.sender && (is_repeated || senders.contains(&reply.addressee));
+        let is_for_other = reply.addressee != header.sender_hash
+            && (is_repeated || senders.contains(&reply.addressee));
         // Only one try of a message doubts such a reply. If the repeat gets one too, the reply is taken as the
         // message's own.
         let is_doubtful = !senders.is_empty()
             && header.asks_commit
             && replies_later
-            && *interface.tries.doubted.get_or_insert(flight.number) == flight.number;
+            && *interface.tries.doubted_flight.get_or_insert(flight.number) == flight.number;
         if !is_for_other && !is_doubtful {
-            return self.conclude(id, reply);
+            return self.settle_or_keep_reply(id, reply);
         }
         self.pass_on_doubted(id);
-        if self.home(id).is_none() {
-            self.cut_off(id, &End::Closed);
+        if self.last_connection(id).is_none() {
+            self.interrupt_flight(id, &SocketEnd::Closed);
         }
-        self.mark(Row::Interface(id));
+        self.mark(RowId::Interface(id));
     }
 
     /// Passes a flight's ambiguous reply on as a late reply to some other message, so that the message in flight keeps
     /// waiting for its own reply.
     pub(super) fn pass_on_doubted(&mut self, id: InterfaceId) {
         if let Some(flight) = &mut self.interfaces[id].flight
-            && let Progress::Doubted { reply, .. } = &flight.progress
+            && let FlightPhase::Doubted { reply, .. } = &flight.progress
         {
             let mut late = LateReply::new(reply.clone());
             let why = "the reply may mean another message with this control id";
             let unrecognized = Some(why.to_owned());
-            flight.progress = Progress::Written { unrecognized };
-            late.rival = Some(flight.job.header.sender);
+            flight.progress = FlightPhase::Written { unrecognized };
+            late.rival_sender = Some(flight.job.header.sender_hash);
             self.report_late(id, late);
         }
     }
 
     /// Settles an interface's message with `reply`. If the try was already reported as failed, keeps the reply until
     /// the cluster redelivers the message, and ends any hold on it.
-    fn conclude(&mut self, id: InterfaceId, reply: Reply) {
+    fn settle_or_keep_reply(&mut self, id: InterfaceId, reply: MllpReply) {
         let interface = &mut self.interfaces[id];
         if interface.job.is_some() {
             self.settle(id, Some(reply));
         } else if let Some(flight) = &mut interface.flight {
-            let before = std::mem::replace(&mut flight.progress, Progress::Answered(reply));
-            if let Progress::Held = before {
-                self.emit(Output::EndHold(id));
+            let before = std::mem::replace(&mut flight.progress, FlightPhase::Answered(reply));
+            if let FlightPhase::Held = before {
+                self.emit(SendAction::EndHold(id));
             }
         }
     }
 
     /// Marks an interface's last try as withdrawn, because the cluster no longer wants the message delivered. A reply
     /// to that try is still recorded in the message's history.
-    pub(super) fn keep_listening(&mut self, id: InterfaceId) {
+    pub(super) fn mark_flight_withdrawn(&mut self, id: InterfaceId) {
         let Some(flight) = &self.interfaces[id].flight else {
             return;
         };
@@ -323,11 +332,11 @@ impl Machine {
         };
         // If the application reply is required and missing, a CA alone does not show that the receiver still reads the
         // connection, so the connection takes no further message.
-        let is_unfiled = flight.job.header.commit == Commit::Waits
-            && !matches!(flight.progress, Progress::Answered(_));
-        if is_unfiled && connection.phase == Phase::Open {
-            connection.phase = Phase::Spent;
-            self.marked.push_back(Row::Connection(flight.connection));
+        let is_unfiled = flight.job.header.commit_effect == CommitEffect::Waits
+            && !matches!(flight.progress, FlightPhase::Answered(_));
+        if is_unfiled && connection.phase == ConnectionPhase::Open {
+            connection.phase = ConnectionPhase::Spent;
+            self.marked.push_back(RowId::Connection(flight.connection));
         }
         let mut written = connection
             .recent
@@ -338,31 +347,42 @@ impl Machine {
             return;
         };
         sent.is_withdrawn = true;
-        if let Progress::Answered(reply) = &flight.progress {
-            self.follow_up(flight.connection, place, Evidence::Unbroken, reply.clone());
+        if let FlightPhase::Answered(reply) = &flight.progress {
+            self.on_late_reply(
+                flight.connection,
+                place,
+                MatchEvidence::Unbroken,
+                reply.clone(),
+            );
         }
     }
 
     /// Handles a reply to a message that is no longer in flight, at index `place` of the connection's `recent`. Updates
     /// the message's outcome, learns from the reply, and passes it on as a late reply with that message as the likely
     /// match.
-    fn follow_up(&mut self, id: ConnectionId, place: usize, evidence: Evidence, reply: Reply) {
+    fn on_late_reply(
+        &mut self,
+        id: ConnectionId,
+        place: usize,
+        evidence: MatchEvidence,
+        reply: MllpReply,
+    ) {
         let is_rejection = reply.is_rejection(&self.to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let sent = &mut connection.recent[place];
         let before = sent.outcome;
         let is_news = sent.digest != Some(reply.ack.digest)
             && match before {
-                Outcome::Unanswered => sent.is_withdrawn,
-                Outcome::Refused => false,
-                Outcome::Silent => true,
-                Outcome::Committed => !reply.only_commits(),
-                Outcome::Filed => is_rejection,
+                WriteOutcome::Unanswered => sent.is_withdrawn,
+                WriteOutcome::Refused => false,
+                WriteOutcome::Silent => true,
+                WriteOutcome::Committed => !reply.only_commits(),
+                WriteOutcome::Processed => is_rejection,
             };
         let owner = sent.interface;
         let is_last = is_news && !reply.only_commits();
         let position = sent.job.position;
-        let hint = Hint {
+        let hint = MatchHint {
             message: AwaitingMessage {
                 interface: self.interfaces[owner].name.to_string(),
                 interface_id: position.interface_id.as_bytes().to_vec().into(),
@@ -372,10 +392,10 @@ impl Machine {
                 awaited: if is_last { sent.awaited.take() } else { None },
                 ..Default::default()
             },
-            addressee: sent.is_addressed.then_some(sent.job.header.sender),
+            addressee: sent.is_addressed.then_some(sent.job.header.sender_hash),
             evidence,
-            is_news,
-            was_committed: before == Outcome::Committed,
+            adds_to_history: is_news,
+            was_committed: before == WriteOutcome::Committed,
             is_withdrawn: sent.is_withdrawn,
         };
         if !is_news {
@@ -387,15 +407,15 @@ impl Machine {
         }
         sent.digest = Some(reply.ack.digest);
         sent.outcome = if is_last {
-            Outcome::Filed
+            WriteOutcome::Processed
         } else {
-            Outcome::Committed
+            WriteOutcome::Committed
         };
         self.receiver.addresses_late |= hint.addressee == Some(reply.addressee);
         if hint.was_committed && !is_rejection {
             self.address.note_acceptance(sent.begun_at);
         }
-        if reply.is_plain_acceptance() && before == Outcome::Silent {
+        if reply.is_plain_acceptance() && before == WriteOutcome::Silent {
             let header = sent.job.header.clone();
             self.learn_from_acceptance(&header);
         } else if reply.is_plain_acceptance() && hint.was_committed {
@@ -412,49 +432,49 @@ impl Machine {
     }
 
     /// Passes a reply that arrived on a connection on to be matched through the cluster. `hint` is the likely message.
-    fn pass_on(&mut self, id: ConnectionId, reply: Reply, hint: Option<Hint>) {
-        if reply.is_of_application() && hint.as_ref().is_none_or(|hint| hint.is_news) {
+    fn pass_on(&mut self, id: ConnectionId, reply: MllpReply, hint: Option<MatchHint>) {
+        if reply.is_of_application() && hint.as_ref().is_none_or(|hint| hint.adds_to_history) {
             self.connection(id).replied_late_at = Some(self.now);
-            self.mark(Row::Connection(id));
+            self.mark(RowId::Connection(id));
         }
         let mut late = LateReply::new(reply);
         late.hint = hint;
-        self.report_late(self.connections[&id].user, late);
+        self.report_late(self.connections[&id].last_interface, late);
     }
 
     fn report_late(&mut self, id: InterfaceId, mut late: LateReply) {
         let hint = late.hint.as_ref();
-        self.receiver.was_awaited_in_vain &= hint.is_none();
-        if late.reply.is_of_application() && !hint.is_some_and(|hint| hint.is_news) {
-            self.tangle();
+        self.receiver.has_reply_wait_expired &= hint.is_none();
+        if late.reply.is_of_application() && !hint.is_some_and(|hint| hint.adds_to_history) {
+            self.expect_replies_on_any_connection();
         }
         if hint.is_some() || !late.reply.only_commits() {
-            late.origin = Some(Origin {
+            late.source = Some(ReplySource {
                 to: Arc::clone(&self.to),
                 interface: Arc::clone(&self.interfaces[id].name),
             });
-            self.emit(Output::Late(Box::new(late)));
+            self.emit(SendAction::Late(Box::new(late)));
         }
     }
 
     /// Counts a frame that settles no message, and logs the first such frame of each connection. The receiver is
     /// evidently not just slow, so the newest waiting message times out after `ack_ms` instead of `ack_ms_max`.
-    pub fn ignore(&mut self, id: ConnectionId, why: String) {
+    pub fn ignore_frame(&mut self, id: ConnectionId, why: String) {
         let connection = self.connections.get_mut(&id).expect("it has just received");
-        let user = connection.user;
+        let user = connection.last_interface;
         self.metrics.surplus_replies(&self.interfaces[user].name, 1);
-        connection.ignored += 1;
-        if connection.ignored == 1 {
+        connection.ignored_frames += 1;
+        if connection.ignored_frames == 1 {
             log!(warn, self, user, %why,
                 "ignoring a reply that settles no message; further ones on this connection are counted but not logged"
             );
         }
         if let Some(&last) = connection.awaiting.last()
             && let Some(flight) = &mut self.interfaces[last].flight
-            && let Progress::Written { unrecognized } = &mut flight.progress
+            && let FlightPhase::Written { unrecognized } = &mut flight.progress
         {
             *unrecognized = Some(why);
-            self.mark(Row::Interface(last));
+            self.mark(RowId::Interface(last));
         }
     }
 }

@@ -8,16 +8,16 @@ use ordo_client::GrantState;
 use ordo_client::proto::RelayUpdate;
 use ordo_wire::phrases::gateway::REVOKED;
 
-use super::tables::Sent;
-use super::{InterfaceId, Machine, Output};
+use super::tables::WrittenMessage;
+use super::{InterfaceId, SendAction, SendMachine};
 
 /// Minimum number of idle rows before a sweep frees them. A sweep has to scan all connections, so rows are freed in
 /// batches.
-const SWEPT_FROM: usize = 64;
+const SWEEP_ROWS_MIN: usize = 64;
 
 /// Finds an interface's row by name, and tracks the rows that may be freed.
 #[derive(Default)]
-pub(super) struct Rows {
+pub(super) struct RowIndex {
     ids: BTreeMap<Arc<str>, InterfaceId>,
     /// The rows whose subscription has ended. A connection may still refer to them.
     idle: BTreeSet<InterfaceId>,
@@ -25,7 +25,7 @@ pub(super) struct Rows {
     kept: usize,
 }
 
-impl Machine {
+impl SendMachine {
     /// Returns the row for a new subscription to an interface, or `None` if the interface is already subscribed to.
     pub fn add(&mut self, name: &Arc<str>) -> Option<InterfaceId> {
         if let Some(id) = self.rows.ids.get(name) {
@@ -39,24 +39,27 @@ impl Machine {
 
     /// Handles a subscription that has failed or has passed to another gateway. The interface's row becomes idle.
     pub fn remove(&mut self, id: InterfaceId) {
-        self.follow(id, &GrantState::Ended, RelayUpdate::default());
+        self.update_grant(id, &GrantState::Ended, RelayUpdate::default());
         self.rows.idle.insert(id);
     }
 
     /// Handles a subscription that the leader has ended without an error, as it does for an idle interface. The owner
     /// of the prefix keeps shared connections, and any connection on which a reply may still come.
-    pub fn rest(&mut self, id: InterfaceId) {
+    pub fn on_subscription_idle(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
         if !self.owns_prefix || interface.job.is_some() {
             return self.remove(id);
         }
         interface.epoch = None;
-        self.ours.remove(&id);
+        self.owned_interfaces.remove(&id);
         self.withdraw(id);
         self.rows.idle.insert(id);
         if let Some(own) = self.own_connection(id)
             && !self.is_pool()
-            && !self.connections[&own].recent.iter().any(Sent::is_pending)
+            && !self.connections[&own]
+                .recent
+                .iter()
+                .any(WrittenMessage::may_get_late_reply)
         {
             self.drain(own);
         }
@@ -64,15 +67,15 @@ impl Machine {
 
     /// Records whether this gateway owns the prefix. A gateway that loses the prefix and holds no grant closes all its
     /// connections.
-    pub fn own_prefix(&mut self, is_owned: bool) {
+    pub fn set_prefix_owned(&mut self, is_owned: bool) {
         let was_owned = std::mem::replace(&mut self.owns_prefix, is_owned);
-        if was_owned && !is_owned && self.ours.is_empty() {
+        if was_owned && !is_owned && self.owned_interfaces.is_empty() {
             self.close_all(REVOKED);
         }
     }
 
     pub(super) fn is_sweep_due(&self) -> bool {
-        self.rows.idle.len() >= 2 * self.rows.kept + SWEPT_FROM
+        self.rows.idle.len() >= 2 * self.rows.kept + SWEEP_ROWS_MIN
     }
 
     /// Frees the idle rows that are no longer needed, either to match a late reply or to keep the interface's next
@@ -82,14 +85,19 @@ impl Machine {
         for connection in self.connections.values() {
             let carried = connection.recent.iter().chain(&connection.writing);
             needed.extend(carried.chain(&connection.older).map(|sent| sent.interface));
-            needed.extend(connection.awaiting.iter().chain([&connection.user]));
+            needed.extend(
+                connection
+                    .awaiting
+                    .iter()
+                    .chain([&connection.last_interface]),
+            );
         }
         for id in &self.rows.idle - &needed {
-            if !self.interfaces[id].is_queued && self.bound_to(id).is_none() {
+            if !self.interfaces[id].is_queued && self.bound_connection(id).is_none() {
                 self.unbind(id);
                 self.rows.ids.remove(&self.interfaces.remove(id).name);
                 self.rows.idle.remove(&id);
-                self.emit(Output::Forget(id));
+                self.emit(SendAction::Forget(id));
             }
         }
         self.rows.kept = self.rows.idle.len();

@@ -7,13 +7,13 @@ use ordo_client::Position;
 use ordo_client::proto::{AwaitedReply, RelayUpdate};
 use tokio::time::Instant;
 
-use super::{ConnectionId, InterfaceId, Job};
-use crate::outbound::header::{Follows, Header};
-use crate::outbound::reply::Reply;
+use super::{ConnectionId, DeliveryJob, InterfaceId};
+use crate::outbound::header::{ApplicationReplyMode, OutgoingHeader};
+use crate::outbound::reply::MllpReply;
 
 /// The delivery state of one interface.
 #[derive(Default)]
-pub(super) struct Interface {
+pub(super) struct InterfaceDelivery {
     pub(super) name: Arc<str>,
     /// The epoch of the interface's grant; `None` without a grant, or while the stream to the leader is down.
     pub(super) epoch: Option<u64>,
@@ -21,7 +21,7 @@ pub(super) struct Interface {
     /// When the newest application reply that the receiver owes becomes overdue.
     pub(super) replies_due_at: Option<Instant>,
     /// The delivery that the gateway has yet to answer.
-    pub(super) job: Option<Box<Job>>,
+    pub(super) job: Option<Box<DeliveryJob>>,
     /// When the delivery is next reported to the cluster as delayed.
     pub(super) late_at: Option<Instant>,
     pub(super) flight: Option<Box<Flight>>,
@@ -29,11 +29,11 @@ pub(super) struct Interface {
     pub(super) is_queued: bool,
     pub(super) not_before: Option<Instant>,
     /// The connection to which the interface's last message was written.
-    pub(super) home: Option<ConnectionId>,
-    pub(super) binding: Option<Binding>,
+    pub(super) last_connection: Option<ConnectionId>,
+    pub(super) binding: Option<ConnectionBinding>,
     /// True if the receiver closed the connection right after answering this interface's last message, the only one
     /// that it answered there.
-    pub(super) is_cut: bool,
+    pub(super) was_closed_after_reply: bool,
     /// The number of failed tries since the receiver last accepted or refused a message of this interface.
     pub(super) failures: u32,
     /// The receiver's count of answered messages at this interface's first failed try. A higher count later shows that
@@ -41,16 +41,16 @@ pub(super) struct Interface {
     pub(super) answers_before: u64,
     /// The position of the message that the cluster delivered last, to which `tries` refers.
     pub(super) current: Option<Position>,
-    pub(super) tries: Tries,
+    pub(super) tries: TryHistory,
 }
 
 /// What the gateway remembers across the tries of one message.
 #[derive(Default)]
-pub(super) struct Tries {
+pub(super) struct TryHistory {
     /// True if this gateway also handled the interface's previous message.
     pub(super) has_predecessor: bool,
     /// The message's header, while a copy that may have reached the receiver has had no reply.
-    pub(super) unanswered: Option<Header>,
+    pub(super) unanswered: Option<OutgoingHeader>,
     /// When the gateway found that the connection of an earlier copy was gone. The receiver may still be processing
     /// that copy.
     pub(super) orphaned_at: Option<Instant>,
@@ -66,20 +66,20 @@ pub(super) struct Tries {
     /// When the receiver first and last reported an internal error (code 206 or 207) for this message.
     pub(super) internal_errors: Option<(Instant, Instant)>,
     /// The number of the first flight whose reply was not accepted because it could also refer to another message.
-    pub(super) doubted: Option<u64>,
+    pub(super) doubted_flight: Option<u64>,
 }
 
-impl Interface {
+impl InterfaceDelivery {
     /// Returns true if the interface has a message that needs a connection: the grant is current, there is no hold, and
     /// no try is in progress.
     pub(super) fn wants_to_send(&self) -> bool {
-        let is_granted = |job: &Job| Some(job.epoch) == self.epoch;
+        let is_granted = |job: &DeliveryJob| Some(job.epoch) == self.epoch;
         let is_held = self.update.hold_turn != 0 && Some(self.update.epoch) == self.epoch;
         self.job.as_deref().is_some_and(is_granted) && !is_held && self.is_idle()
     }
 
     /// Returns true if `sent` is this interface's current flight, that is, its latest try.
-    pub(super) fn listens_to(&self, sent: &Sent) -> bool {
+    pub(super) fn is_current_flight(&self, sent: &WrittenMessage) -> bool {
         self.flight.as_ref().map(|flight| flight.number) == Some(sent.flight)
     }
 
@@ -88,12 +88,12 @@ impl Interface {
         self.flight.as_deref().is_none_or(Flight::is_reported)
     }
 
-    pub(super) fn progress(&self) -> Option<&Progress> {
+    pub(super) fn progress(&self) -> Option<&FlightPhase> {
         Some(&self.flight.as_ref()?.progress)
     }
 
     /// Returns true if the receiver owes this interface an application reply that is not yet overdue.
-    pub(super) fn is_owed(&self, now: Instant) -> bool {
+    pub(super) fn is_owed_reply(&self, now: Instant) -> bool {
         self.update.owes_replies && self.replies_due_at > Some(now)
     }
 
@@ -106,16 +106,16 @@ impl Interface {
 /// Ties an interface to its last connection after a message counted as delivered on a commit or on silence. The
 /// receiver may not have processed that message yet, so the next one could overtake on another connection.
 #[derive(Clone, Copy)]
-pub(super) struct Binding {
+pub(super) struct ConnectionBinding {
     pub(super) sequence: u64,
     pub(super) since: Instant,
-    pub(super) expects: Expects,
+    pub(super) expects: ReplyExpectation,
 }
 
 /// Whether an application reply is expected for a message that already counts as delivered. This is decided when the
 /// receiver commits the message.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expects {
+pub(super) enum ReplyExpectation {
     Nothing,
     /// The message asks for an application reply, but the receiver is not known to send any.
     Requested,
@@ -127,21 +127,21 @@ pub(super) enum Expects {
 pub(super) struct Flight {
     pub(super) number: u64,
     pub(super) connection: ConnectionId,
-    pub(super) job: Job,
+    pub(super) job: DeliveryJob,
     pub(super) begun_at: Instant,
     /// The start of the current wait for a reply, from which the timeout counts. Progress, such as a commit, restarts
     /// the wait.
-    pub(super) since: Instant,
+    pub(super) waiting_since: Instant,
     /// True if the receiver's TCP has acknowledged all bytes of the message.
     pub(super) is_transmitted: bool,
     /// The receiver's first commit (CA), if the message kept waiting after it. The commit is remembered through all
     /// later phases.
-    pub(super) commit: Option<Reply>,
-    pub(super) progress: Progress,
+    pub(super) commit: Option<MllpReply>,
+    pub(super) progress: FlightPhase,
 }
 
 /// The phases of a try to deliver a message.
-pub(super) enum Progress {
+pub(super) enum FlightPhase {
     /// The socket task is writing the message.
     Writing,
     /// The message is written and awaits a reply. `unrecognized` is the reason why the receiver's last frame, if any,
@@ -151,47 +151,50 @@ pub(super) enum Progress {
     Committed,
     /// An application reply has arrived that may belong to another message with the same control id. It does if a
     /// commit follows, or if a lookup in the cluster shows so. `question` is the number of that lookup, once started.
-    Doubted { reply: Reply, question: Option<u64> },
+    Doubted {
+        reply: MllpReply,
+        question: Option<u64>,
+    },
     /// The cluster was told that the try has failed. A reply is still accepted until the next try begins.
     Failed,
     /// The cluster was told to hold the destination. A reply to the message ends that hold.
     Held,
     /// A reply has arrived after the try was reported as failed. When the cluster redelivers the message, this reply is
     /// used instead of sending it again.
-    Answered(Reply),
+    Answered(MllpReply),
 }
 
 impl Flight {
     /// Returns true if the cluster has already been told that this try failed.
     pub(super) fn is_reported(&self) -> bool {
-        use Progress::{Answered, Failed, Held};
+        use FlightPhase::{Answered, Failed, Held};
         matches!(self.progress, Failed | Held | Answered(_))
     }
 }
 
 /// The state of one connection to the receiver.
 #[derive(Default)]
-pub(super) struct Connection {
-    pub(super) phase: Phase,
+pub(super) struct ConnectionRow {
+    pub(super) phase: ConnectionPhase,
     pub(super) connected_at: Option<Instant>,
     /// An upper bound on the ids of the connections that were dialed before this connection's handshake completed.
     pub(super) last_dialed_with: ConnectionId,
     /// The interface that used the connection last, or for which it was opened.
-    pub(super) user: InterfaceId,
+    pub(super) last_interface: InterfaceId,
     /// The interfaces that wait for this particular connection.
     pub(super) queue: VecDeque<InterfaceId>,
-    pub(super) writing: Option<Sent>,
+    pub(super) writing: Option<WrittenMessage>,
     /// The interfaces whose messages await a reply on this connection, oldest first.
     pub(super) awaiting: Vec<InterfaceId>,
     /// The interfaces that must stay on this connection, because the receiver may still be processing their last
     /// message.
     pub(super) bound: BTreeSet<InterfaceId>,
     /// The most recently written messages, oldest first, against which replies are matched.
-    pub(super) recent: VecDeque<Sent>,
-    pub(super) count: u64,
+    pub(super) recent: VecDeque<WrittenMessage>,
+    pub(super) messages_written: u64,
     /// Forwarded replies (outgoing ACKs and responses) that were evicted from `recent` although the receiver may not
     /// have read them. They are kept for `ack_ms`.
-    pub(super) older: VecDeque<Sent>,
+    pub(super) older: VecDeque<WrittenMessage>,
     /// The number of the newest flight that got a reply on this connection; 0 for none.
     pub(super) answered_through: u64,
     /// When a message was last written to this connection, or last settled on it.
@@ -204,13 +207,13 @@ pub(super) struct Connection {
     /// works.
     pub(super) room_made_at: Option<Instant>,
     /// The number of received frames that matched no message.
-    pub(super) ignored: u64,
+    pub(super) ignored_frames: u64,
     /// The rank and time under which the connection is listed in the machine's `free` set; `None` if it is not free.
-    pub(super) free: Option<(Rank, Instant)>,
+    pub(super) free: Option<(ConnectionRank, Instant)>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum ConnectionPhase {
     /// The connection is being opened, or has to stay open for a while before the first message is written.
     #[default]
     Dialing,
@@ -229,7 +232,7 @@ pub(super) enum Phase {
 
 /// The preference among free connections, best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(super) enum ConnectionRank {
     Working,
     Untried,
     Spent,
@@ -237,17 +240,17 @@ pub(super) enum Rank {
     Stalled,
 }
 
-impl Connection {
+impl ConnectionRow {
     pub(super) fn is_spent(&self) -> bool {
-        use Phase::{Closing, Draining, Spent};
+        use ConnectionPhase::{Closing, Draining, Spent};
         matches!(self.phase, Spent | Draining { is_spent: true } | Closing(_))
     }
 
     /// Returns true if `sent` is a forwarded reply (an outgoing ACK or response) that the receiver may not have read,
     /// because nothing written since has been answered on this connection.
-    pub(super) fn may_be_unread(&self, sent: &Sent) -> bool {
+    pub(super) fn may_be_unread(&self, sent: &WrittenMessage) -> bool {
         sent.job.header.forwarded.is_some()
-            && sent.outcome == Outcome::Silent
+            && sent.outcome == WriteOutcome::Silent
             && sent.flight > self.answered_through
     }
 
@@ -259,12 +262,12 @@ impl Connection {
 }
 
 /// A connection's record of a message that was written to it.
-pub(super) struct Sent {
+pub(super) struct WrittenMessage {
     pub(super) flight: u64,
     pub(super) interface: InterfaceId,
-    pub(super) job: Job,
+    pub(super) job: DeliveryJob,
     pub(super) begun_at: Instant,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: WriteOutcome,
     /// True if an operator skipped or canceled the message before its reply arrived.
     pub(super) is_withdrawn: bool,
     /// True if the receiver's first reply was addressed to the message's sender.
@@ -277,20 +280,20 @@ pub(super) struct Sent {
 
 /// How the receiver has responded to a written message so far.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum WriteOutcome {
     Unanswered,
     Refused,
     Silent,
     Committed,
     /// The receiver's application has accepted the message, or has sent a late rejection.
-    Filed,
+    Processed,
 }
 
-impl Sent {
+impl WrittenMessage {
     /// Returns true if the message counts as delivered, after a commit or silence, and may still get an application
     /// reply.
-    pub(super) fn is_pending(&self) -> bool {
-        matches!(self.outcome, Outcome::Silent | Outcome::Committed)
-            && self.job.header.follows != Follows::Never
+    pub(super) fn may_get_late_reply(&self) -> bool {
+        matches!(self.outcome, WriteOutcome::Silent | WriteOutcome::Committed)
+            && self.job.header.application_reply != ApplicationReplyMode::Never
     }
 }

@@ -11,7 +11,7 @@ mod waits;
 use super::*;
 use crate::config::GatewayConfig;
 use crate::outbound::budget::connections_per_prefix;
-use crate::outbound::socket::End;
+use crate::outbound::socket::SocketEnd;
 
 /// In place of the modes, it makes a message a forwarded reply.
 const FORWARDED: &str = "\rMSA|AA|9";
@@ -19,7 +19,7 @@ const INTERNAL_ERROR: &str = "\rERR|||207|E";
 
 /// A machine with three granted interfaces, whose sockets connect and write at once.
 struct Script {
-    machine: Machine,
+    machine: SendMachine,
     /// The connection of each interface's last message.
     connections: [ConnectionId; 4],
     /// The senders of the messages that the cluster finds for a reply.
@@ -48,7 +48,7 @@ impl Script {
         let mut config = config(settings);
         let to = Arc::new(config.send.remove(0));
         let capacity = to.connections.pool_size().unwrap_or(10);
-        let machine = Machine::new(
+        let machine = SendMachine::new(
             to,
             config.outbound,
             capacity,
@@ -82,58 +82,61 @@ impl Script {
             let Some(output) = self.machine.outputs.pop_front() else {
                 return words.join(" ");
             };
-            if let Output::Answer(_, Answer::Unavailable { after, .. }, _) = &output {
+            if let SendAction::Answer(_, Answer::Unavailable { after, .. }, _) = &output {
                 self.pauses.push(after.as_secs());
             }
             words.push(match output {
-                Output::Forget(_) => "forget",
-                Output::Dial(connection, _) => {
+                SendAction::Forget(_) => "forget",
+                SendAction::Dial(connection, _) => {
                     self.dialed = connection;
-                    self.machine.connected(connection);
+                    self.machine.on_connected(connection);
                     "dial"
                 }
-                Output::Write(connection, id) => {
+                SendAction::Write(connection, id) => {
                     self.connections[id] = connection;
-                    self.machine.wrote(connection, true);
+                    self.machine.on_written(connection, true);
                     if self.is_network_up {
-                        self.machine.transmitted(connection);
+                        self.machine.on_transmitted(connection);
                     }
                     "write"
                 }
-                Output::HalfClose(connection) if self.machine.parted.contains(&connection) => {
+                SendAction::HalfClose(connection)
+                    if self.machine.lingering.contains(&connection) =>
+                {
                     "part"
                 }
-                Output::Close(connection) | Output::HalfClose(connection) => {
-                    self.machine.ended(connection, End::Closed, None);
+                SendAction::Close(connection) | SendAction::HalfClose(connection) => {
+                    self.machine
+                        .on_connection_ended(connection, SocketEnd::Closed, None);
                     "close"
                 }
-                Output::Accept(_, _, reply) if reply.is_missing => "missing",
-                Output::Accept(..) | Output::Answer(_, Answer::Ack, _) => "accept",
-                Output::Answer(_, Answer::Retry { .. }, _) => "retry",
-                Output::Answer(_, Answer::Reject { .. }, _) => "reject",
-                Output::Answer(_, Answer::Unavailable { hold: true, .. }, _) => "hold",
-                Output::Answer(_, Answer::Unavailable { sent: true, .. }, _) => "repeat",
-                Output::Answer(..) => "unavailable",
-                Output::Drop(_) => "drop",
-                Output::Delay(_, why) => {
+                SendAction::Accept(_, _, reply) if reply.is_missing => "missing",
+                SendAction::Accept(..) | SendAction::Answer(_, Answer::Ack, _) => "accept",
+                SendAction::Answer(_, Answer::Retry { .. }, _) => "retry",
+                SendAction::Answer(_, Answer::Reject { .. }, _) => "reject",
+                SendAction::Answer(_, Answer::Unavailable { hold: true, .. }, _) => "hold",
+                SendAction::Answer(_, Answer::Unavailable { sent: true, .. }, _) => "repeat",
+                SendAction::Answer(..) => "unavailable",
+                SendAction::Drop(_) => "drop",
+                SendAction::Delay(_, why) => {
                     self.delay = why;
                     "delay"
                 }
-                Output::EndHold(_) | Output::Resume => "resume",
-                Output::Track(request)
+                SendAction::EndHold(_) | SendAction::Resume => "resume",
+                SendAction::Track(request)
                     if request.changes.as_ref().unwrap().abandoned_through > 0 =>
                 {
                     "abandon"
                 }
-                Output::Track(request) if request.changes.as_ref().unwrap().missing > 0 => {
+                SendAction::Track(request) if request.changes.as_ref().unwrap().missing > 0 => {
                     "missing"
                 }
-                Output::Track(..) => continue,
-                Output::FindRivals(id, question, _) => {
-                    self.machine.found_rivals(id, question, &self.rivals);
+                SendAction::Track(..) => continue,
+                SendAction::FindRivals(id, question, _) => {
+                    self.machine.on_rivals_found(id, question, &self.rivals);
                     continue;
                 }
-                Output::Late(_) => "late",
+                SendAction::Late(_) => "late",
             });
         }
     }
@@ -144,7 +147,7 @@ impl Script {
             habits: Some(update.habits.unwrap_or_default()),
             ..update
         };
-        self.machine.follow(
+        self.machine.update_grant(
             id,
             &GrantState::Granted {
                 epoch: 1,
@@ -156,10 +159,10 @@ impl Script {
     }
 
     /// The control id is the sequence, and `modes` are MSH-15 and MSH-16.
-    fn job(&self, id: InterfaceId, sequence: u64, modes: &str) -> Job {
+    fn job(&self, id: InterfaceId, sequence: u64, modes: &str) -> DeliveryJob {
         let payload =
             format!("MSH|^~\\&|HIS|W{id}|LIS|LAB|1||ORM^O01|{sequence}|P|2.5|||{modes}\r");
-        Job {
+        DeliveryJob {
             position: Position {
                 interface_id: Uuid::from_u128(id as u128),
                 incarnation: 1,
@@ -170,7 +173,7 @@ impl Script {
             attempts: 0,
             repeats: 0,
             has_breaker: self.has_breaker,
-            header: Header::read(payload.as_bytes(), &self.machine.to).unwrap(),
+            header: OutgoingHeader::read(payload.as_bytes(), &self.machine.to).unwrap(),
         }
     }
 
@@ -182,9 +185,9 @@ impl Script {
     /// Delivers a reply for the first interface. `kind` is its header from MSH-9 on.
     fn forward(&mut self, sequence: u64, kind: &str) -> String {
         let payload = format!("MSH|^~\\&|LIS|LAB|HIS|W0|1||{kind}{FORWARDED}\r");
-        let header = Header::read(payload.as_bytes(), &self.machine.to).unwrap();
+        let header = OutgoingHeader::read(payload.as_bytes(), &self.machine.to).unwrap();
         let job = self.job(0, sequence, "");
-        self.machine.deliver(0, Job { header, ..job });
+        self.machine.deliver(0, DeliveryJob { header, ..job });
         self.outputs()
     }
 
@@ -194,12 +197,13 @@ impl Script {
             self.addressee
         );
         self.machine
-            .received(self.connections[id], frame.as_bytes());
+            .on_frame(self.connections[id], frame.as_bytes());
         self.outputs()
     }
 
     fn hang_up(&mut self, id: InterfaceId) -> String {
-        self.machine.ended(self.connections[id], End::Closed, None);
+        self.machine
+            .on_connection_ended(self.connections[id], SocketEnd::Closed, None);
         self.outputs()
     }
 
@@ -319,7 +323,7 @@ fn a_reply_after_the_timeout_settles_its_message_unless_that_was_edited() {
         assert_eq!(script.reply(0, "AA|1"), "");
         script.machine.deliver(
             0,
-            Job {
+            DeliveryJob {
                 edits,
                 repeats: 1,
                 ..script.job(0, 1, "")
@@ -412,8 +416,10 @@ fn forwarded_replies_before_a_reset_are_reported_and_later_ones_are_given_time()
         script.deliver(0, sequence, FORWARDED);
         assert_eq!(script.wait(20), "accept");
     }
-    let reset = End::Failed("reset".to_owned());
-    script.machine.ended(script.connections[0], reset, None);
+    let reset = SocketEnd::Failed("reset".to_owned());
+    script
+        .machine
+        .on_connection_ended(script.connections[0], reset, None);
     assert_eq!(script.outputs(), "missing");
     script.deliver(0, 4, FORWARDED);
     script.machine.now += Duration::from_millis(999);
@@ -476,13 +482,14 @@ fn a_reply_that_names_a_ward_is_about_no_other_wards_message() {
     script.reply(0, "CA|1");
     script.deliver(1, 1, "NE|NE");
     let machine = &mut script.machine;
-    machine.received(
+    machine.on_frame(
         script.connections[0],
         b"MSH|^~\\&|LIS|LAB|HIS|W1|1||ACK|1|P|2.5\rMSA|AR|1\r",
     );
     machine.now += Duration::from_secs(1);
     machine.advance();
-    let [Output::Late(late), Output::Accept(1, _, silent)] = machine.outputs.make_contiguous()
+    let [SendAction::Late(late), SendAction::Accept(1, _, silent)] =
+        machine.outputs.make_contiguous()
     else {
         panic!("{:?}", machine.outputs)
     };
@@ -531,12 +538,14 @@ fn a_rejection_during_the_write_belongs_to_its_message() {
         let mut script = Script::new("");
         script.machine.deliver(0, script.job(0, 1, ""));
         script.machine.advance();
-        script.machine.connected(1);
+        script.machine.on_connected(1);
         script.machine.advance();
         script.machine.outputs.clear();
         assert_eq!(script.wait(3_600), "");
         let frame = format!("MSH|^~\\&|LIS|LAB|||1||ACK|1|P|2.5\rMSA|{msa}\r");
-        script.machine.ended(1, End::Closed, Some(&[frame.into()]));
+        script
+            .machine
+            .on_connection_ended(1, SocketEnd::Closed, Some(&[frame.into()]));
         assert_eq!(script.outputs(), expected, "{msa}");
     }
 }
@@ -589,7 +598,10 @@ fn no_ack_is_owed_an_application_reply() {
         script.forward(1, "ACK|1|P|2.5|||AL|AL");
         assert_eq!(script.reply(0, "CA|1"), "accept", "{settings}");
         let binding = script.machine.interfaces[0].binding.unwrap();
-        assert!(binding.expects == tables::Expects::Nothing, "{settings}");
+        assert!(
+            binding.expects == tables::ReplyExpectation::Nothing,
+            "{settings}"
+        );
     }
 }
 
@@ -636,7 +648,7 @@ fn a_hold_begins_nothing_and_no_connection_outlasts_the_last_grant() {
     for id in 0..3 {
         script
             .machine
-            .follow(id, &GrantState::Ended, RelayUpdate::default());
+            .update_grant(id, &GrantState::Ended, RelayUpdate::default());
     }
     assert_eq!(script.outputs(), "drop close");
 }
@@ -686,7 +698,7 @@ fn with_the_breaker_the_gateway_resumes_no_interface() {
         let mut script = Script::new("[outbound]\npause_ms_min = 9000");
         script.has_breaker = has_breaker;
         script.machine.deliver(0, script.job(0, 1, ""));
-        script.machine.pause(0, "connection refused");
+        script.machine.answer_unreachable(0, "connection refused");
         script.deliver(1, 1, "");
         assert_eq!(script.reply(1, "AA|1"), expected);
     }
@@ -704,7 +716,7 @@ fn silence_is_an_acceptance_for_the_breaker_only_where_errors_get_replies() {
         script.deliver(0, 1, modes);
         script.machine.now += Duration::from_secs(1);
         script.machine.advance();
-        let Some(Output::Accept(_, _, reply)) = script.machine.outputs.pop_front() else {
+        let Some(SendAction::Accept(_, _, reply)) = script.machine.outputs.pop_front() else {
             panic!("{modes} was not accepted");
         };
         assert_eq!(reply.is_implied, expected, "{modes}");
@@ -719,13 +731,13 @@ fn an_idle_interface_keeps_only_a_connection_that_is_shared_or_may_bring_a_reply
         ("connections = 'shared'", "", "AA|1", "", "close"),
     ] {
         let mut script = Script::new(settings);
-        script.machine.own_prefix(true);
+        script.machine.set_prefix_owned(true);
         script.deliver(0, 1, modes);
         script.reply(0, reply);
         script.wait(60);
-        (0..3).for_each(|id| script.machine.rest(id));
+        (0..3).for_each(|id| script.machine.on_subscription_idle(id));
         assert_eq!(script.outputs(), when_idle, "{settings} {modes}");
-        script.machine.own_prefix(false);
+        script.machine.set_prefix_owned(false);
         assert_eq!(script.outputs(), as_standby, "{settings} {modes}");
     }
 }
@@ -733,20 +745,22 @@ fn an_idle_interface_keeps_only_a_connection_that_is_shared_or_may_bring_a_reply
 #[test]
 fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
     let mut script = Script::new("connections = 'shared'");
-    script.machine.own_prefix(true);
+    script.machine.set_prefix_owned(true);
     script.deliver(0, 1, "");
     script.reply(0, "AA|1");
-    script.machine.rest(0);
+    script.machine.on_subscription_idle(0);
     for ward in 3..1_000 {
         let id = script.machine.add(&format!("W{ward}").into()).unwrap();
         assert!((3..100).contains(&id), "{id}");
-        script.machine.rest(id);
+        script.machine.on_subscription_idle(id);
         script.outputs();
     }
     let burst: Vec<_> = (1_000..2_000)
         .filter_map(|ward| script.machine.add(&format!("W{ward}").into()))
         .collect();
-    burst.into_iter().for_each(|id| script.machine.rest(id));
+    burst
+        .into_iter()
+        .for_each(|id| script.machine.on_subscription_idle(id));
     script.outputs();
     assert_eq!(script.machine.interfaces.len(), 3);
     assert_eq!(script.machine.add(&"W0".into()), Some(0));
@@ -757,10 +771,10 @@ fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
 fn a_control_id_that_is_cut_at_its_first_component_counts_if_it_can_mean_only_one_message() {
     let deliver = |script: &mut Script, id: InterfaceId, sequence: u64, control_id: &str| {
         let payload = format!("MSH|^~\\&|HIS|W|LIS|LAB|1||ORM^O01|{control_id}|P|2.5\r");
-        let header = Header::read(payload.as_bytes(), &script.machine.to).unwrap();
+        let header = OutgoingHeader::read(payload.as_bytes(), &script.machine.to).unwrap();
         script.machine.deliver(
             id,
-            Job {
+            DeliveryJob {
                 header,
                 ..script.job(id, sequence, "")
             },

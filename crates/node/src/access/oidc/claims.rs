@@ -18,7 +18,7 @@ const GROUPS_LEFT_OUT: &str = "the identity provider has left the groups out of 
                                assigned to the application";
 
 /// The validated claims of an OpenID Connect token, which describe its holder.
-pub(crate) struct Claims {
+pub(crate) struct OidcTokenClaims {
     /// The holder's identity, in the form `oidc:ISSUER#SUBJECT`.
     pub(crate) identity: Arc<str>,
     pub(crate) display_name: String,
@@ -29,7 +29,7 @@ pub(crate) struct Claims {
     pub(crate) expires: WallTime,
 }
 
-impl Claims {
+impl OidcTokenClaims {
     /// Checks that a token's claims are meant for this cluster and are already valid, and extracts the holder. The
     /// error is a human-readable reason.
     pub(super) fn check(
@@ -74,8 +74,10 @@ impl Claims {
             )
         })?;
         let names = ["name", "preferred_username", "email"].into_iter();
-        let mut names = names.filter_map(|claim| claims[claim].as_str()).map(shown);
-        let groups = strings(nested(claims, &config.groups_claim));
+        let mut names = names
+            .filter_map(|claim| claims[claim].as_str())
+            .map(sanitize);
+        let groups = strings(find_claim(claims, &config.groups_claim));
         let mut groups: Vec<_> = groups.map(|name| format!("{GROUP_PREFIX}{name}")).collect();
         groups.sort_unstable();
         groups.dedup();
@@ -87,7 +89,7 @@ impl Claims {
             groups_warning: (is_elsewhere && groups.is_empty()).then_some(GROUPS_LEFT_OUT),
             identity: identity.into(),
             display_name: (names.find(|name| !name.trim().is_empty()))
-                .unwrap_or_else(|| shown(subject)),
+                .unwrap_or_else(|| sanitize(subject)),
             groups,
             expires,
         })
@@ -96,7 +98,7 @@ impl Claims {
 
 /// Looks up a claim by its literal name, which may be a URL with dots. If there is no such claim, treats `name` as a
 /// dotted path.
-fn nested<'a>(claims: &'a Value, name: &str) -> &'a Value {
+fn find_claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
     let at_path = || name.split('.').fold(claims, |value, part| &value[part]);
     claims.get(name).unwrap_or_else(at_path)
 }
@@ -113,7 +115,7 @@ fn time(claim: &Value) -> Option<WallTime> {
         .map(|seconds| WallTime((seconds * 1_000.0) as u64))
 }
 
-fn shown(text: &str) -> String {
+fn sanitize(text: &str) -> String {
     let printable = text.chars().filter(|character| !character.is_control());
     printable.take(SHOWN_CHARS_MAX).collect()
 }
@@ -121,7 +123,10 @@ fn shown(text: &str) -> String {
 /// Quotes an untrusted claim for an error message, truncated and without control characters.
 fn quoted(claim: &Value) -> String {
     let first = strings(claim).next();
-    first.map_or_else(|| "missing".to_owned(), |text| format!("{:?}", shown(text)))
+    first.map_or_else(
+        || "missing".to_owned(),
+        |text| format!("{:?}", sanitize(text)),
+    )
 }
 
 #[cfg(test)]
@@ -132,7 +137,7 @@ mod tests {
     #[test]
     fn groups_are_a_string_or_a_list_under_a_name_or_a_path() {
         let claims = json!({"https://a.example/groups": "a", "realm": {"roles": ["b", 1, "c"]}});
-        let groups = |name| strings(nested(&claims, name)).collect::<Vec<_>>();
+        let groups = |name| strings(find_claim(&claims, name)).collect::<Vec<_>>();
         assert_eq!(groups("https://a.example/groups"), ["a"]);
         assert_eq!(groups("realm.roles"), ["b", "c"]);
         assert!(groups("realm").is_empty() && groups("realm.roles.b").is_empty());

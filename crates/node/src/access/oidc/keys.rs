@@ -1,7 +1,7 @@
 //! The OpenID Connect provider's public keys, and the loop that fetches them.
 
-use crate::checks::Checks;
-use crate::config::{KeySet, OidcConfig, Problem};
+use crate::checks::NodeHealthChecks;
+use crate::config::{InvalidSetting, KeySet, OidcConfig};
 use crate::log_throttle::LogThrottle;
 use ordo_server::oidc::ProviderClient;
 use ordo_wire::status::Failure;
@@ -20,7 +20,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 const FETCH_EVERY: Duration = Duration::from_secs(60);
 /// How long a call whose token has an unknown key waits for the next fetch. After that the call fails, and the client
 /// retries.
-const FETCHED_WITHIN: Duration = Duration::from_secs(1);
+const FETCH_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 static RELOAD: Notify = Notify::const_new();
 
@@ -30,37 +30,37 @@ pub fn reload_provider_keys() {
 }
 
 /// The provider's signing keys from the last successful fetch. They stay in use while the provider is unreachable.
-pub(super) struct Keys {
-    source: Source,
-    wanted: Notify,
-    fetched: watch::Sender<Fetched>,
+pub(super) struct ProviderKeys {
+    source: ProviderKeySource,
+    fetch_requested: Notify,
+    fetched: watch::Sender<KeyFetchState>,
 }
 
-enum Source {
+enum ProviderKeySource {
     File(PathBuf),
     Provider(ProviderClient),
 }
 
 #[derive(Default)]
-struct Fetched {
+struct KeyFetchState {
     keys: Arc<KeySet>,
     /// The error from the last fetch; `None` after a successful fetch.
     error: Option<String>,
 }
 
-impl Keys {
-    pub(super) fn new(config: &OidcConfig) -> Result<Self, Problem> {
-        let mut fetched = Fetched::default();
+impl ProviderKeys {
+    pub(super) fn new(config: &OidcConfig) -> Result<Self, InvalidSetting> {
+        let mut fetched = KeyFetchState::default();
         let source = match &config.jwks_file {
             Some(path) => {
                 fetched.keys = Arc::new(OidcConfig::read_keys(path)?);
-                Source::File(path.clone())
+                ProviderKeySource::File(path.clone())
             }
-            None => Source::Provider(config.provider()?),
+            None => ProviderKeySource::Provider(config.provider()?),
         };
         Ok(Self {
             source,
-            wanted: Notify::new(),
+            fetch_requested: Notify::new(),
             fetched: watch::Sender::new(fetched),
         })
     }
@@ -73,8 +73,8 @@ impl Keys {
     /// can be neither accepted nor rejected, so the failure tells the client to retry.
     pub(super) async fn fetch_again(&self) -> Result<Arc<KeySet>, Failure> {
         let mut fetches = self.fetched.subscribe();
-        self.wanted.notify_one();
-        let is_new = timeout(FETCHED_WITHIN, fetches.changed()).await.is_ok();
+        self.fetch_requested.notify_one();
+        let is_new = timeout(FETCH_WAIT_TIMEOUT, fetches.changed()).await.is_ok();
         let fetched = fetches.borrow();
         let why = match &fetched.error {
             None if is_new => return Ok(Arc::clone(&fetched.keys)),
@@ -83,11 +83,11 @@ impl Keys {
         };
         let text =
             format!("this node does not know the key of the OpenID Connect token, and {why}");
-        Err(Failure::new(Reason::IdentityProviderUnavailable, text).retry_after(FETCHED_WITHIN))
+        Err(Failure::new(Reason::IdentityProviderUnavailable, text).retry_after(FETCH_WAIT_TIMEOUT))
     }
 
     /// Fetches the keys periodically, and earlier when a call or a reload requests it. Never returns.
-    pub(super) async fn follow(&self, checks: &Checks) {
+    pub(super) async fn refresh_forever(&self, checks: &NodeHealthChecks) {
         let mut throttle = LogThrottle::default();
         loop {
             let reload = RELOAD.notified();
@@ -107,7 +107,7 @@ impl Keys {
             sleep(PAUSE_MIN).await;
             tokio::select! {
                 biased;
-                _ = timeout(pause - PAUSE_MIN, self.wanted.notified()) => {}
+                _ = timeout(pause - PAUSE_MIN, self.fetch_requested.notified()) => {}
                 () = reload => {}
             }
         }
@@ -115,12 +115,12 @@ impl Keys {
 
     async fn fetch(&self) -> Result<KeySet, String> {
         match &self.source {
-            Source::File(path) => {
+            ProviderKeySource::File(path) => {
                 let path = path.clone();
                 let read = tokio::task::spawn_blocking(move || KeySet::read(&path));
                 read.await.map_err(|error| error.to_string())?
             }
-            Source::Provider(client) => {
+            ProviderKeySource::Provider(client) => {
                 let url = client.discover().await?.jwks_uri;
                 KeySet::parse(&client.get(&url).await?).map_err(|why| format!("{url:?}: {why}"))
             }
@@ -128,7 +128,7 @@ impl Keys {
     }
 }
 
-impl Fetched {
+impl KeyFetchState {
     /// Describes why the last fetch failed and how that affects this node; `None` if the fetch succeeded.
     fn problem(&self) -> Option<String> {
         let effect = match self.keys.jwks().next() {
@@ -164,7 +164,7 @@ mod tests {
     fn only_public_keys_for_signatures_are_used_and_a_failed_fetch_keeps_them() {
         let unusable = r#"{"kty":"oct","k":"AQAB"}, {"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}, {"kty":"new"}, 1"#;
         let parse = |keys: &str| KeySet::parse(format!(r#"{{"keys":[{keys}]}}"#).as_bytes());
-        let mut fetched = Fetched::default();
+        let mut fetched = KeyFetchState::default();
         fetched.update(parse(&format!(
             r#"{unusable}, {{"kty":"RSA","n":"AQAB","e":"AQAB"}}"#
         )));

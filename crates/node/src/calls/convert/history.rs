@@ -1,11 +1,11 @@
 //! Assembles a message's history from the stored event rows and from the times in the message's slot, record or dead
 //! letter.
 
-use ordo_core::{BodyId, DeadLetter, Details, EventKind, EventRow, Record, Sequence, Slot};
+use ordo_core::{BodyId, DeadLetter, EventKind, EventRow, MessageDetails, Record, Sequence, Slot};
 use ordo_wire::v1::{self, MessageEventKind};
 
 /// The parts of a message's history that are kept in its slot, record or dead letter, and not in event rows.
-pub(crate) struct Past<'a> {
+pub(crate) struct MessageMilestones<'a> {
     accepted_at: u64,
     /// The text "as sequence N" if the message was first accepted under another sequence, and otherwise empty.
     accepted_as: String,
@@ -15,7 +15,7 @@ pub(crate) struct Past<'a> {
     finished: Option<(u64, MessageEventKind)>,
 }
 
-impl<'a> Past<'a> {
+impl<'a> MessageMilestones<'a> {
     pub(crate) fn of_slot(sequence: Sequence, slot: &'a Slot) -> Self {
         Self {
             accepted_at: slot.accepted_at.0,
@@ -56,7 +56,7 @@ impl<'a> Past<'a> {
 
 /// Returns the text of the `Accepted` event. A copy keeps its origin's time of acceptance, so the text names the
 /// origin's sequence. The text is empty for the origin itself, and for a resend, which has its own time.
-fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> String {
+fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&MessageDetails>) -> String {
     if body.origin() == sequence || details.is_some_and(|details| details.resend_of.is_some()) {
         String::new()
     } else {
@@ -70,7 +70,7 @@ fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> S
 /// `rows` are in log order. The events derived from `past` have only timestamps, which may be equal or come from a
 /// wrong clock. A timestamp therefore only chooses among the positions at which the event is logically possible.
 pub(crate) fn history(
-    past: &Past<'_>,
+    past: &MessageMilestones<'_>,
     stages: &[String],
     rows: Vec<EventRow>,
 ) -> Vec<v1::MessageEvent> {
@@ -152,7 +152,7 @@ pub(crate) fn history(
             is_of_stage(event.kind()) || is_of_delivery(event.kind())
         }));
         let is_before = |event: &&v1::MessageEvent| {
-            event.at_ms < at_ms || event.at_ms == at_ms && !follows_the_end(event.kind())
+            event.at_ms < at_ms || event.at_ms == at_ms && !is_after_finish(event.kind())
         };
         let at = from + events[from..].iter().take_while(is_before).count();
         events.insert(at, event(kind, at_ms, String::new(), String::new()));
@@ -196,7 +196,7 @@ const fn is_of_delivery(kind: MessageEventKind) -> bool {
 }
 
 /// Returns true for the kinds of event that nearly always happen after the message was delivered or skipped.
-const fn follows_the_end(kind: MessageEventKind) -> bool {
+const fn is_after_finish(kind: MessageEventKind) -> bool {
     use MessageEventKind::{
         Corrected, Discarded, Dismissed, Noted, RejectedLate, Reprocessed, Resent,
     };
@@ -254,7 +254,7 @@ mod tests {
     }
 
     fn kinds(finished_at: u64, rows: Vec<EventRow>) -> Vec<MessageEventKind> {
-        let past = Past {
+        let past = MessageMilestones {
             accepted_at: 10,
             accepted_as: String::new(),
             stage_times: &[5],
@@ -295,7 +295,7 @@ mod tests {
         };
         let stages = ["check", "map"].map(str::to_owned);
         let order = |stage_times, finished_at, rows: &[(EventKind, u64, &str)]| {
-            let past = Past {
+            let past = MessageMilestones {
                 accepted_at: 100,
                 accepted_as: String::new(),
                 stage_times,

@@ -3,8 +3,8 @@
 use crate::calls::ids::bytes_of;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
-    Branch, Destination, DestinationNumber, Interface, InterfaceConfig, RejectionPlace,
-    StageNumber, Try, TryKind, invariants,
+    BranchPoint, DeliveryTry, Destination, DestinationNumber, Interface, InterfaceConfig,
+    RejectionPlace, StageNumber, TryKind, invariants,
 };
 use ordo_wire::awaited::habits_to_proto;
 use ordo_wire::convert::interface_config_to_proto;
@@ -172,7 +172,7 @@ pub(crate) fn destination_to_proto(
     }
 }
 
-fn try_to_proto(tried: &Try) -> v1::DeliveryTry {
+fn try_to_proto(tried: &DeliveryTry) -> v1::DeliveryTry {
     let kind = match tried.kind {
         TryKind::Retry => v1::DeliveryTryKind::Retry,
         TryKind::Unavailable => v1::DeliveryTryKind::Unavailable,
@@ -187,7 +187,7 @@ fn try_to_proto(tried: &Try) -> v1::DeliveryTry {
     }
 }
 
-pub(super) const fn branch_to_proto(branch: &Branch) -> v1::Branch {
+pub(super) const fn branch_to_proto(branch: &BranchPoint) -> v1::Branch {
     v1::Branch {
         incarnation: branch.incarnation.0,
         branch_point: branch.watermark.0,

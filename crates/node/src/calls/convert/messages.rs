@@ -5,14 +5,14 @@ use crate::calls::ids::bytes_of;
 use crate::leader::{Assignee, LeaderView, MessageRef};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
-    BodyId, DeadLetter, DestinationNumber, DestinationSet, Details, Interface, InterfaceConfig,
-    Record, Sequence, Slot, Status,
+    BodyId, DeadLetter, DestinationNumber, DestinationSet, Interface, InterfaceConfig,
+    MessageDetails, Record, Sequence, Slot, Status,
 };
 use ordo_wire::convert::key_to_proto;
 use ordo_wire::v1::{self, MessageStatus};
 
 /// Converts the slot of an unfinished message, which at least one destination has not passed yet.
-pub(crate) fn unfinished(
+pub(crate) fn slot_to_proto(
     interface: &Interface,
     sequence: Sequence,
     slot: &Slot,
@@ -93,7 +93,7 @@ fn status_for_all(interface: &Interface, sequence: Sequence, slot: &Slot) -> Sta
 }
 
 /// Fills in the message's origin, edit count and key, and the fields that describe a resent or reprocessed copy.
-fn describe_origin(message: &mut v1::Message, body: BodyId, details: Option<&Details>) {
+fn describe_origin(message: &mut v1::Message, body: BodyId, details: Option<&MessageDetails>) {
     message.origin = body.origin().0;
     message.edits = body.edits().into();
     message.key = key_to_proto(details.and_then(|details| details.key.as_ref()));

@@ -5,9 +5,9 @@
 //! anything that happened after the delivery, come from the message's events.
 
 use ordo_core::{
-    Attempts, Decider, Destination, DestinationNumber, Details, EventKind, EventRow, FailCause,
-    GIVEN_UP, GivenUp, Interface, Record, ReplyKind, ReplyRow, Sequence, Settlement, Slot, Status,
-    Undelivered, split_note,
+    Attempts, Decider, Destination, DestinationNumber, EventKind, EventRow, FailCause, GIVEN_UP,
+    GiveUpCause, Interface, MessageDetails, Record, ReplyKind, ReplyRow, Sequence, Settlement,
+    Slot, Status, UndeliveredCause, split_note,
 };
 use ordo_wire::v1::{self, DeliveryState};
 
@@ -16,7 +16,7 @@ use ordo_wire::v1::{self, DeliveryState};
 const COMMIT: &str = "CA";
 
 /// The state of one destination with respect to one sequence. The destination existed when that sequence was released.
-pub(crate) struct Recipient {
+pub(crate) struct DestinationAtSequence {
     pub(crate) name: String,
     /// The number that the destination had when the sequence was released.
     pub(crate) number: DestinationNumber,
@@ -28,13 +28,13 @@ pub(crate) struct Recipient {
 
 /// The stored form of a message: a slot while unfinished, and a record once finished.
 #[derive(Clone, Copy)]
-pub(crate) enum Kept<'a> {
+pub(crate) enum SlotOrRecord<'a> {
     Slot(&'a Slot),
     Record(&'a Record),
 }
 
 /// A receiver's reply that was recorded in a message's history as a note or a late rejection.
-pub(crate) struct Note<'a> {
+pub(crate) struct NotedReply<'a> {
     code: &'a str,
     text: &'a str,
     is_rejection: bool,
@@ -46,7 +46,7 @@ pub(crate) fn is_rejection_code(code: &str) -> bool {
     matches!(code, "AE" | "AR" | "CE" | "CR")
 }
 
-impl Recipient {
+impl DestinationAtSequence {
     /// Returns the interface's destinations that existed when `sequence` was released.
     pub(crate) fn all(interface: &Interface, sequence: Sequence) -> Vec<Self> {
         let of = |(now, destination): (DestinationNumber, &Destination)| {
@@ -74,13 +74,13 @@ impl Recipient {
     /// Computes the message's result at this destination; `None` if the message is not routed to this destination.
     pub(crate) fn result(
         &self,
-        message: Kept<'_>,
+        message: SlotOrRecord<'_>,
         events: &[EventRow],
         reply: Option<&ReplyRow>,
     ) -> Option<v1::DeliveryResult> {
         let number = self.number;
         let (meant, status, details, undelivered, settlement) = match message {
-            Kept::Slot(slot) => {
+            SlotOrRecord::Slot(slot) => {
                 let details = slot.details.as_deref();
                 let settlement = details.and_then(|details| details.settlement(number));
                 (
@@ -91,7 +91,7 @@ impl Recipient {
                     settlement,
                 )
             }
-            Kept::Record(record) => {
+            SlotOrRecord::Record(record) => {
                 let details = record.details.as_deref();
                 (
                     record.destinations,
@@ -115,10 +115,10 @@ impl Recipient {
         };
         result.set_reply(v1::ReplyKind::None);
         result.set_state(match undelivered {
-            Some(Undelivered::Failed) => DeliveryState::Failed,
-            Some(Undelivered::Filtered) => DeliveryState::Filtered,
-            Some(Undelivered::Cancelled) => DeliveryState::Cancelled,
-            Some(Undelivered::Parked) => DeliveryState::Parked,
+            Some(UndeliveredCause::Failed) => DeliveryState::Failed,
+            Some(UndeliveredCause::Filtered) => DeliveryState::Filtered,
+            Some(UndeliveredCause::Cancelled) => DeliveryState::Cancelled,
+            Some(UndeliveredCause::Parked) => DeliveryState::Parked,
             None if self.is_done => DeliveryState::Delivered,
             None => DeliveryState::Waiting,
         });
@@ -135,7 +135,7 @@ impl Recipient {
             }
             _ => describe_unsent(&mut result, status, details, events),
         }
-        let note = Note::of(events, &self.name);
+        let note = NotedReply::of(events, &self.name);
         if let Some(note) = note
             && self.is_done
         {
@@ -211,7 +211,7 @@ impl Recipient {
     }
 }
 
-impl<'a> Note<'a> {
+impl<'a> NotedReply<'a> {
     /// Returns the most significant reply that is noted for a destination: a late rejection, then an application reply,
     /// then a commit. Among equals the latest wins.
     pub(crate) fn of(events: &'a [EventRow], destination: &str) -> Option<Self> {
@@ -235,7 +235,7 @@ impl<'a> Note<'a> {
 
     /// Returns `attempts` with its last reply updated by this note. A late rejection replaces any reply, and another
     /// note turns "no reply" into an acceptance.
-    pub(crate) fn after(&self, attempts: Attempts) -> Attempts {
+    pub(crate) fn apply_to(&self, attempts: Attempts) -> Attempts {
         let reply = match attempts.reply {
             _ if self.is_rejection => ReplyKind::Rejected,
             ReplyKind::None => ReplyKind::Accepted,
@@ -277,7 +277,7 @@ fn describe_attempts(result: &mut v1::DeliveryResult, attempts: Attempts) {
 fn describe_unsent(
     result: &mut v1::DeliveryResult,
     status: Status,
-    details: Option<&Details>,
+    details: Option<&MessageDetails>,
     events: &[EventRow],
 ) {
     use EventKind::{
@@ -309,9 +309,9 @@ fn describe_unsent(
         && result.state() == DeliveryState::Failed
     {
         result.set_decided_by(match given_up {
-            GivenUp::ByTime => v1::Decider::TimeLimit,
-            GivenUp::Rejected => v1::Decider::Stage,
-            GivenUp::ByOperator | GivenUp::Discarded => v1::Decider::Operator,
+            GiveUpCause::ByTime => v1::Decider::TimeLimit,
+            GiveUpCause::Rejected => v1::Decider::Stage,
+            GiveUpCause::ByOperator | GiveUpCause::Discarded => v1::Decider::Operator,
         });
         let event = events.iter().rfind(|event| event.kind == GaveUp);
         result.decided_at_ms = event.map_or(result.decided_at_ms, |event| event.at.0);

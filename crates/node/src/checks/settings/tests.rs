@@ -43,7 +43,7 @@ impl Files {
     }
 
     fn compare(&self, first: &str, second: &str) -> Vec<String> {
-        let of = |text| of(&self.load(text).unwrap(), &Circumstances::default());
+        let of = |text| shared_settings(&self.load(text).unwrap(), &SettingsContext::default());
         between(&of(first), &of(second))
     }
 }
@@ -153,12 +153,15 @@ fn recipients_that_were_changed_without_a_restart_differ_from_those_of_a_restart
     let config = config.unwrap();
     let [old, new] = [(); 2].map(|()| {
         files.write("keys", &ordo_backup::generate_key().recipient);
-        Circumstances {
+        SettingsContext {
             first_recipients: recipients(config.backup.as_ref().unwrap()),
-            ..Circumstances::default()
+            ..SettingsContext::default()
         }
     });
-    let found = between(&of(&config, &old), &of(&config, &new));
+    let found = between(
+        &shared_settings(&config, &old),
+        &shared_settings(&config, &new),
+    );
     assert!(found[0].contains("at the start and now"), "{found:?}");
 }
 
@@ -166,11 +169,11 @@ fn recipients_that_were_changed_without_a_restart_differ_from_those_of_a_restart
 fn the_first_admins_token_is_compared_without_being_sent() {
     let hash = |secret: u8| TokenHash([secret; 32]);
     let with = |secret| {
-        let circumstances = Circumstances {
+        let circumstances = SettingsContext {
             first_admins: Some(vec![("token:admin".to_owned(), Some(hash(secret)))]),
-            ..Circumstances::default()
+            ..SettingsContext::default()
         };
-        of(&Config::local(1, PathBuf::new()), &circumstances)
+        shared_settings(&Config::local(1, PathBuf::new()), &circumstances)
     };
     let text = "access.admin_token_file differs between the nodes: a token on node 1; a different one on node 2";
     assert_eq!(between(&with(1), &with(2)), [text]);
@@ -201,7 +204,7 @@ fn every_key_is_compared_or_may_differ() {
         "backup.s3.",
     ];
     let files = Files::new();
-    let circumstances = Circumstances {
+    let circumstances = SettingsContext {
         members: vec![1],
         first_admins: Some(Vec::new()),
         first_recipients: None,
@@ -211,7 +214,7 @@ fn every_key_is_compared_or_may_differ() {
         let text = format!(
             "{TLS}[tls.http]\nclient_certificate = 'required'\n[backup]\nto = 's3://b'\n{OIDC}audience = 'a'\n{keys}"
         );
-        for setting in of(&files.load(&text).unwrap(), &circumstances) {
+        for setting in shared_settings(&files.load(&text).unwrap(), &circumstances) {
             decided += &format!(" {}", setting.key);
         }
     }

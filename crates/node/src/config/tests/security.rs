@@ -3,7 +3,7 @@
 use super::{GOOD, load};
 use crate::config::{AccessConfig, AccessMode, Config, Overrides, Port, TlsConfig};
 use ordo_tls::Mode;
-use ordo_tls::issue::{Authority, Subject, valid_for};
+use ordo_tls::issue::{Authority, CertificateSubject, valid_for};
 use ordo_wire::token::Secret;
 use std::time::Duration;
 
@@ -152,7 +152,10 @@ fn a_file_that_cannot_be_used_is_reported_once_under_the_key_that_names_it() {
     let (authority, ca) = Authority::create("Test CA", validity()).unwrap();
     ca.write(at, "ca").unwrap();
     for node_id in [1, 2] {
-        let issued = authority.issue(&Subject::node(node_id, &["localhost"]), validity());
+        let issued = authority.issue(
+            &CertificateSubject::node(node_id, &["localhost"]),
+            validity(),
+        );
         issued
             .unwrap()
             .write(at, &format!("node-{node_id}"))

@@ -3,12 +3,12 @@
 //! The rows are sorted by id, not by age, so no range deletion can cover the old ones. Each time another hour of an
 //! interface's ids expires, the leader scans all of that interface's rows, and lists the expired ids in its commands.
 
-use super::INTERFACES;
+use super::INTERFACES_PER_QUERY;
 use crate::leader::events::Event;
 use crate::proposer::{ProposeError, Proposer};
 use ordo_core::limits::IDS_FORGOTTEN_AT_ONCE;
 use ordo_core::{Command, FeatureLevel, ForgetIds, InterfaceId, MessageId, Sequence, StoredId};
-use ordo_storage::{Driver, MachineHandle, StateStore, StoreError};
+use ordo_storage::{MachineHandle, StateStore, StoreError, WorkDriver};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
@@ -22,7 +22,7 @@ pub(super) struct IdSweeper {
 }
 
 /// An unfinished scan of one interface's stored ids, which resumes at `from`.
-struct Pass {
+struct IdScan {
     interface: InterfaceId,
     expired_through: Sequence,
     from: StoredId,
@@ -49,10 +49,14 @@ impl IdSweeper {
                 let mut passes = Vec::new();
                 let mut last = None;
                 if view.state.level() >= FeatureLevel::STORED_IDS {
-                    for interface in view.state.interfaces_by_name(&name).take(INTERFACES) {
+                    for interface in view
+                        .state
+                        .interfaces_by_name(&name)
+                        .take(INTERFACES_PER_QUERY)
+                    {
                         last = Some(&interface.name);
                         if interface.quarantined().is_none() {
-                            passes.push(Pass {
+                            passes.push(IdScan {
                                 interface: interface.id,
                                 expired_through: interface.ids_expired_through(now),
                                 from: StoredId::first_of(MessageId(Uuid::nil())),
@@ -89,17 +93,17 @@ impl IdSweeper {
 
     /// Reads the next rows, and returns the resulting commands and the unfinished scans. Returns `None` if the read
     /// fails; the store reports its failures itself.
-    async fn read(&self, mut passes: Vec<Pass>) -> Option<(Vec<Command>, Vec<Pass>)> {
+    async fn read(&self, mut passes: Vec<IdScan>) -> Option<(Vec<Command>, Vec<IdScan>)> {
         let store = self.store.clone();
         let read = move || Some((next_commands(&store, &mut passes).ok()?, passes));
-        if self.store.driver() == Driver::Tasks {
+        if self.store.driver() == WorkDriver::Tasks {
             return read();
         }
         tokio::task::spawn_blocking(read).await.ok()?
     }
 }
 
-fn next_commands(store: &StateStore, passes: &mut Vec<Pass>) -> Result<Vec<Command>, StoreError> {
+fn next_commands(store: &StateStore, passes: &mut Vec<IdScan>) -> Result<Vec<Command>, StoreError> {
     let mut commands = Vec::new();
     let mut rows_left = ROWS_AT_ONCE;
     let mut ids_left = IDS_FORGOTTEN_AT_ONCE;
@@ -111,7 +115,7 @@ fn next_commands(store: &StateStore, passes: &mut Vec<Pass>) -> Result<Vec<Comma
         let mut ids = Vec::new();
         store.each_stored_id(interface, pass.from, &mut |id, sequence| {
             if rows_left == 0 || ids_left == 0 {
-                passes.push(Pass { from: id, ..pass });
+                passes.push(IdScan { from: id, ..pass });
                 return false;
             }
             rows_left -= 1;

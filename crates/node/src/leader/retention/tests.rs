@@ -8,10 +8,10 @@
 use super::sweep;
 use crate::config::{Config, PeerConfig};
 use crate::context::Context;
-use crate::proposer::Pending;
-use crate::resources::memory::Memory;
+use crate::proposer::PendingProposal;
+use crate::resources::memory::MemoryMeter;
 use crate::serve::{Seams, ServeHandle, start};
-use crate::transport::net::Listening;
+use crate::transport::net::ConnectionSource;
 use ordo_core::{
     Answer, AnswerKind, Command, ConsumerId, CreateInterface, DestinationNumber, Digest, Epoch,
     Grant, Ingest, InterfaceConfig, InterfaceId, MessageId, Sequence,
@@ -86,15 +86,15 @@ fn pass(interface: u64, from: u64, through: u64) -> Vec<Command> {
 /// Asserts that nothing hinders ingest, from a stream's point of view.
 async fn takes_ingest(context: &Context, interface: u64) {
     let admission = std::sync::Arc::clone(&context.admission);
-    let learn = move |view: ordo_storage::View<'_>| {
-        admission.learn(view.state.interface(id(interface)).unwrap())
+    let learn = move |view: ordo_storage::StateView<'_>| {
+        admission.register(view.state.interface(id(interface)).unwrap())
     };
     let view = context.machine.query(learn).await.unwrap();
     let (_permit, taken, refusal) = context.admission.acquire(&view, &view.config(), &[100]);
     assert_eq!((taken, refusal), (1, None));
 }
 
-async fn answered(on_their_way: &mut VecDeque<Pending>, left: usize) {
+async fn answered(on_their_way: &mut VecDeque<PendingProposal>, left: usize) {
     while on_their_way.len() > left {
         on_their_way.pop_front().unwrap().await.unwrap();
     }
@@ -102,7 +102,7 @@ async fn answered(on_their_way: &mut VecDeque<Pending>, left: usize) {
 
 /// Number of finished messages that are remembered.
 async fn remembered(context: &Context) -> u64 {
-    let sum = |view: ordo_storage::View<'_>| {
+    let sum = |view: ordo_storage::StateView<'_>| {
         let interfaces = view.state.interfaces();
         let kept = interfaces.map(|i| i.finished_through().0 + 1 - i.known_from().0);
         kept.sum()
@@ -137,7 +137,8 @@ async fn started() -> (tempfile::TempDir, ServeHandle) {
         peer: config.peer.to_string(),
         public: config.public.to_string(),
     }];
-    let [peer, public] = listeners.map(|listener| Some(Listening::on(listener).unwrap()));
+    let [peer, public] =
+        listeners.map(|listener| Some(ConnectionSource::from_listener(listener).unwrap()));
     let seams = Seams {
         peer,
         public,
@@ -163,7 +164,7 @@ async fn run(interfaces: u64, messages: u64) -> u64 {
         on_their_way.push_back(pending);
         answered(&mut on_their_way, ON_THEIR_WAY).await;
     }
-    let mut memory = Memory::default();
+    let mut memory = MemoryMeter::default();
     let mut most = 0;
     for from in (1..=messages).step_by(usize::try_from(AT_ONCE).unwrap()) {
         for interface in 0..interfaces {
@@ -178,7 +179,7 @@ async fn run(interfaces: u64, messages: u64) -> u64 {
     }
     answered(&mut on_their_way, 0).await;
     assert_eq!(remembered(&context).await, interfaces * messages.min(1_000));
-    let kept = Memory::default().bytes(0).await.unwrap();
+    let kept = MemoryMeter::default().bytes(0).await.unwrap();
     sweep(&context.proposer, &context.machine).await.unwrap();
     assert_eq!(remembered(&context).await, interfaces * messages.min(1_000));
     assert_eq!(
@@ -195,7 +196,7 @@ async fn run(interfaces: u64, messages: u64) -> u64 {
         records(&context, interfaces, messages).await as u64,
         interfaces * 2
     );
-    let after_a_day = Memory::default().bytes(0).await.unwrap();
+    let after_a_day = MemoryMeter::default().bytes(0).await.unwrap();
 
     pass_time(&context, 6 * 24);
     let begun = Instant::now();

@@ -54,7 +54,10 @@ fn a_worker_that_comes_back_keeps_its_message_and_is_no_longer_excused() {
     revoke_worker(&mut world, &revoked);
     let back = world.join_with(1, &["parse"], 1, "", &held);
     world.pass(RECONNECT_GRACE_MS);
-    assert_eq!(world.dispatcher.held[&held[0].message].turn, held[0].turn);
+    assert_eq!(
+        world.dispatcher.assignments[&held[0].message].turn,
+        held[0].turn
+    );
     world.leave(&back);
     world.pass(RECONNECT_GRACE_MS);
     assert_eq!(world.losses(1, Sequence(1)), 1);

@@ -1,7 +1,7 @@
 //! Assignments: credits, fairness, leases, lost workers and isolation.
 
 use super::*;
-use crate::leader::loops::due;
+use crate::leader::loops::next_wakeup;
 use crate::limits::QUORUM_RECHECK;
 
 #[test]
@@ -88,7 +88,7 @@ fn a_great_many_messages_are_given_out_in_several_rounds() {
     let mut worker = world.join(1, &["parse"], 5_000);
     let first = worker.given().len();
     assert!((1..5_000).contains(&first), "{first}");
-    let due = due(&world.dispatcher, &world.releaser, world.now, true);
+    let due = next_wakeup(&world.dispatcher, &world.releaser, world.now, true);
     assert_eq!(due, Some(world.now.instant + Duration::from_millis(1)));
     world.round();
     assert_eq!(worker.given().len(), 5_000 - first);
@@ -203,7 +203,7 @@ fn workers_that_vanish_together_are_given_up_a_few_at_a_time() {
     world.dispatcher.tick(&world.state, world.now);
     let first = world.dispatcher.take_losses().len();
     assert!((1..40).contains(&first), "{first}");
-    let due = due(&world.dispatcher, &world.releaser, world.now, true);
+    let due = next_wakeup(&world.dispatcher, &world.releaser, world.now, true);
     assert_eq!(due, Some(world.now.instant + Duration::from_millis(1)));
     world.dispatcher.tick(&world.state, world.now);
     assert_eq!(world.dispatcher.take_losses().len(), 40 - first);
@@ -321,7 +321,7 @@ fn a_worker_that_was_silent_is_given_work_of_all_its_stages_again() {
     // A message of its other stage comes between its next frame and the stream's word of that.
     worker.silent.store(false, Ordering::Relaxed);
     world.ingest(2, 10);
-    world.dispatcher.spoke(worker.session);
+    world.dispatcher.mark_responsive(worker.session);
     world.round();
     let mut held = worker.given();
     let mut done = 0;
@@ -348,7 +348,7 @@ fn a_worker_that_extends_its_lease_for_ever_has_it_for_as_long_as_the_stage_allo
     };
     world.extend(&hung, &given);
     let message = given.message;
-    assert_eq!(world.dispatcher.held[&message].extensions, 2);
+    assert_eq!(world.dispatcher.assignments[&message].extensions, 2);
     world.pass(20_000);
     world.extend(&hung, &given);
     world.pass(9_999);
@@ -386,7 +386,7 @@ fn a_newer_stream_of_a_worker_takes_the_place_of_the_older_one() {
     assert_eq!(new.given(), []);
     world.leave(&old);
     world.complete(&new, &given[0]);
-    assert_eq!(world.dispatcher.held.len(), 0);
+    assert_eq!(world.dispatcher.assignments.len(), 0);
 }
 
 #[test]
@@ -434,7 +434,7 @@ fn a_message_that_keeps_killing_workers_ends_as_a_dead_letter() {
         (interface.dead_letters.len(), interface.watermark),
         (1, Sequence(1))
     );
-    assert_eq!(world.dispatcher.held.len(), 0);
+    assert_eq!(world.dispatcher.assignments.len(), 0);
 }
 
 #[test]
@@ -472,12 +472,12 @@ fn a_new_leader_waits_a_moment_for_workers_to_name_what_they_hold() {
 fn nothing_is_given_out_while_a_message_backs_off() {
     let (mut world, mut worker, given) = World::holding(&[stages(&["parse"])], 2);
     world.report(&worker, &given, retry());
-    assert!(world.dispatcher.is_waiting());
+    assert!(world.dispatcher.needs_cluster_time());
     world.pass(999);
     assert_eq!(worker.given(), []);
     world.pass(1);
     assert_eq!(worker.given()[0].attempts, 1);
-    assert!(!world.dispatcher.is_waiting());
+    assert!(!world.dispatcher.needs_cluster_time());
 }
 
 #[test]
@@ -679,7 +679,7 @@ fn a_back_off_that_is_over_does_not_wake_a_leader_without_its_quorum() {
     world.report(&worker, &given, retry());
     world.has_quorum = false;
     world.pass(1_000);
-    let due = due(&world.dispatcher, &world.releaser, world.now, false);
+    let due = next_wakeup(&world.dispatcher, &world.releaser, world.now, false);
     assert_eq!(due, Some(world.now.instant + QUORUM_RECHECK));
 }
 
@@ -728,10 +728,10 @@ fn what_many_messages_needed_is_released_with_the_last_of_them() {
     assert!(interfaces(&world) >= MANY as usize);
     let mut worker = world.join(1, &["parse"], MANY);
     assert!(interfaces(&world) < MANY as usize);
-    assert!(world.dispatcher.held.capacity() >= MANY as usize);
+    assert!(world.dispatcher.assignments.capacity() >= MANY as usize);
     for given in worker.given() {
         world.complete(&worker, &given);
     }
-    assert!(world.dispatcher.held.is_empty());
-    assert!(world.dispatcher.held.capacity() < MANY as usize);
+    assert!(world.dispatcher.assignments.is_empty());
+    assert!(world.dispatcher.assignments.capacity() < MANY as usize);
 }

@@ -48,17 +48,20 @@ fn everything_that_failed_during_a_hold_goes_on_when_its_time_is_up() {
     let mut world = World::new(&[held(HOLD), held(OnFailure::Halt)]);
     fail(&mut world, 2, 1);
     assert!(
-        !world.releaser.is_waiting(),
+        !world.releaser.needs_cluster_time(),
         "an operator is waited for, not time"
     );
     fail(&mut world, 1, 3);
-    assert!(world.releaser.is_waiting(), "cluster time has to go on");
+    assert!(
+        world.releaser.needs_cluster_time(),
+        "cluster time has to go on"
+    );
     world.pass(9_999);
     assert_eq!(watermark(&world, 1), 0);
     world.pass(1);
     assert_eq!(watermark(&world, 1), 3);
     assert_eq!(watermark(&world, 2), 0);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn a_new_leader_ends_the_hold_at_the_same_time() {
     fail(&mut world, 1, 1);
     world.pass(6_000);
     world.change_leader();
-    assert!(world.releaser.is_waiting());
+    assert!(world.releaser.needs_cluster_time());
     world.pass(3_999);
     assert_eq!(watermark(&world, 1), 0);
     world.pass(1);
@@ -84,7 +87,7 @@ fn a_hold_stands_still_while_the_interface_is_paused() {
         ..held(HOLD)
     };
     world.update(1, 1, &paused);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
     world.pass(1_000_000);
     world.update(1, 2, &held(HOLD));
     world.pass(5_999);
@@ -111,7 +114,7 @@ fn of_an_operator_and_the_end_of_the_time_only_the_first_counts() {
     ));
     world.proposed(&tag, replies);
     assert_eq!(watermark(&world, 1), 0, "it is tried again");
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn only_a_decision_about_the_held_message_ends_a_halt_after_failures_in_a_row() 
         1,
         "the second one waits for an operator"
     );
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
     world.apply(vec![resolve(4, None, Decision::Skip)]);
     world.pass(1);
     assert_eq!(watermark(&world, 1), 1);
@@ -172,14 +175,14 @@ fn a_held_destination_goes_on_behind_what_its_receiver_refused() {
     // The hold outlasts the consumer's grant.
     world.disconnect(&consumer);
     world.pass(6_500);
-    assert!(world.releaser.is_waiting());
+    assert!(world.releaser.needs_cluster_time());
     world.now.instant = Instant::now();
     let mut back = world.subscribe("a", 1, 0);
     pass_cluster_time(&mut world, 3_499);
     assert_eq!(back.sequences(), [0; 0]);
     pass_cluster_time(&mut world, 1);
     assert_eq!(back.sequences(), [2]);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
 }
 
 #[test]
@@ -193,7 +196,7 @@ fn what_a_consumer_holds_itself_has_no_end() {
         reason: "silent".to_owned(),
     };
     world.answer(Epoch(1), 1, hold);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
 }
 
 #[test]

@@ -132,7 +132,10 @@ fn many_late_reports_are_one_outage_and_one_message_tries_its_end() {
     }
     world.pass(999);
     assert_eq!(worker.given(), []);
-    assert!(world.dispatcher.is_waiting(), "cluster time has to go on");
+    assert!(
+        world.dispatcher.needs_cluster_time(),
+        "cluster time has to go on"
+    );
     world.pass(1);
     let probe = worker.given();
     assert_eq!(probe.len(), 1);
@@ -165,7 +168,7 @@ fn a_stage_is_tried_as_soon_as_there_is_a_message_to_try_it_with() {
     world.apply(vec![cancel(1)]);
     world.pass(10_000);
     assert_eq!(worker.given(), []);
-    assert!(!world.dispatcher.is_waiting());
+    assert!(!world.dispatcher.needs_cluster_time());
     world.ingest(1, 10);
     assert_eq!(worker.sequences(), [2]);
     world.ingest(1, 10);
@@ -217,7 +220,7 @@ fn a_new_leader_knows_the_outage_and_assigns_its_probe_again() {
     let mut worker = world.join(1, &["parse"], 2);
     world.pass(999);
     assert_eq!(worker.given(), []);
-    assert!(world.dispatcher.is_waiting());
+    assert!(world.dispatcher.needs_cluster_time());
     world.pass(1);
     let probe = worker.given();
     assert_eq!(probe.len(), 1);
@@ -264,7 +267,7 @@ fn a_deferred_message_fails_at_its_deadline_even_if_it_was_to_wait_for_longer() 
     world.pass(1);
     assert_eq!(world.status(1), Status::Failed(FailCause::Deadline));
     world.pass(1_000);
-    assert!(!world.dispatcher.is_waiting());
+    assert!(!world.dispatcher.needs_cluster_time());
 }
 
 #[test]
@@ -366,7 +369,7 @@ fn a_deleted_interface_leaves_nothing_behind() {
     let (mut world, worker) = World::suspended(five_seconds());
     world.leave(&worker);
     world.apply(vec![delete()]);
-    assert!(!world.dispatcher.is_waiting());
+    assert!(!world.dispatcher.needs_cluster_time());
     assert!(world.dispatcher.stages.is_empty());
 }
 
@@ -403,11 +406,11 @@ fn no_time_is_waited_for_once_a_deferred_message_is_cancelled_and_the_others_are
         world.defer(&worker, held, after_ms);
     }
     world.apply(vec![cancel(2)]);
-    assert!(world.dispatcher.is_waiting(), "for the first one");
+    assert!(world.dispatcher.needs_cluster_time(), "for the first one");
     world.pass(1_000);
     let first = worker.given().remove(0);
     world.complete(&worker, &first);
-    assert!(!world.dispatcher.is_waiting());
+    assert!(!world.dispatcher.needs_cluster_time());
 }
 
 #[test]
@@ -421,7 +424,7 @@ fn no_time_is_waited_for_once_an_interface_with_deferred_messages_and_open_order
         key: None,
         reopens: false,
     })]);
-    assert!(world.dispatcher.is_waiting() && world.releaser.is_waiting());
+    assert!(world.dispatcher.needs_cluster_time() && world.releaser.needs_cluster_time());
     world.apply(vec![delete()]);
-    assert!(!world.dispatcher.is_waiting() && !world.releaser.is_waiting());
+    assert!(!world.dispatcher.needs_cluster_time() && !world.releaser.needs_cluster_time());
 }

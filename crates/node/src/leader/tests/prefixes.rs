@@ -393,7 +393,7 @@ async fn a_restored_cluster_queries_a_store_again_before_the_copies_for_its_gap(
             part: RepairPart::Whole,
             changes: Vec::new(),
             possibly_sent: Default::default(),
-            mends: Some(DestinationNumber(0)),
+            gap_destination: Some(DestinationNumber(0)),
             key: None,
         };
         site.world

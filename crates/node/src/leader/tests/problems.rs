@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::leader::LeaderView;
-use crate::overview::{Row, Sampling, Standstills, problems_of};
+use crate::overview::{StandstillSampler, Standstills, SurveyRow, problems_of};
 use ordo_core::{HoldDelivery, NoStore, QuarantineInterface};
 use ordo_wire::v1::ProblemKind;
 
@@ -29,13 +29,13 @@ impl World {
     fn problems_after(&self, elapsed_ms: u64, last: &mut Option<Standstills>) -> Vec<ProblemKind> {
         let has_watched = last.is_some();
         let earlier = last.take().unwrap_or_default().into();
-        let mut sampling = Sampling::new(earlier, elapsed_ms, has_watched);
+        let mut sampling = StandstillSampler::new(earlier, elapsed_ms, has_watched);
         sampling.add(self.interface(), &self.view());
         self.problems_with(last.insert(sampling.sample))
     }
 
     fn problems_with(&self, standstills: &Standstills) -> Vec<ProblemKind> {
-        let row = Row::of(
+        let row = SurveyRow::of(
             self.interface(),
             &self.view(),
             u64::MAX,

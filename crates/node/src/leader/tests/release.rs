@@ -1,6 +1,6 @@
 //! Deliveries: grants, credits, epochs and suspended destinations.
 
-use super::super::frames::Content;
+use super::super::frames::DeliveryContent;
 use super::*;
 use crate::proposer::ProposeError;
 use ordo_core::limits::HOLD_MS;
@@ -118,14 +118,14 @@ fn after_an_answer_that_is_no_ack_delivery_restarts_at_the_head_alone() {
         1,
         "nothing goes out while the destination is suspended"
     );
-    assert!(world.releaser.is_waiting());
+    assert!(world.releaser.needs_cluster_time());
     world.pass(1_999);
     assert_eq!(consumer.sequences(), [0; 0]);
     world.pass(1);
     assert_eq!(consumer.sequences(), [1], "the head probes");
     world.answer(Epoch(2), 1, AnswerKind::Ack);
     assert_eq!(consumer.sequences(), [2, 3]);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
 }
 
 #[test]
@@ -140,7 +140,10 @@ fn what_is_held_waits_for_no_time() {
         reason: "silent".to_owned(),
     };
     world.answer(Epoch(1), 1, held);
-    assert!(!world.releaser.is_waiting(), "no entry is needed for it");
+    assert!(
+        !world.releaser.needs_cluster_time(),
+        "no entry is needed for it"
+    );
     world.pass(1_000_000);
     assert_eq!(consumer.sequences(), [0; 0]);
 }
@@ -383,7 +386,7 @@ fn a_failed_message_goes_out_as_a_skip_marker_that_names_its_dead_letter() {
     let reason = SkipReason::Rejected;
     assert_eq!(
         skip,
-        Some(Content::Skip {
+        Some(DeliveryContent::Skip {
             reason,
             dead_letter: true
         })
@@ -426,7 +429,7 @@ fn fail_proposals(world: &mut World) {
         let failed = Err(ProposeError::NotLeader { leader: None });
         world
             .releaser
-            .proposed(&world.state, &tag, &failed, world.now);
+            .handle_result(&world.state, &tag, &failed, world.now);
     }
 }
 
@@ -484,15 +487,15 @@ fn a_suspension_runs_on_while_its_consumer_is_away() {
     let consumer = world.subscribe("a", 1, 0);
     world.answer(Epoch(1), 1, unavailable(60_000));
     world.disconnect(&consumer);
-    assert!(world.releaser.is_waiting());
+    assert!(world.releaser.needs_cluster_time());
     world.pass(10_000);
     let destination = world.destination();
     assert_eq!(destination.holder, None, "it was silent for too long");
-    assert!(world.releaser.is_waiting());
+    assert!(world.releaser.needs_cluster_time());
     let successor = Releaser::new(&world.state, world.now);
-    assert!(successor.is_waiting());
+    assert!(successor.needs_cluster_time());
     world.pass(50_000);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
     let mut back = world.subscribe("a", 1, 0);
     assert_eq!(back.sequences(), [1]);
 }
@@ -518,8 +521,8 @@ fn cancel(world: &mut World, sequence: u64) -> bool {
 fn delivered(consumer: &mut TestConsumer) -> Vec<(u64, Option<SkipReason>)> {
     let sent = consumer.deliveries().into_iter();
     let seen = sent.map(|delivery| match delivery.content {
-        Content::Skip { reason, .. } => (delivery.sequence.0, Some(reason)),
-        Content::Message { .. } => (delivery.sequence.0, None),
+        DeliveryContent::Skip { reason, .. } => (delivery.sequence.0, Some(reason)),
+        DeliveryContent::Message { .. } => (delivery.sequence.0, None),
     });
     seen.collect()
 }
@@ -611,8 +614,8 @@ fn an_edited_head_goes_to_its_destination_alone() {
     let edits = |consumer: &mut TestConsumer| -> Vec<(u64, u16)> {
         let sent = consumer.deliveries().into_iter();
         let edits = sent.map(|delivery| match delivery.content {
-            Content::Message { body, .. } => (delivery.sequence.0, body.edits()),
-            Content::Skip { .. } => panic!("{delivery:?}"),
+            DeliveryContent::Message { body, .. } => (delivery.sequence.0, body.edits()),
+            DeliveryContent::Skip { .. } => panic!("{delivery:?}"),
         });
         edits.collect()
     };

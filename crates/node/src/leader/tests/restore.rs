@@ -179,7 +179,7 @@ fn orders_and_failed_messages_keep_the_rest_of_their_time_while_held() {
     })]);
     world.pass(4_000);
     restore(&mut world);
-    assert!(!world.releaser.is_waiting());
+    assert!(!world.releaser.needs_cluster_time());
     world.pass(1_000_000);
     release(&mut world, true, true);
     let over = |world: &World| {

@@ -177,7 +177,9 @@ fn costs(size: Size) -> Vec<Cost> {
                 interface: id(LOST),
                 sequence: Sequence(1),
             };
-            world.dispatcher.work(&world.state, message, world.now);
+            world
+                .dispatcher
+                .queue_message(&world.state, message, world.now);
             world.dispatch();
         }),
     ];
@@ -186,7 +188,7 @@ fn costs(size: Size) -> Vec<Cost> {
     let mut given = worker.given();
     costs.push(world.cost("a message given out", |world| {
         let message = given.remove(0).message;
-        world.dispatcher.free(message);
+        world.dispatcher.free_assignment(message);
         world.dispatch();
         given.extend(worker.given());
     }));

@@ -5,12 +5,12 @@ use crate::metrics::Metrics;
 use crate::test_state::{TestState, id, one_stage};
 use ordo_core::{InterfaceConfig, OnFailure};
 
-fn survey(state: &TestState) -> Survey {
-    let mut survey = Survey::default();
+fn survey(state: &TestState) -> MetricsSurvey {
+    let mut survey = MetricsSurvey::default();
     let mut next = Some(Arc::from(""));
     while let Some(after) = next {
         let view = state.view();
-        next = survey.look_at_some(view.state, view.cluster_time(), &after);
+        next = survey.scan_batch(view.state, view.cluster_time(), &after);
     }
     survey
 }
@@ -71,14 +71,14 @@ fn an_interface_is_held_by_an_order_that_was_left_open() {
 fn only_the_oldest_are_kept_where_there_are_too_many() {
     let mut there = ByAge::new();
     for at_ms in [5, 3, 9, 1, 7] {
-        let shown = || Shown {
+        let shown = || InterfaceSample {
             name: "lab".into(),
             oldest_ms: Some(at_ms),
             waiting: 1,
             undelivered: 0,
-            blocked: Blocked::default(),
+            blocked: BlockingCauses::default(),
         };
-        keep(&mut there, 3, (at_ms, id("lab")), shown);
+        keep_if_oldest(&mut there, 3, (at_ms, id("lab")), shown);
     }
     let kept: Vec<u64> = there.keys().map(|(at_ms, _)| *at_ms).collect();
     assert_eq!(kept, [1, 3, 5]);

@@ -19,7 +19,7 @@ impl Site {
     /// Lets time pass, takes a sample, and returns each problem's kind, place and number of interfaces.
     fn after(&mut self, seconds: u64) -> Vec<(ProblemKind, String, u64)> {
         self.cluster.now_ms += seconds * 1_000;
-        let mut sampling = Sampling::new(Arc::clone(&self.sample), seconds * 1_000, true);
+        let mut sampling = StandstillSampler::new(Arc::clone(&self.sample), seconds * 1_000, true);
         for interface in self.cluster.state.interfaces_by_name("") {
             sampling.add(interface, &self.cluster.view());
         }

@@ -1,10 +1,10 @@
 //! Explains failures that do not have their usual effect: those that a circuit breaker excuses, those that are reported
 //! as an outage although other messages pass, and those that cannot hold a key because the message has none.
 
-use super::{in_brackets, span};
+use super::{duration_text, in_brackets};
 use crate::leader::LeaderView;
 use ordo_core::{
-    DeadLetterKey, DeadLetterSummary, DestinationNumber, Interface, OnFailure, Trouble,
+    DeadLetterKey, DeadLetterSummary, DestinationNumber, Interface, OnFailure, UncountedFailure,
 };
 use std::collections::BTreeSet;
 
@@ -15,17 +15,21 @@ const READ_MAX: usize = 16;
 
 /// Describes a message whose failures the circuit breaker excuses. Example: "waits for the circuit breaker, which has
 /// excused failures here for 93.0 s (KeyError) because …".
-pub(super) fn excused(trouble: &Trouble, dependency: &str, view: &LeaderView<'_>) -> String {
+pub(super) fn excused(
+    trouble: &UncountedFailure,
+    dependency: &str,
+    view: &LeaderView<'_>,
+) -> String {
     format!(
         "waits for the circuit breaker, which has excused failures here for {}{} because the {dependency} fails other \
          messages too; it is retried automatically, and `ordo status` has the command for really bad messages",
-        span(view.age_ms(trouble.since)),
+        duration_text(view.age_ms(trouble.since)),
         in_brackets(&trouble.reason)
     )
 }
 
 /// Returns the failure reasons that [`excused`] may quote, so that they can be redacted.
-pub(super) fn quoted(interface: &Interface) -> impl Iterator<Item = String> {
+pub(super) fn quoted_reasons(interface: &Interface) -> impl Iterator<Item = String> {
     let in_stages = interface
         .stages
         .keys()

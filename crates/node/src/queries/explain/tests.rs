@@ -22,7 +22,7 @@ fn state(config: InterfaceConfig) -> TestState {
 fn sentences(state: &TestState) -> Vec<String> {
     let view = state.view();
     let interface = view.state.interface_named(LAB).expect("it was created");
-    look_at(interface, &view).response.sentences
+    draft_explanation(interface, &view).response.sentences
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn an_outage_says_since_when_why_and_when_the_stage_is_tried_again() {
     );
     state.now_ms = 13_000;
     assert!(sentences(&state)[0].contains("and is tried with the next message that is ready"));
-    state.done(Command::ProbeStage(ProbeStage {
+    state.apply_ok(Command::ProbeStage(ProbeStage {
         interface: id(LAB),
         stage: StageNumber(0),
         generation: 1,
@@ -68,7 +68,7 @@ fn a_deferral_says_until_when_and_how_much_longer_there_may_be_further_ones() {
     let view = state.view();
     let interface = view.state.interface_named(LAB).expect("it was created");
     let slot = interface.slot(Sequence(1)).expect("it is unfinished");
-    let message = unfinished(interface, Sequence(1), slot, &view);
+    let message = slot_to_proto(interface, Sequence(1), slot, &view);
     let month_ms = 30 * 24 * 60 * 60 * 1_000;
     assert_eq!(
         (message.deferrals, message.deadline_in_ms, message.origin),
@@ -175,7 +175,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
     let mut state = state(config);
     let interface = id(LAB);
     let destination = DestinationNumber(0);
-    state.done(Command::Grant(Grant {
+    state.apply_ok(Command::Grant(Grant {
         interface,
         destination,
         consumer: ConsumerId(Uuid::nil()),
@@ -184,7 +184,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
         receiver: String::new(),
         stores_positions: false,
     }));
-    state.done(Command::Answer(Answer {
+    state.apply_ok(Command::Answer(Answer {
         interface,
         destination,
         epoch: Epoch(1),
@@ -224,6 +224,6 @@ fn a_closed_interface_says_what_is_left() {
 
 #[test]
 fn long_times_are_rounded_down() {
-    let spans = [4_250, 599_999, 7_199_999, 172_799_999, 30 * 86_400_000 - 1].map(span);
+    let spans = [4_250, 599_999, 7_199_999, 172_799_999, 30 * 86_400_000 - 1].map(duration_text);
     assert_eq!(spans, ["4.2 s", "599.9 s", "119 min", "47 h", "29 d"]);
 }

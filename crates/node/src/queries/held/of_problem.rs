@@ -1,25 +1,25 @@
 //! Lists the messages that belong to one problem. The survey of all interfaces says which messages those are, and the
 //! current state says what has happened to them since.
 
-use super::rejections::{self, Candidates};
-use super::{LISTED_AT_ONCE, Reader, held_destinations, held_head, held_key};
+use super::rejections::{self, PageCandidates};
+use super::{LISTED_AT_ONCE, StateReader, held_destinations, held_head, held_key};
 use crate::calls::arguments::limit_of;
 use crate::calls::convert::interfaces::instance_of;
 use crate::calls::response_size::ResponseSize;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
-use crate::overview::{Member, ProblemId};
+use crate::overview::{AffectedMessage, ProblemId};
 use ordo_core::{DeadLetterKey, Interface, InterfaceId, Sequence};
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Reader {
+impl StateReader {
     pub(super) async fn held_of_problem(
         &self,
         id: ProblemId,
         request: v1::ListHeldRequest,
-        scope: Scope,
+        scope: InterfaceScope,
     ) -> Result<v1::ListHeldResponse, Failure> {
         let survey = self.survey().await?;
         let limit = limit_of(request.limit);
@@ -30,7 +30,7 @@ impl Reader {
                 .iter()
                 .filter(|row| *row.name >= *request.after && scope.contains(&row.name));
             for row in rows {
-                let after = (*row.name == *request.after).then(|| Member {
+                let after = (*row.name == *request.after).then(|| AffectedMessage {
                     generation: request.after_generation,
                     at: DeadLetterKey {
                         sequence: Sequence(request.after_sequence),
@@ -48,7 +48,7 @@ impl Reader {
                 } else {
                     None
                 };
-                let found = Candidates {
+                let found = PageCandidates {
                     interface: row.id,
                     members: later.copied().collect(),
                     rejected_by,
@@ -70,7 +70,7 @@ impl Reader {
         for some in members.chunks(LISTED_AT_ONCE) {
             let some = some.to_vec();
             let look = move |view: LeaderView<'_>| -> Vec<(InterfaceId, v1::Held)> {
-                let current = |(id, member): (InterfaceId, Member)| {
+                let current = |(id, member): (InterfaceId, AffectedMessage)| {
                     Some((id, describe(view.state.interface(id)?, &view, member)?))
                 };
                 some.into_iter().filter_map(current).collect()
@@ -91,7 +91,7 @@ impl Reader {
 
 /// Returns true if `member` comes after the cursor `after`. If the cursor is at a key hold, only the generations are
 /// compared, since a generation identifies the hold.
-fn follows(member: Member, after: Member) -> bool {
+fn follows(member: AffectedMessage, after: AffectedMessage) -> bool {
     match after.generation {
         0 => member > after,
         generation => member.generation > generation,
@@ -100,8 +100,12 @@ fn follows(member: Member, after: Member) -> bool {
 
 /// Describes the current state of one message of a problem. Returns `None` if the message has been resolved since the
 /// survey.
-fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Option<v1::Held> {
-    let Member { generation, at } = member;
+fn describe(
+    interface: &Interface,
+    view: &LeaderView<'_>,
+    member: AffectedMessage,
+) -> Option<v1::Held> {
+    let AffectedMessage { generation, at } = member;
     let dead_letter = view.dead_letter(interface.id, at);
     if generation > 0 {
         let holds = interface.holds(at.destination);
@@ -125,7 +129,7 @@ fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Opt
         return rejections::describe(interface, at, message);
     }
     if !interface.is_unresolved(at) {
-        return excused(interface, at, message);
+        return describe_excused(interface, at, message);
     }
     let Some(dead_letter) = dead_letter else {
         return held_destinations(interface, view)
@@ -152,7 +156,11 @@ fn describe(interface: &Interface, view: &LeaderView<'_>, member: Member) -> Opt
 
 /// Describes a message whose failures the circuit breaker excuses. The entry carries no turn, because each probe raises
 /// the turn.
-fn excused(interface: &Interface, at: DeadLetterKey, message: v1::Held) -> Option<v1::Held> {
+fn describe_excused(
+    interface: &Interface,
+    at: DeadLetterKey,
+    message: v1::Held,
+) -> Option<v1::Held> {
     let (trouble, last) = match at.destination {
         Some(number) => {
             let (_, trouble) = interface

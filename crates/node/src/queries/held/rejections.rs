@@ -1,9 +1,9 @@
 //! Adds a problem's final rejections to the list of its messages. The survey only counts the rejections that are listed
 //! for an operator, so each page reads them from the state.
 
-use super::Reader;
+use super::StateReader;
 use crate::calls::leadership::stopped;
-use crate::overview::Member;
+use crate::overview::AffectedMessage;
 use ordo_core::{DeadLetterKey, DependencyId, EventKind, Interface, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
@@ -11,23 +11,23 @@ use ordo_wire::v1;
 use std::ops::Bound::{Excluded, Unbounded};
 
 /// The messages of one interface that may go on a page.
-pub(super) struct Candidates {
+pub(super) struct PageCandidates {
     pub(super) interface: InterfaceId,
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<AffectedMessage>,
     /// The stage or receiver whose listed final rejections must still be added to `members`.
     pub(super) rejected_by: Option<DependencyId>,
     /// The last listed final rejection that has been read. Reading continues after it.
     pub(super) after: Option<DeadLetterKey>,
 }
 
-impl Reader {
+impl StateReader {
     /// Merges the listed final rejections into the candidates' members, and returns all members in order. If there are
     /// more than `limit` rejections, the list ends with the first excess one, and the returned flag is true.
     pub(super) async fn with_rejections(
         &self,
-        candidates: Vec<Candidates>,
+        candidates: Vec<PageCandidates>,
         limit: usize,
-    ) -> Result<(Vec<(InterfaceId, Member)>, bool), Failure> {
+    ) -> Result<(Vec<(InterfaceId, AffectedMessage)>, bool), Failure> {
         let mut next = 0;
         let mut added = 0;
         let work = (candidates, None);
@@ -41,7 +41,7 @@ impl Reader {
                         for (&at, listed) in interface.listed_rejections.range(rest) {
                             found.after = Some(at);
                             if listed.dependency == wanted {
-                                let member = Member { generation: 0, at };
+                                let member = AffectedMessage { generation: 0, at };
                                 found.members.push(member);
                                 added += 1;
                                 *last = (added > limit).then_some((next, member));

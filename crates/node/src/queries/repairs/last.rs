@@ -4,10 +4,10 @@
 //! changes no message.
 
 use crate::calls::leadership::stopped;
-use crate::calls::scope::Scope;
-use crate::queries::Reader;
+use crate::calls::scope::InterfaceScope;
+use crate::queries::StateReader;
 use ordo_core::{
-    BodyId, DestinationSet, Details, Interface, InterfaceId, Sequence, Status, WallTime,
+    BodyId, DestinationSet, Interface, InterfaceId, MessageDetails, Sequence, Status, WallTime,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -22,7 +22,7 @@ const COMPARED_MAX: u64 = 2_000;
 const EXAMINED_MAX: u64 = 10_000;
 
 /// One interface's share of a finished repair, which may span many interfaces.
-struct Part {
+struct InterfaceRepairShare {
     name: Arc<str>,
     interface: InterfaceId,
     id: String,
@@ -33,15 +33,15 @@ struct Part {
 }
 
 /// The result of the stages for one version of a message.
-struct Version {
+struct ProcessedVersion {
     status: Status,
     destinations: DestinationSet,
     body: BodyId,
     header_rows: u64,
-    details: Box<Details>,
+    details: Box<MessageDetails>,
 }
 
-impl Part {
+impl InterfaceRepairShare {
     fn of(interface: &Interface) -> Option<Self> {
         let repair = interface.repairs.finished.last()?;
         let first = repair
@@ -59,15 +59,15 @@ impl Part {
             messages: repair.messages,
             first,
             last_sequence: interface.last_sequence,
-            made_at: details.and_then(Details::made_at),
+            made_at: details.and_then(MessageDetails::made_at),
         })
     }
 }
 
-impl Reader {
+impl StateReader {
     pub(super) async fn last_repair(
         &self,
-        scope: Scope,
+        scope: InterfaceScope,
         only: Option<String>,
     ) -> Result<Option<v1::LastRepair>, Failure> {
         let mut after = String::new();
@@ -79,7 +79,7 @@ impl Reader {
                         if only.as_deref().is_none_or(|name| *name == *interface.name)
                             && interface.last_message_at().0 >= *from_ms
                         {
-                            parts.extend(Part::of(interface));
+                            parts.extend(InterfaceRepairShare::of(interface));
                         }
                         if slice.is_over() {
                             after = interface.name.to_string();
@@ -116,7 +116,10 @@ impl Reader {
 
     /// Returns the number of reprocessed copies that were compared with their sources, all unchanged. Returns `None` as
     /// soon as a copy has changed, or a part does not begin with a reprocessed copy.
-    async fn count_unchanged(&self, parts: &[Part]) -> Result<Option<u64>, Failure> {
+    async fn count_unchanged(
+        &self,
+        parts: &[InterfaceRepairShare],
+    ) -> Result<Option<u64>, Failure> {
         let mut compared = 0;
         let mut examined = 0;
         for part in parts {
@@ -128,7 +131,7 @@ impl Reader {
                 }
                 examined += 1;
                 let copy = self.version(part, sequence).await?;
-                let is_reprocessed = |copy: &Version| {
+                let is_reprocessed = |copy: &ProcessedVersion| {
                     copy.details.only_for != DestinationSet::NONE
                         && copy.details.planned_as() == Some(sequence)
                 };
@@ -152,7 +155,11 @@ impl Reader {
 
     /// Returns whether `copy` has the same result as the version that it replaces, or `None` if either has no result to
     /// compare.
-    async fn is_unchanged(&self, part: &Part, copy: Version) -> Result<Option<bool>, Failure> {
+    async fn is_unchanged(
+        &self,
+        part: &InterfaceRepairShare,
+        copy: ProcessedVersion,
+    ) -> Result<Option<bool>, Failure> {
         let Some(source) = self
             .version(part, copy.details.resend_of.unwrap_or_default())
             .await?
@@ -165,23 +172,29 @@ impl Reader {
             | (Status::Ready, Status::Filtered) => return Ok(Some(false)),
             _ => return Ok(None),
         }
-        let reach = |version: &Version| version.destinations.intersection(copy.details.only_for);
+        let reach =
+            |version: &ProcessedVersion| version.destinations.intersection(copy.details.only_for);
         if reach(&source) != reach(&copy) || source.details.key != copy.details.key {
             return Ok(Some(false));
         }
         let id = part.interface;
         let compare = move |store: &StateStore| {
-            let read = |version: &Version| store.body(id, version.body, version.header_rows);
+            let read =
+                |version: &ProcessedVersion| store.body(id, version.body, version.header_rows);
             let bodies = read(&source)?.zip(read(&copy)?);
             Ok(bodies.map(|(old, new)| old.payload == new.payload && old.headers == new.headers))
         };
         self.read_store(compare).await
     }
 
-    async fn version(&self, part: &Part, sequence: Sequence) -> Result<Option<Version>, Failure> {
+    async fn version(
+        &self,
+        part: &InterfaceRepairShare,
+        sequence: Sequence,
+    ) -> Result<Option<ProcessedVersion>, Failure> {
         let id = part.interface;
         let unfinished = self.read_again(&part.name, id, move |interface| {
-            interface.slot(sequence).map(|slot| Version {
+            interface.slot(sequence).map(|slot| ProcessedVersion {
                 status: slot.status,
                 destinations: slot.destinations,
                 body: slot.body,
@@ -193,7 +206,7 @@ impl Reader {
             return Ok(Some(version));
         }
         let record = self.read_store(move |store| store.record(id, sequence));
-        Ok(record.await?.map(|record| Version {
+        Ok(record.await?.map(|record| ProcessedVersion {
             status: record.status,
             destinations: record.destinations,
             body: record.body_of(sequence),

@@ -185,7 +185,7 @@ impl Findings {
 
     /// Returns a human-readable description of each unresolved conflict. All nodes produce identical texts, so that the
     /// status shows each conflict only once.
-    pub(super) fn sentences(&self) -> BTreeSet<String> {
+    pub(super) fn problem_texts(&self) -> BTreeSet<String> {
         let sentence = |conflict: &Conflict| match self.at_stake(conflict)[..] {
             [NodeName { node_id, .. }] => format!(
                 "node {node_id} has stopped because its log conflicts with the cluster's, and may have the only copy of \

@@ -5,15 +5,15 @@ use super::{Conflict, position, refusal};
 use crate::raft::handshake::membership;
 use crate::raft::{LogPosition, NodeName, Peers, Raft, ask_resources};
 use openraft::async_runtime::WatchReceiver;
-use ordo_storage::{LogId, Vote, exclude_each_other};
+use ordo_storage::{LogId, Vote, log_ids_conflict};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 /// Time to wait for the former leader that wrote some unapplied entries to respond, before those entries may be
 /// truncated. Long enough to replace a connection that a partition left half open.
-const AUTHOR_WITHIN: Duration = Duration::from_secs(7);
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_secs(7);
+const POLL_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Fails if the leader's log, which is known to contain the entries `ids`, contradicts an entry that this node must
 /// keep. `may_truncate` is true if accepting the request could truncate this node's log.
@@ -33,14 +33,14 @@ pub(crate) async fn check_leader(
     // by its vote.
     let is_current = || vote.leader_id >= position(&disk.log, &disk.store).vote;
     if may_truncate && is_current() {
-        Box::pin(ask_author(peers, raft, leader)).await;
+        Box::pin(check_former_leader(peers, raft, leader)).await;
     }
-    if let Some(kept) = histories.kept(disk)
-        && ids.iter().any(|id| exclude_each_other(*id, kept))
+    if let Some(kept) = histories.last_protected_entry(disk)
+        && ids.iter().any(|id| log_ids_conflict(*id, kept))
         && is_current()
     {
         let own = NodeName::of(&peers.identity);
-        if histories.believes(disk, leader, process_id) {
+        if histories.trusts_caller(disk, leader, process_id) {
             histories.add(disk, Conflict::new([own, leader], kept.index));
         }
         return Err(refusal(own, leader));
@@ -52,29 +52,33 @@ pub(crate) async fn check_leader(
 /// reverted. If the node does not respond in time, the question is settled when it next responds. The wait delays no
 /// failover, because this node does not vote for a leader that lacks its entries anyway. The return value has no
 /// meaning.
-async fn ask_author(peers: &Peers, raft: &Raft, leader: NodeName) -> Option<()> {
+async fn check_former_leader(peers: &Peers, raft: &Raft, leader: NodeName) -> Option<()> {
     let histories = &peers.histories;
     let last = raft.data_metrics().borrow_watched().last_log?;
     let author = last.leader_id.node_id;
     let members = membership(raft);
     let member = members.get_node(&author)?;
-    let is_witness = peers.fences.of(author, member.storage_id).shown() > LogPosition::default();
+    let is_witness = peers
+        .fences
+        .of(author, member.storage_id)
+        .highest_position()
+        > LogPosition::default();
     if !is_witness || Some(last) <= histories.disk.get()?.store.last_applied() {
         return None;
     }
     let since = {
-        let doubted = &mut histories.lock().doubted;
+        let doubted = &mut histories.lock().contested_log_end;
         doubted.take_if(|(earlier, _)| *earlier != last);
         doubted.get_or_insert((last, Instant::now())).1
     };
-    while !histories.lock().reverted.contains(&author) {
-        if since.elapsed() >= AUTHOR_WITHIN {
+    while !histories.lock().reverted_nodes.contains(&author) {
+        if since.elapsed() >= FORMER_LEADER_TIMEOUT {
             return None;
         }
         if ask_resources(peers, author, member).await.is_err() {
-            sleep(ASK_AGAIN).await;
-        } else if !histories.lock().reverted.contains(&author) {
-            histories.lock().doubted = None;
+            sleep(POLL_RETRY_DELAY).await;
+        } else if !histories.lock().reverted_nodes.contains(&author) {
+            histories.lock().contested_log_end = None;
             return None;
         }
     }

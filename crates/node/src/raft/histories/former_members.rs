@@ -39,7 +39,7 @@ impl FormerMembers {
         self.0.truncate(FORMER_MEMBERS_MAX);
     }
 
-    pub(super) fn places(&self) -> Vec<(u64, String)> {
+    pub(super) fn addresses(&self) -> Vec<(u64, String)> {
         self.0
             .iter()
             .map(|former| (former.node_id, former.peer.clone()))

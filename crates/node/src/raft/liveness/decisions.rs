@@ -1,7 +1,7 @@
 //! Conclusions from the liveness measurements: this node's probe response, its status problems, and whether another
 //! node should lead.
 
-use super::{FAILURES_MAX, Link, Liveness, STALLED_AFTER, STATE_STALLED_AFTER, State};
+use super::{FAILURES_MAX, Liveness, PeerHealth, STALLED_AFTER, STATE_STALLED_AFTER, State};
 use crate::raft::convert;
 use ordo_storage::Vote;
 use ordo_wire::internal::v1::{DiskState, ProbeResponse};
@@ -22,12 +22,12 @@ pub(crate) struct Successor {
 }
 
 /// Returns false if a node's probe response says that its disk hangs or is very slow.
-pub(crate) fn is_storing(report: &ProbeResponse) -> bool {
+pub(crate) fn reports_working_disk(report: &ProbeResponse) -> bool {
     !matches!(report.disk(), DiskState::Slow | DiskState::Hung)
 }
 
 /// Returns true if a node's probe response shows no fault and no recent step-down.
-pub(crate) fn is_flawless(report: &ProbeResponse) -> bool {
+pub(crate) fn reports_no_faults(report: &ProbeResponse) -> bool {
     report.faults.is_empty() && !report.is_backing_off
 }
 
@@ -75,7 +75,7 @@ impl Liveness {
     /// them, however slowly.
     pub(crate) fn replicates(&self) -> bool {
         let state = self.lock();
-        let advances = |link: &Link| link.replication.duration() < STALLED_AFTER;
+        let advances = |link: &PeerHealth| link.replication.duration() < STALLED_AFTER;
         state.own.leads && state.stalled_storage().is_none() && state.is_quorum(true, advances)
     }
 
@@ -87,7 +87,7 @@ impl Liveness {
     /// Checks that this node's disk responds and that the leader can commit. The error is a human-readable reason.
     pub(crate) fn check(&self) -> Result<(), String> {
         let state = self.lock();
-        let mut reports = state.links.values().filter_map(Link::report);
+        let mut reports = state.links.values().filter_map(PeerHealth::report);
         if state.disk() == DiskState::Hung {
             Err("this node's disk does not respond".to_owned())
         } else if state.stalled_commits().is_some() || reports.any(|report| report.cannot_commit) {
@@ -118,7 +118,7 @@ impl Liveness {
             unreachable_node_id: *node_id,
             ..Kind::PeerConnection.problem(format!(
                 "{}, although small ones arrive; check the MTU and the firewalls between them",
-                loses_large(own, *node_id)
+                large_packet_loss_message(own, *node_id)
             ))
         });
         let problems = [commits, stalled, damage].into_iter().flatten();
@@ -158,7 +158,7 @@ impl Liveness {
                 .splits
                 .iter()
                 .any(|(from, to)| from == node_id || to == node_id);
-            let is_healthy = is_flawless(report)
+            let is_healthy = reports_no_faults(report)
                 && !is_split
                 && report.disk() == DiskState::Fast
                 && reached > voters.len() / 2;
@@ -180,7 +180,7 @@ impl Liveness {
         let reason = proven.or_else(|| state.suspected_fault())?;
         let candidates = state.links.iter().filter_map(|(node_id, link)| {
             let report = link.report().filter(|report| report.can_lead)?;
-            let is_flawless = is_flawless(report);
+            let is_flawless = reports_no_faults(report);
             let rank = (
                 is_flawless,
                 !report.avoids_leadership,
@@ -216,7 +216,7 @@ impl State {
     }
 
     pub(super) fn later_leader(&self, own: Option<Vote>) -> Option<u64> {
-        let reports = self.links.values().filter_map(Link::report);
+        let reports = self.links.values().filter_map(PeerHealth::report);
         let votes = reports.filter_map(|report| convert::vote(report.vote).ok());
         let leaders = votes
             .filter(|vote| vote.committed)
@@ -236,7 +236,7 @@ impl State {
 
     /// Returns true if the voters that satisfy a condition form a quorum. `own` is the condition's value for this node,
     /// and `other` evaluates it for a peer.
-    pub(super) fn is_quorum(&self, own: bool, other: impl Fn(&Link) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, own: bool, other: impl Fn(&PeerHealth) -> bool) -> bool {
         let counts = |node_id: &&u64| {
             if **node_id == self.node_id {
                 own
@@ -250,15 +250,15 @@ impl State {
 
     /// Returns true if this node has recent evidence that it would win an election, and could then commit.
     fn can_lead(&self) -> bool {
-        let is_fast = |link: &Link| {
+        let is_fast = |link: &PeerHealth| {
             link.report()
                 .is_some_and(|report| report.disk() == DiskState::Fast)
         };
-        let would_vote = |link: &Link| {
+        let would_vote = |link: &PeerHealth| {
             let last = link.report().and_then(|report| report.last_log_id);
             is_fast(link) && last.map(convert::log_id) <= self.own.last_log_id
         };
-        let would_store = |link: &Link| {
+        let would_store = |link: &PeerHealth| {
             let has_arrived = link.large_at.is_some_and(|at| at.elapsed() < STALLED_AFTER);
             is_fast(link) && has_arrived && link.large_failures == 0
         };
@@ -297,18 +297,18 @@ impl State {
     /// Describes why this leader cannot commit, even if no entry is pending. Returns `None` if commits work, if this
     /// node does not lead, or if no quorum responds at all, which is reported elsewhere.
     fn stalled_commits(&self) -> Option<String> {
-        let is_hung = |link: &Link| {
+        let is_hung = |link: &PeerHealth| {
             link.report()
                 .is_some_and(|report| report.disk() == DiskState::Hung)
         };
-        let can_store = |link: &Link| !link.is_broken() && !is_hung(link);
+        let can_store = |link: &PeerHealth| !link.is_broken() && !is_hung(link);
         let is_stalled = self.commits.duration() >= STALLED_AFTER
             || !self.is_quorum(self.disk() != DiskState::Hung, can_store);
-        (self.own.leads && is_stalled && self.is_quorum(true, Link::responds)).then(|| {
+        (self.own.leads && is_stalled && self.is_quorum(true, PeerHealth::responds)).then(|| {
             let own = self.node_id;
             format!(
                 "the leader, node {own}, cannot commit: {}",
-                self.obstacles()
+                self.describe_commit_obstacles()
             )
         })
     }
@@ -316,27 +316,28 @@ impl State {
     /// Describes a fault of this leader that a successor with `can_lead` certainly does not share: a stalled disk, or
     /// no reachable quorum that can store entries.
     fn proven_fault(&self) -> Option<String> {
-        let can_store = |link: &Link| !link.is_broken() && link.report().is_none_or(is_storing);
+        let can_store =
+            |link: &PeerHealth| !link.is_broken() && link.report().is_none_or(reports_working_disk);
         match self.disk() {
             DiskState::Hung | DiskState::Slow => self.stalled_storage(),
-            _ => (!self.is_quorum(true, can_store)).then(|| self.obstacles()),
+            _ => (!self.is_quorum(true, can_store)).then(|| self.describe_commit_obstacles()),
         }
     }
 
     /// Describes a fault of this leader that a successor might share, or that does not stop the cluster yet:
     /// unexplained lack of progress, a stalled flush or apply, or a damaged file.
     fn suspected_fault(&self) -> Option<String> {
-        let advances = |link: &Link| link.replication.duration() < UNEXPLAINED_AFTER;
+        let advances = |link: &PeerHealth| link.replication.duration() < UNEXPLAINED_AFTER;
         let is_stuck =
             self.commits.duration() >= UNEXPLAINED_AFTER && !self.is_quorum(true, advances);
-        let stuck = is_stuck.then(|| self.obstacles());
+        let stuck = is_stuck.then(|| self.describe_commit_obstacles());
         stuck
             .or_else(|| self.stalled_storage())
             .or_else(|| self.damage.clone())
     }
 
     /// Describes, for each voter with a problem, what keeps that voter from storing this leader's entries.
-    fn obstacles(&self) -> String {
+    fn describe_commit_obstacles(&self) -> String {
         let own = self.node_id;
         let last = self.own.last_log_id.map_or(0, |id| id.index);
         let voters: BTreeSet<_> = self.own.voters.iter().flatten().collect();
@@ -347,7 +348,7 @@ impl State {
                 _ if !link.responds() => format!("node {node_id} does not respond to node {own}"),
                 Some(DiskState::Hung) => format!("the disk of node {node_id} does not respond"),
                 Some(DiskState::Slow) => format!("the disk of node {node_id} is very slow"),
-                _ if link.large_failures > 0 => loses_large(own, *node_id),
+                _ if link.large_failures > 0 => large_packet_loss_message(own, *node_id),
                 _ if stored < last => {
                     format!("node {node_id} has stored {stored} of {last} log entries")
                 }
@@ -362,6 +363,6 @@ impl State {
     }
 }
 
-fn loses_large(from: u64, to: u64) -> String {
+fn large_packet_loss_message(from: u64, to: u64) -> String {
     format!("large packets from node {from} do not arrive at node {to}")
 }

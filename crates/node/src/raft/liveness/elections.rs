@@ -5,7 +5,7 @@
 //! from the measured sync and round-trip times, and grows with each failed election. On healthy machines the wait ends
 //! before the timer fires. Real votes are never delayed, so safety does not depend on this module.
 
-use super::{Link, Liveness, State};
+use super::{Liveness, PeerHealth, State};
 use crate::raft::convert;
 use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId;
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 /// The number of disk writes and, below, of round trips that an election is allowed to take. Both are generous: each
 /// vote may queue behind another write, and a new leader whose lease has expired meanwhile pauses its heartbeats.
-const WRITES: u32 = 16;
-const ROUND_TRIPS: u32 = 6;
+const ELECTION_WRITES: u32 = 16;
+const ELECTION_ROUND_TRIPS: u32 = 6;
 /// Minimum wait in seconds before supporting another election, indexed by the number of consecutive failed elections.
 /// The last element is also the maximum wait.
 const WAIT_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 12];
@@ -41,7 +41,7 @@ pub(super) struct Election {
 impl Liveness {
     /// Records that an election for `candidate` has begun, and starts the wait during which this node supports no other
     /// election. `candidate` may be this node.
-    pub(crate) fn election_begins(&self, candidate: LeaderId) {
+    pub(crate) fn record_election_start(&self, candidate: LeaderId) {
         let mut state = self.lock();
         let last = WAIT_SECONDS.len() - 1;
         let failed_before = state.election.map_or(0, |open| {
@@ -53,25 +53,27 @@ impl Liveness {
         });
         let link = state.links.get(&candidate.node_id);
         let write_ms = link
-            .and_then(Link::report)
+            .and_then(PeerHealth::report)
             .map_or(0, |report| report.write_ms);
         let write = Duration::from_millis(write_ms).max(state.own.writes.last);
-        let round_trip = link.map_or(Duration::ZERO, Link::round_trip);
+        let round_trip = link.map_or(Duration::ZERO, PeerHealth::round_trip);
         let [least, most] =
             [failed_before, last].map(|index| Duration::from_secs(WAIT_SECONDS[index]));
         drop(state);
-        self.await_leader_for((WRITES * write + ROUND_TRIPS * round_trip).clamp(least, most));
+        self.await_leader_for(
+            (ELECTION_WRITES * write + ELECTION_ROUND_TRIPS * round_trip).clamp(least, most),
+        );
     }
 
     /// Records that the leader, which may be this node, has asked a successor to stand for election.
-    pub(crate) fn transfer_begins(&self, request: &TransferLeaderRequest<TypeConfig>) {
+    pub(crate) fn record_transfer_start(&self, request: &TransferLeaderRequest<TypeConfig>) {
         let from = *request.from_leader();
         self.lock().transferred = Some(from);
         // openraft gives the successor only one election timeout, in which a busy machine may not even catch up. Hold
         // off other elections for two leases.
         let lease = self.lock().own.lease;
         self.await_leader_for(2 * lease);
-        self.election_begins(LeaderId::new(
+        self.record_election_start(LeaderId::new(
             from.leader_id.term.saturating_add(1),
             *request.to_node_id(),
         ));
@@ -79,7 +81,7 @@ impl Liveness {
 
     /// Records that part of a long append has arrived, and holds off elections. Repeated calls extend the wait: they
     /// mean that the link is saturated, and heartbeats may then be so late that the leader pauses them.
-    pub(crate) fn append_arrives(&self) {
+    pub(crate) fn record_slow_append(&self) {
         let leases = if self.awaits_leader() {
             FULL_LINK_LEASES
         } else {
@@ -94,11 +96,11 @@ impl Liveness {
     pub(crate) fn leads_over_full_link(&self) -> bool {
         let state = self.lock();
         let own = state.own.vote.as_ref().map(convert::vote_to_proto);
-        let is_full = |link: &Link| {
+        let is_full = |link: &PeerHealth| {
             link.transfer_at
                 .is_some_and(|at| at.elapsed() < FULL_LINK_LEASES * state.own.lease)
         };
-        let follows = |link: &Link| {
+        let follows = |link: &PeerHealth| {
             link.report()
                 .map_or(is_full(link), |report| report.vote == own)
         };
@@ -164,7 +166,7 @@ impl State {
 
     /// Ends the wait for the pending election if `term`, the term of the last committed entry, shows that an election
     /// has succeeded.
-    pub(super) fn committed_in(&mut self, term: u64) {
+    pub(super) fn record_committed_term(&mut self, term: u64) {
         if self.election.take_if(|open| open.term <= term).is_some() {
             self.awaits_leader_until = None;
         }

@@ -51,7 +51,7 @@ impl Nodes {
                     10
                 };
                 let others = (1..=3).filter(|it| it != id);
-                node.observe(Observation {
+                node.observe(LivenessSample {
                     leads: *id == self.leader,
                     voters: vec![BTreeSet::from([1, 2, 3])],
                     others: others.clone().map(|it| (it, self.stored)).collect(),
@@ -65,16 +65,16 @@ impl Nodes {
                         last_age: None,
                         last: self.sync,
                     },
-                    ..Observation::default()
+                    ..LivenessSample::default()
                 });
                 for to in others {
                     let is_up = !self.down.contains(&to);
-                    node.probed(
+                    node.record_small_probe(
                         to,
                         is_up.then(|| Some(self.nodes[&to].report())),
                         self.round_trip,
                     );
-                    node.sent_large(to, is_up && !self.lossy.contains(&(*id, to)));
+                    node.record_large_request(to, is_up && !self.lossy.contains(&(*id, to)));
                 }
             }
         }
@@ -133,7 +133,7 @@ async fn for_an_unexplained_stall_each_node_is_tried_once() {
     }
     for expected in [Some(3), Some(2), None] {
         assert_eq!(nodes.after(12).await, expected);
-        nodes.nodes[&nodes.leader].gives_way();
+        nodes.nodes[&nodes.leader].start_backoff();
         nodes.leader = expected.unwrap_or(nodes.leader);
     }
     assert!(nodes.stall().contains("node 1 has stored 10 of 11"));
@@ -144,8 +144,8 @@ async fn a_candidacy_is_delayed_longer_each_time_but_never_barred() {
     let node = Liveness::new(1);
     assert!(!node.delays_candidacy(SECOND));
     for delay in [2, 4, 8, 8] {
-        node.gives_way();
-        node.led();
+        node.start_backoff();
+        node.record_leader_contact();
         advance(delay * SECOND).await;
         assert!(node.delays_candidacy(SECOND));
         advance(SECOND).await;
@@ -158,8 +158,8 @@ async fn elections_are_spaced_further_until_one_succeeds() {
     let node = Liveness::new(1);
     let seconds_after = async |term| {
         let began = Instant::now();
-        node.election_begins(LeaderId::new(term, 2));
-        node.election_begins(LeaderId::new(term, 3));
+        node.record_election_start(LeaderId::new(term, 2));
+        node.record_election_start(LeaderId::new(term, 3));
         while node.awaits_leader() {
             advance(SECOND).await;
         }
@@ -168,10 +168,10 @@ async fn elections_are_spaced_further_until_one_succeeds() {
     for (term, seconds) in (1..).zip([0, 1, 2, 4, 8, 12, 12]) {
         assert_eq!(seconds_after(term).await, seconds);
     }
-    node.election_begins(LeaderId::new(8, 2));
-    let mut seen = Observation {
+    node.record_election_start(LeaderId::new(8, 2));
+    let mut seen = LivenessSample {
         committed_term: 8,
-        ..Observation::default()
+        ..LivenessSample::default()
     };
     seen.writes.last = SECOND / 4;
     node.observe(seen);
@@ -224,7 +224,7 @@ async fn a_tie_breaker_hands_over_only_to_a_healthy_node_without_the_setting() {
     assert_eq!(preferred(|it| it.stored = 9).await, None);
     assert_eq!(preferred(|it| it.hung.extend([(2, SECOND)])).await, None);
     assert_eq!(preferred(|it| it.lossy = vec![(2, 1), (2, 3)]).await, None);
-    assert_eq!(preferred(|it| it.nodes[&2].gives_way()).await, None);
+    assert_eq!(preferred(|it| it.nodes[&2].start_backoff()).await, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -252,7 +252,7 @@ async fn a_full_link_excuses_late_heartbeats_for_a_limited_time() {
     assert!(!nodes.nodes[&1].leads_over_full_link());
     nodes.nodes[&1].transfer_advanced(2, LARGE_BYTES as u64);
     for node_id in [2, 2, 3] {
-        nodes.nodes[&node_id].append_arrives();
+        nodes.nodes[&node_id].record_slow_append();
     }
     for (seconds, is_excused) in [(1, true), (3, true), (1, false)] {
         nodes.after(seconds).await;

@@ -1,16 +1,16 @@
 //! The follower's side of an append stream: checks the leader's requests, and passes them to openraft.
 
 use super::{AppendStream, PeerService, arrivals_of, stopped};
-use crate::raft::fence::Fence;
+use crate::raft::fence::PeerFence;
 use crate::raft::handshake::{ARRIVALS, HEARTBEAT, NodeName, check_vote, process_of};
 use crate::raft::histories::check_leader;
-use crate::raft::succession::AppendsFrom;
+use crate::raft::succession::AppendStreamGuard;
 use crate::raft::{Peers, Raft, convert};
 use crate::resources::cluster::ClusterResources;
 use futures_util::{StreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use ordo_storage::{EntryPayload, LogId, TypeConfig, exclude_each_other};
+use ordo_storage::{EntryPayload, LogId, TypeConfig, log_ids_conflict};
 use ordo_wire::internal::v1 as proto;
 use prost::Message;
 use std::sync::Arc;
@@ -31,10 +31,10 @@ impl PeerService {
         &self,
         request: Request<Streaming<proto::AppendRequest>>,
     ) -> Result<AppendStream, Status> {
-        let from = self.check(&request)?;
+        let from = self.check_member_call(&request)?;
         let peers = &self.forwarder.peers;
         peers.histories.check(from)?;
-        self.resources.was_led();
+        self.resources.note_leader_call();
         if peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
             return Err(Status::unavailable("its disk does not respond"));
         }
@@ -44,14 +44,14 @@ impl PeerService {
             .then(|| arrivals_of(&request));
         let is_heartbeat = request.metadata().contains_key(HEARTBEAT);
         let (reading, reading_since) = watch::channel(None);
-        let appends = Appends {
-            reading,
+        let appends = IncomingAppends {
+            read_started_at: reading,
             from,
             process_id: process_of(request.metadata()),
             raft: self.raft.clone(),
             peers: peers.clone(),
             fence: self.fences.of(from.node_id, from.storage_id),
-            watched: self.succession.appends_from(from.node_id),
+            stream_guard: self.succession.guard_append_stream(from.node_id),
             resources: Arc::clone(&self.resources),
             log_end: Some(self.raft.metrics().borrow_watched().last_log_index),
             accepted: None,
@@ -78,26 +78,26 @@ impl PeerService {
             if (*reading_since.borrow())? >= silent_since {
                 return None;
             }
-            liveness.append_arrives();
+            liveness.record_slow_append();
             Some(Ok(proto::AppendResponse {
                 result: Some(proto::append_response::Result::Arriving(true)),
                 conflict_hint: Vec::new(),
             }))
         };
-        Ok(Box::pin(arrivals.reported_in(answers, report)))
+        Ok(Box::pin(arrivals.interleave_reports(answers, report)))
     }
 }
 
 /// Reads and checks the requests of one append stream from a leader.
-struct Appends {
+struct IncomingAppends {
     /// When the wait for the next request began; `None` while no request is being read.
-    reading: watch::Sender<Option<Instant>>,
+    read_started_at: watch::Sender<Option<Instant>>,
     from: NodeName,
     process_id: u64,
     raft: Raft,
     peers: Peers,
-    fence: Arc<Fence>,
-    watched: AppendsFrom,
+    fence: Arc<PeerFence>,
+    stream_guard: AppendStreamGuard,
     resources: Arc<ClusterResources>,
     /// This node's last log index when the stream was opened (`Some(None)` for an empty log). Only valid for the first
     /// request, and `None` afterward.
@@ -107,7 +107,7 @@ struct Appends {
     requests: Streaming<proto::AppendRequest>,
 }
 
-impl Appends {
+impl IncomingAppends {
     /// Responds to a heartbeat while a snapshot is being installed. openraft accepts the heartbeat immediately, but
     /// would delay the response until the installation ends. A leader that needs this node for its quorum would lose
     /// the quorum meanwhile, and cancel the snapshot.
@@ -131,9 +131,9 @@ impl Appends {
     /// Returns the next request to pass to openraft. A malformed or refused request ends the stream; earlier requests
     /// still get their responses.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
-        self.reading.send_replace(Some(Instant::now()));
+        self.read_started_at.send_replace(Some(Instant::now()));
         let received = self.requests.message().await;
-        self.reading.send_replace(None);
+        self.read_started_at.send_replace(None);
         let mut request = match received {
             Ok(request) => request?,
             Err(status) => {
@@ -169,7 +169,7 @@ impl Appends {
             .collect();
         let last = self.raft.data_metrics().borrow_watched().last_log;
         let may_truncate = !request.entries.is_empty()
-            && last.is_some_and(|last| ids.iter().any(|id| exclude_each_other(*id, last)));
+            && last.is_some_and(|last| ids.iter().any(|id| log_ids_conflict(*id, last)));
         check_leader(
             &self.peers,
             &self.raft,
@@ -182,14 +182,16 @@ impl Appends {
         .ok()?;
         for entry in &request.entries {
             if let EntryPayload::Membership(membership) = &entry.payload {
-                self.peers
-                    .candidacy
-                    .receives(&self.raft, entry.log_id.index, membership);
+                self.peers.candidacy.inspect_incoming_membership(
+                    &self.raft,
+                    entry.log_id.index,
+                    membership,
+                );
             }
         }
         self.fence
-            .has(self.process_id, request.vote.leader_id, synced);
-        self.watched.received();
+            .record_position(self.process_id, request.vote.leader_id, synced);
+        self.stream_guard.received();
         self.peers.histories.note_commit(request.leader_commit);
         self.limit_commit(&mut request, last);
         Some(request)

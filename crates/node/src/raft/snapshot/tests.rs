@@ -1,4 +1,4 @@
-use super::{Answers, InstallSnapshotRequest, follow, receive, send};
+use super::{InstallSnapshotRequest, SnapshotResponses, await_installation, receive, send};
 use crate::raft::convert;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
@@ -8,8 +8,8 @@ use ordo_core::{
     InterfaceId, MessageId, RunPosition, WallTime,
 };
 use ordo_storage::{
-    Driver, Entry, EntryPayload, LeaderId, LogId, Machine, MachineHandle, MachineOptions, Member,
-    Membership, Snapshot, StateStore, StoreOptions, Vote,
+    Entry, EntryPayload, LeaderId, LogId, Machine, MachineHandle, MachineOptions, Member,
+    Membership, Snapshot, StateStore, StoreOptions, Vote, WorkDriver,
 };
 use ordo_test_support::MemoryState;
 use ordo_wire::internal::v1 as proto;
@@ -142,7 +142,7 @@ where
     let (node, snapshot) = from;
     let head = convert::snapshot_head(&vote(), &snapshot.meta);
     let directory = snapshot.snapshot.clone();
-    let (parts, held) = send(node.store.clone(), directory, head, Driver::Tasks);
+    let (parts, held) = send(node.store.clone(), directory, head, WorkDriver::Tasks);
     let parts = link(parts, pause, parts_max, carried);
     let (answers, receiver) = mpsc::channel(super::ANSWERS_WAITING);
     let store = to.store.clone();
@@ -152,7 +152,7 @@ where
         assert!(matches!(head, Some(Ok(head)) if matches!(head.part, Some(Part::Head(_)))));
         receive(store, parts, answers, silence, install).await;
     });
-    follow(ReceiverStream::new(receiver), held, silence).await
+    await_installation(ReceiverStream::new(receiver), held, silence).await
 }
 
 fn link(
@@ -258,7 +258,7 @@ async fn a_receiver_that_gets_nowhere_is_given_up_in_time() {
 #[tokio::test(start_paused = true)]
 async fn a_sender_that_goes_silent_is_given_up_in_time() {
     let follower = Node::start();
-    let (answers, mut receiver): (Answers, _) = mpsc::channel(super::ANSWERS_WAITING);
+    let (answers, mut receiver): (SnapshotResponses, _) = mpsc::channel(super::ANSWERS_WAITING);
     let began = Instant::now();
     receive(
         follower.store.clone(),

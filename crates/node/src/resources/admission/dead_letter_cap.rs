@@ -4,7 +4,7 @@
 //! A dead letter takes less memory than the message did before it failed, so refusing ingest is enough to bound that
 //! memory.
 
-use super::Transient;
+use super::TransientRefusal;
 use ordo_core::State;
 use ordo_wire::v1::Reason;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,13 +38,13 @@ impl DeadLetterCap {
 
     /// Recomputes the limit for each interface from the state's numbers of dead letters and interfaces. Runs on the
     /// machine thread.
-    pub(crate) fn follow(&self, state: &State) {
-        self.count(state.dead_letters(), state.interface_count() as u64);
+    pub(crate) fn update(&self, state: &State) {
+        self.recompute(state.dead_letters(), state.interface_count() as u64);
     }
 
     /// Recomputes the limit for each interface. Half of an equal share of the cap is always allowed, so that no
     /// interface is halted only because of the dead letters of others.
-    fn count(&self, total: u64, interfaces: u64) {
+    fn recompute(&self, total: u64, interfaces: u64) {
         let cap = self.cap.load(Ordering::Relaxed);
         let by_what_is_left = cap.saturating_sub(total).saturating_mul(TIMES_LEFT);
         let allowed = by_what_is_left.max(cap / interfaces.max(1) / 2);
@@ -58,9 +58,9 @@ impl DeadLetterCap {
     }
 
     /// Returns the refusal for an interface with this many dead letters, or `None` if that is within the limit.
-    pub(crate) fn refusal(&self, interface: &str, dead_letters: u64) -> Option<Transient> {
+    pub(crate) fn refusal(&self, interface: &str, dead_letters: u64) -> Option<TransientRefusal> {
         let allowed = self.allowed();
-        (dead_letters > allowed).then(|| Transient {
+        (dead_letters > allowed).then(|| TransientRefusal {
             reason: Reason::NodeFull,
             text: format!(
                 "the cluster has {} dead letters and limits.dead_letters is {}, so interfaces with more than {allowed} are \
@@ -82,7 +82,7 @@ mod tests {
         let cap = DeadLetterCap::default();
         cap.set(12_000_000);
         let halted = |total| {
-            cap.count(total, 25_000);
+            cap.recompute(total, 25_000);
             [5_000_000, 100_000, 400, 240].map(|held| cap.refusal("lab", held).is_some())
         };
         assert_eq!(halted(10_000_000), [false; 4]);

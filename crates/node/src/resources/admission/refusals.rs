@@ -1,7 +1,7 @@
 //! Records that an interface is refusing a sender's messages, for `ordo status`. The replicated state does not show
 //! such refusals.
 
-use super::{InterfaceView, Transient};
+use super::{InterfaceView, TransientRefusal};
 use ordo_wire::v1::Reason;
 use parking_lot::MutexGuard;
 use std::sync::atomic::Ordering;
@@ -21,7 +21,7 @@ const BACK_PRESSURE: Duration = Duration::from_secs(5);
 
 /// A series of refusals by one interface for the same reason.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Refusals {
+pub(super) struct RefusalStreak {
     reason: Reason,
     first: Instant,
     latest: Instant,
@@ -33,13 +33,13 @@ pub(super) struct Refusals {
 
 /// An interface's two records of refusals: first those that make a sender wait, then those of oversized messages. The
 /// status shows the first record that is still ongoing.
-pub(super) type RefusalRecords = [Option<Refusals>; 2];
+pub(super) type RefusalRecords = [Option<RefusalStreak>; 2];
 const OVERSIZED: usize = 1;
 
 impl InterfaceView {
     /// Records that a sender was refused. Reasons that the replicated state already shows, such as a full window or a
     /// restore hold, are ignored.
-    pub(crate) fn note_refusal(&self, refusal: &Transient) {
+    pub(crate) fn note_refusal(&self, refusal: &TransientRefusal) {
         let reason = refusal.reason;
         let is_noted = matches!(reason, Reason::Paused | Reason::NodeFull);
         if is_noted && !self.is_ingest_held.load(Ordering::Relaxed) {
@@ -65,8 +65,8 @@ impl InterfaceView {
         };
         let record = &mut self.refusals()[place];
         let before =
-            record.filter(|refusals| refusals.reason == reason && self.continues(refusals));
-        *record = Some(Refusals {
+            record.filter(|refusals| refusals.reason == reason && self.is_ongoing(refusals));
+        *record = Some(RefusalStreak {
             reason,
             first: before.map_or(now, |refusals| refusals.first),
             latest: now,
@@ -76,10 +76,10 @@ impl InterfaceView {
     }
 
     /// Returns why and for how long a sender has been refused, if that is still ongoing and worth reporting.
-    pub(crate) fn refusing(&self) -> Option<(Reason, Duration)> {
+    pub(crate) fn ongoing_refusal(&self) -> Option<(Reason, Duration)> {
         let records = *self.refusals();
         let shown = records.into_iter().flatten().find(|refusals| {
-            self.continues(refusals)
+            self.is_ongoing(refusals)
                 && (refusals.reason != Reason::NodeFull
                     || refusals.latest - refusals.first >= BACK_PRESSURE)
         })?;
@@ -102,7 +102,7 @@ impl InterfaceView {
         self.refusals.lock()
     }
 
-    fn continues(&self, refusals: &Refusals) -> bool {
+    fn is_ongoing(&self, refusals: &RefusalStreak) -> bool {
         let quiet = refusals.latest.elapsed();
         match refusals.reason {
             // The last sequence is not compared here, because messages admitted before the pause may still get their
@@ -129,26 +129,26 @@ mod tests {
         let mut cluster = TestState::default();
         cluster.create("lab", InterfaceConfig::default());
         let interface = cluster.state.interface(id("lab"));
-        Admission::new(1).learn(interface.expect("it was created"))
+        Admission::new(1).register(interface.expect("it was created"))
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_sender_waits_for_a_paused_interface_until_it_has_long_given_up() {
         let view = view();
-        assert_eq!(view.refusing(), None);
+        assert_eq!(view.ongoing_refusal(), None);
         for waited in [WAITS_FOR / 2, WAITS_FOR] {
             view.note_refusal(&view.paused("paused"));
             advance(WAITS_FOR / 2).await;
-            assert_eq!(view.refusing(), Some((Reason::Paused, waited)));
+            assert_eq!(view.ongoing_refusal(), Some((Reason::Paused, waited)));
         }
         advance(WAITS_FOR / 2).await;
-        assert_eq!(view.refusing(), None);
+        assert_eq!(view.ongoing_refusal(), None);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_refusal_for_size_outlasts_back_pressure_and_a_pause() {
         let view = view();
-        let reason = || view.refusing().map(|(reason, _)| reason);
+        let reason = || view.ongoing_refusal().map(|(reason, _)| reason);
         view.note_oversized(1_000);
         view.note_refusal(&node_full("the disk is slow".to_owned()));
         assert_eq!(reason(), Some(Reason::TooLarge));
@@ -167,12 +167,15 @@ mod tests {
         let full = node_full("the disk is slow".to_owned());
         view.note_refusal(&full);
         advance(BACK_PRESSURE).await;
-        assert_eq!(view.refusing(), None);
+        assert_eq!(view.ongoing_refusal(), None);
         view.note_refusal(&full);
-        assert_eq!(view.refusing(), Some((Reason::NodeFull, BACK_PRESSURE)));
+        assert_eq!(
+            view.ongoing_refusal(),
+            Some((Reason::NodeFull, BACK_PRESSURE))
+        );
         view.last.fetch_add(1, Ordering::AcqRel);
-        assert_eq!(view.refusing(), None);
+        assert_eq!(view.ongoing_refusal(), None);
         view.note_refusal(&full);
-        assert_eq!(view.refusing(), None);
+        assert_eq!(view.ongoing_refusal(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Records what the other nodes report about their memory and disk, and whether they can reach this node.
 
-use super::{ClusterResources, Misplaced, NodeResources, PeerReport};
+use super::{AddressMismatch, ClusterResources, NodeResources, PeerReport};
 use ordo_storage::Member;
 use ordo_wire::internal::v1::GetRoomResponse;
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Time without an incoming call after which this node considers itself unreachable or out of touch.
-pub(super) const UNCALLED: Duration = Duration::from_secs(10);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl ClusterResources {
     /// Records the result of polling a node. `answer` is `None` if the node did not respond.
@@ -35,9 +35,13 @@ impl ClusterResources {
     /// Checks that the other members can reach this node at its address in the membership, and returns a diagnosis if
     /// not. Every member polls every other one, so a node that reaches others (`reached`) but is never called has moved
     /// or has been removed.
-    pub(crate) fn cut_off(&self, member: &Member, reached: bool) -> Option<Misplaced> {
-        let since = self.lock().called.elapsed();
-        if !reached || since < UNCALLED {
+    pub(crate) fn check_reachability(
+        &self,
+        member: &Member,
+        reached: bool,
+    ) -> Option<AddressMismatch> {
+        let since = self.lock().last_called_at.elapsed();
+        if !reached || since < CALL_TIMEOUT {
             return None;
         }
         let text = format!(
@@ -45,13 +49,13 @@ impl ClusterResources {
              moved, run `ordo cluster move {} --peer ADDR --public ADDR`; if it was removed, stop it",
             member.peer, self.own
         );
-        Some(Misplaced {
+        Some(AddressMismatch {
             text,
             cut_off: true,
         })
     }
 
-    pub(crate) fn set_misplaced(&self, misplaced: Option<Misplaced>) {
+    pub(crate) fn set_misplaced(&self, misplaced: Option<AddressMismatch>) {
         let mut state = self.lock();
         if state.misplaced.is_some() != misplaced.is_some() {
             match &misplaced {

@@ -1,11 +1,11 @@
-use super::{DiskLimits, DiskSpace, MIB, Space};
+use super::{DiskLimits, DiskMeasurement, DiskSpace, MIB};
 use futures_util::FutureExt;
 use ordo_storage::StoreUsage;
 use std::pin::pin;
 
 /// A disk of 2 GiB with so many MiB free, and a state of 700 MiB that is all live.
-fn space(free_mib: u64) -> Space {
-    Space {
+fn space(free_mib: u64) -> DiskMeasurement {
+    DiskMeasurement {
         limits: DiskLimits::new(2_048 * MIB, 256 * MIB),
         free: free_mib * MIB,
         store: StoreUsage {
@@ -116,7 +116,7 @@ async fn a_follower_that_is_needed_leaves_a_running_compaction_its_space() {
         disk.set(space(732), false, true);
         assert!(!disk.takes_entries(17 * MIB) && disk.takes_entries(16 * MIB));
     };
-    disk.compacting(compaction).await;
+    disk.run_compaction(compaction).await;
     disk.set(space(750), false, true);
     assert!(disk.takes_entries(300 * MIB));
 }

@@ -1,15 +1,15 @@
 use super::*;
 use crate::config::BackupConfig;
-use crate::identity::{IDENTITY, Identity, IdentityError, RESTORING};
+use crate::identity::{IDENTITY, IdentityError, NodeIdentity, RESTORING};
 use crate::restore::{
-    InterfaceLoss, LossReport, Options, ProducerLoss, RestoreError, Source, Verification, Watch,
-    restore, verify,
+    InterfaceLoss, LossReport, ProducerLoss, RestoreError, RestoreMonitor, RestoreOptions,
+    RestoreSource, Verification, restore, verify,
 };
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use ordo_backup::{
-    ArchiveInfo, BackupOptions, Identities, Location, Reader, Recipients, Repository, S3Settings,
-    SnapshotFile, SnapshotInfo, SnapshotSource, SourceError, Until,
+    ArchiveInfo, BackupOptions, Identities, Location, Recipients, Repository, RepositoryReader,
+    S3Settings, SnapshotFile, SnapshotInfo, SnapshotSource, SourceError, Until,
 };
 use ordo_storage::FileDisk;
 use std::ops::RangeInclusive;
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 struct Site {
     root: TempDir,
     repository: Repository,
-    reader: Reader,
+    reader: RepositoryReader,
 }
 
 struct Files(BTreeMap<String, Bytes>);
@@ -87,7 +87,7 @@ impl Site {
         let backup = writer.backup(&mut files, info, time_of(3), &options);
         backup.await.unwrap();
         for segment in segments {
-            let archived = segment.clone().map(|index| ordo_backup::Entry {
+            let archived = segment.clone().map(|index| ordo_backup::ArchiveEntry {
                 index,
                 wall_time_ms: if index % 6 == 0 { 0 } else { clock(index) },
                 data: records[index as usize].clone(),
@@ -106,8 +106,8 @@ impl Site {
         config(2, self.root.path().join(name), &peers())
     }
 
-    fn source(&self, until: Until) -> Source<'_> {
-        Source {
+    fn source(&self, until: Until) -> RestoreSource<'_> {
+        RestoreSource {
             repository: &self.repository,
             reader: &self.reader,
             backup: None,
@@ -116,11 +116,17 @@ impl Site {
     }
 
     async fn restore(&self, config: &Config, until: Until) -> Result<LossReport, RestoreError> {
-        restore(config, self.source(until), &Options::default(), seams(&[])).await
+        restore(
+            config,
+            self.source(until),
+            &RestoreOptions::default(),
+            seams(&[]),
+        )
+        .await
     }
 
     /// The text of a failed restore, which must leave nothing behind.
-    async fn refusal(&self, until: Until, options: Options, seams: Seams) -> String {
+    async fn refusal(&self, until: Until, options: RestoreOptions, seams: Seams) -> String {
         let config = self.config("new/data");
         let error = restore(&config, self.source(until), &options, seams).await;
         assert!(!self.root.path().join("new").exists());
@@ -133,7 +139,7 @@ impl Site {
 
     async fn verify(&self) -> Result<Verification, RestoreError> {
         let work = tempfile::tempdir().unwrap();
-        verify(&self.reader, None, work.path(), &Watch::default()).await
+        verify(&self.reader, None, work.path(), &RestoreMonitor::default()).await
     }
 }
 
@@ -241,7 +247,9 @@ async fn a_point_that_cannot_be_restored_is_refused_with_one_that_can() {
         (&gapped, Until::End, "--until 5"),
         (&gapped, Until::Time(time_of(7)), "--until 5"),
     ] {
-        let text = site.refusal(until, Options::default(), seams(&[])).await;
+        let text = site
+            .refusal(until, RestoreOptions::default(), seams(&[]))
+            .await;
         assert!(text.contains(expected), "{until}: {text}");
     }
     let verified = gapped.verify().await.unwrap();
@@ -320,11 +328,13 @@ async fn a_small_disk_a_signal_or_damage_leaves_nothing_behind() {
         resources: Some(Arc::new(|| (None, Some(4_711)))),
         ..seams(&[])
     };
-    let text = site.refusal(Until::End, Options::default(), small).await;
+    let text = site
+        .refusal(Until::End, RestoreOptions::default(), small)
+        .await;
     assert!(text.contains("has 4711 bytes free"), "{text}");
 
     // The disk is measured after the directory was created.
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let watch = options.watch.clone();
     let stopping = Seams {
         resources: Some(Arc::new(move || {
@@ -339,7 +349,7 @@ async fn a_small_disk_a_signal_or_damage_leaves_nothing_behind() {
     for part in [".seg", ".sst"] {
         damage(&site.root.path().join("backups"), part, 100);
         let text = site
-            .refusal(Until::End, Options::default(), seams(&[]))
+            .refusal(Until::End, RestoreOptions::default(), seams(&[]))
             .await;
         assert!(text.contains(part) && text.contains("damaged"), "{text}");
         assert!(site.verify().await.is_err());
@@ -362,7 +372,7 @@ async fn only_what_an_interrupted_restore_has_left_is_overwritten() {
     assert_eq!(contents(path), before);
 
     fs::create_dir_all(path.join(RESTORING).join("state")).unwrap();
-    let refused = Identity::open(&config, Uuid::nil).unwrap_err();
+    let refused = NodeIdentity::open(&config, Uuid::nil).unwrap_err();
     assert!(
         matches!(refused, IdentityError::Unfinished { .. }),
         "{refused}"
@@ -370,7 +380,7 @@ async fn only_what_an_interrupted_restore_has_left_is_overwritten() {
     let report = site.restore(&config, Until::End).await.unwrap();
     let again = site.restore(&config, Until::End).await;
     assert!(matches!(again, Err(RestoreError::Conflict(_))), "{again:?}");
-    let identity = Identity::open(&config, Uuid::nil).unwrap();
+    let identity = NodeIdentity::open(&config, Uuid::nil).unwrap();
     assert_eq!(identity.cluster_id(), Some(report.cluster_id));
 }
 
@@ -419,7 +429,7 @@ async fn a_fork_counts_for_a_backup_of_an_earlier_level_and_for_an_ancestor() {
 
     config.backup = Some(BackupConfig::to_directory(site.root.path().join("backups")));
     assert!(!from_directory::recover(&config, seams(&[])).await.forked);
-    let replica = Replica::open(&config.data_dir, None, MachineOptions::default()).unwrap();
+    let replica = OfflineReplica::open(&config.data_dir, None, MachineOptions::default()).unwrap();
     let branch_points = replica
         .query(|view| {
             let lab = view.state.interface_named("lab").unwrap();

@@ -1,8 +1,10 @@
 use super::*;
 use crate::config::BackupConfig;
 use crate::identity::markers::{Diverged, Marker, RebuildRecord};
-use crate::identity::{self, Identity, IdentityError, RECOVERED, RECOVERING};
-use crate::restore::{LossReport, Options, Prepared, Recovery, RestoreError, Role, survey};
+use crate::identity::{self, IdentityError, NodeIdentity, RECOVERED, RECOVERING};
+use crate::restore::{
+    LossReport, PreparedRecovery, Recovery, RestoreError, RestoreOptions, Role, survey,
+};
 use crate::serve::SimulatedStorage;
 use ordo_backup::{Recipients, Repository};
 use ordo_core::{ConsumerId, DestinationNumber, Grant, Incarnation};
@@ -34,17 +36,17 @@ fn join(config: &Config, cluster_id: Uuid) {
 
 async fn prepare<'a>(
     config: &'a Config,
-    options: &'a Options,
+    options: &'a RestoreOptions,
     seams: Seams,
 ) -> Result<Box<Recovery<'a>>, RestoreError> {
     match Recovery::prepare(config, options, seams).await? {
-        Prepared::Ready(recovery) => Ok(recovery),
-        Prepared::Finished(report) => panic!("{report:?}"),
+        PreparedRecovery::Ready(recovery) => Ok(recovery),
+        PreparedRecovery::Finished(report) => panic!("{report:?}"),
     }
 }
 
 pub(super) async fn recover(config: &Config, seams: Seams) -> LossReport {
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let recovery = prepare(config, &options, seams).await.unwrap();
     recovery.run().await.unwrap()
 }
@@ -82,7 +84,7 @@ async fn a_survey_names_the_most_advanced_directory_and_changes_none() {
         "{found:?}"
     );
 
-    let _running = Identity::open(&nodes[0], Uuid::nil).unwrap();
+    let _running = NodeIdentity::open(&nodes[0], Uuid::nil).unwrap();
     damage(&paths[1], ".segment", 20);
     let found = survey(&[&paths[..], &[root.to_owned()]].concat());
     assert_eq!(found.most_advanced, name(2));
@@ -141,9 +143,9 @@ async fn a_learner_is_recovered_with_its_whole_log_and_leads_alone() {
     assert_eq!(repository.claims().await.unwrap(), [report.incarnation]);
 
     config.backup = None;
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let again = prepare(&config, &options, seams(&[])).await.unwrap();
-    assert_eq!(again.earlier().as_ref(), Some(&report));
+    assert_eq!(again.earlier_report().as_ref(), Some(&report));
     assert_eq!(
         (again.node().last_term, again.node().incarnation),
         (6, report.incarnation)
@@ -185,7 +187,7 @@ async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
 
     let report = recover(&config, seams(&[])).await;
     assert_eq!(report.interfaces[0].branch_point, 0);
-    let replica = Replica::open(root.path(), None, MachineOptions::default()).unwrap();
+    let replica = OfflineReplica::open(root.path(), None, MachineOptions::default()).unwrap();
     let found = replica.query(|view| {
         let lab = view.state.interface_named("lab").unwrap();
         let log_index = view.state.restores()[0].log_index;
@@ -229,7 +231,7 @@ async fn a_node_that_diverged_or_was_being_rebuilt_ranks_last_and_needs_a_flag()
     let seen: Vec<_> = seen.map(|it| (it.diverged_index, it.rebuilding)).collect();
     assert_eq!(seen, [(Some(2), false), (None, true), (None, false)]);
 
-    let mut options = Options::default();
+    let mut options = RestoreOptions::default();
     for config in &nodes[..2] {
         let refused = prepare(config, &options, seams(&[])).await;
         assert!(
@@ -244,7 +246,7 @@ async fn a_node_that_diverged_or_was_being_rebuilt_ranks_last_and_needs_a_flag()
         "{report:?}"
     );
     let recovered = survey(&paths[..1]).directories[0].node.unwrap();
-    assert_eq!(recovered.distrust(), None);
+    assert_eq!(recovered.distrust_reason(), None);
 }
 
 #[tokio::test]
@@ -258,9 +260,9 @@ async fn a_recovery_warns_beforehand_if_the_archive_reaches_further() {
         .cluster(OLD_CLUSTER)
         .writer(Recipients::default());
     config.backup = Some(backup);
-    let options = Options::default();
+    let options = RestoreOptions::default();
     for index in [5, 6] {
-        let entry = ordo_backup::Entry {
+        let entry = ordo_backup::ArchiveEntry {
             index,
             wall_time_ms: time_of(index),
             data: Bytes::from_static(b"entry"),
@@ -280,7 +282,7 @@ async fn a_recovery_is_refused_while_a_quorum_of_the_same_cluster_responds() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     let mut peers = peers();
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let listeners = [
         (2, listen(&mut peers[1]).await),
         (3, listen(&mut peers[2]).await),
@@ -323,7 +325,7 @@ async fn an_interrupted_recovery_leaves_the_old_node_or_is_finished_by_the_next_
     let before = contents(&config.data_dir);
 
     // The clock is first read when the new incarnation is chosen, after the replay.
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let watch = options.watch.clone();
     let stopping = Seams {
         wall: Arc::new(move || {
@@ -338,7 +340,7 @@ async fn an_interrupted_recovery_leaves_the_old_node_or_is_finished_by_the_next_
 
     // A kill at that point.
     fs::create_dir_all(path.join(RECOVERING).join("state")).unwrap();
-    let cluster_id = || Identity::open(&config, Uuid::nil).map(|it| it.cluster_id());
+    let cluster_id = || NodeIdentity::open(&config, Uuid::nil).map(|it| it.cluster_id());
     assert_eq!(cluster_id().unwrap(), Some(OLD_CLUSTER));
     assert!(!path.join(RECOVERING).exists());
 
@@ -352,9 +354,9 @@ async fn an_interrupted_recovery_leaves_the_old_node_or_is_finished_by_the_next_
         cluster_id(),
         Err(IdentityError::Unfinished { .. })
     ));
-    let options = Options::default();
+    let options = RestoreOptions::default();
     let finished = Recovery::prepare(&config, &options, seams(&[])).await;
-    assert!(matches!(finished, Ok(Prepared::Finished(same)) if *same == report));
+    assert!(matches!(finished, Ok(PreparedRecovery::Finished(same)) if *same == report));
     let node = survey(std::slice::from_ref(path)).directories[0]
         .node
         .unwrap();

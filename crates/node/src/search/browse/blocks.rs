@@ -5,16 +5,16 @@
 //! without such a term may have matches.
 
 use super::LIMITS;
-use super::criteria::Outcome;
-use super::place::{Direction, around, length, overlap};
-use super::scan::{LOOKUP_WORK, Reading};
-use super::source::Source;
+use super::criteria::WantedOutcome;
+use super::place::{BrowseDirection, around, length, overlap};
+use super::scan::{LOOKUP_WORK, ScanInputs};
+use super::source::BrowseSource;
 use ordo_core::{INDEX_BLOCK, IndexKey, Sequence};
 use ordo_storage::StoreError;
 use std::ops::Range;
 
 /// The leading sequences of a range, in scan order, that can all be skipped or must all be examined.
-pub(super) enum Run {
+pub(super) enum BlockRun {
     /// No sequence in this run matches.
     Skipped(Range<u64>),
     /// Sequences in this run may match.
@@ -23,29 +23,29 @@ pub(super) enum Run {
 
 /// A cache of the block terms that a scan has most recently read from the index.
 #[derive(Default)]
-pub(super) struct Blocks {
+pub(super) struct BlockTermCache {
     term: Option<IndexKey>,
     /// The numbers of the cached blocks. `has_term` says for each of them whether it has `term`.
     read: Range<u64>,
     has_term: Vec<bool>,
 }
 
-impl Blocks {
+impl BlockTermCache {
     /// Returns the first run of `part`, a range of finished messages, in the order of `direction`. Adds the cost of
     /// index lookups to `work`.
     pub(super) fn first_run(
         &mut self,
-        source: &Source,
-        reading: Reading<'_>,
-        direction: Direction,
+        source: &BrowseSource,
+        reading: ScanInputs<'_>,
+        direction: BrowseDirection,
         mut part: Range<u64>,
         work: &mut usize,
-    ) -> Result<Run, StoreError> {
+    ) -> Result<BlockRun, StoreError> {
         let Some(first) = direction.first(&part) else {
-            return Ok(Run::Possible(part));
+            return Ok(BlockRun::Possible(part));
         };
         let criteria = reading.criteria;
-        let wants_delivered = criteria.outcome == Some(Outcome::Delivered);
+        let wants_delivered = criteria.outcome == Some(WantedOutcome::Delivered);
         let term = match criteria.destination_in(&source.config, &source.destinations) {
             Some((number, destination)) => {
                 // Index terms, like records, use the number that the destination had at the time, so end the run where
@@ -59,15 +59,15 @@ impl Blocks {
                 match destination.number_at(Sequence(first), number) {
                     Some(then) if wants_delivered => IndexKey::none_delivered(Some(then)),
                     Some(then) => IndexKey::none_meant_for(then),
-                    None => return Ok(Run::Skipped(part)),
+                    None => return Ok(BlockRun::Skipped(part)),
                 }
             }
             None if wants_delivered => IndexKey::none_delivered(None),
-            None => return Ok(Run::Possible(part)),
+            None => return Ok(BlockRun::Possible(part)),
         };
         let blocks = block_of(part.start)..block_of(part.end - 1) + 1;
         if start_of(blocks.start + 1) > source.unfinished_from {
-            return Ok(Run::Possible(part));
+            return Ok(BlockRun::Possible(part));
         }
         let at = block_of(first);
         if self.term != Some(term) || !self.read.contains(&at) {
@@ -93,9 +93,9 @@ impl Blocks {
         let run = direction.through(&ahead, last.unwrap_or(at));
         let run = overlap(&part, &(start_of(run.start)..start_of(run.end)));
         Ok(if has_term(at) {
-            Run::Skipped(run)
+            BlockRun::Skipped(run)
         } else {
-            Run::Possible(run)
+            BlockRun::Possible(run)
         })
     }
 }

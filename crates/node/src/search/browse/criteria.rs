@@ -1,13 +1,14 @@
 //! The filters of a message list, and the checks of whether a slot or a stored record passes them.
 
 use super::super::query::{check_header, check_period, range_of};
-use super::payload::Pattern;
+use super::payload::PayloadPattern;
 use crate::calls::convert::messages::was_delivered;
-use crate::calls::convert::results::Note;
+use crate::calls::convert::results::NotedReply;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{
-    Attempts, Destination, DestinationNumber, DestinationSet, EventRow, GivenUp, Header, IndexKey,
-    InterfaceConfig, MessageKey, Record, Sequence, Slot, Status, Undelivered, WallTime,
+    Attempts, Destination, DestinationNumber, DestinationSet, EventRow, GiveUpCause, Header,
+    IndexKey, InterfaceConfig, MessageKey, Record, Sequence, Slot, Status, UndeliveredCause,
+    WallTime,
 };
 use ordo_wire::request::{check_bytes, message_key_of};
 use ordo_wire::status::Failure;
@@ -15,9 +16,9 @@ use ordo_wire::v1::{self, OutcomeFilter};
 use std::ops::Range;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum WantedOutcome {
     Delivered,
-    Undelivered(Undelivered),
+    Undelivered(UndeliveredCause),
     Waiting,
     Unacknowledged,
     Rejected,
@@ -28,11 +29,11 @@ pub(super) struct Criteria {
     pub(super) accepted: Range<u64>,
     processed_from_ms: u64,
     delivered_from_ms: u64,
-    pub(super) outcome: Option<Outcome>,
+    pub(super) outcome: Option<WantedOutcome>,
     destination: Option<String>,
     key: Option<MessageKey>,
     pub(super) header: Option<Header>,
-    pub(super) payload: Option<Pattern>,
+    pub(super) payload: Option<PayloadPattern>,
     /// The index term for the header filter, or else for the key filter. A message is indexed under the term from the
     /// moment that it gets that value.
     pub(super) contents_term: Option<IndexKey>,
@@ -43,17 +44,17 @@ impl Criteria {
         check_period(request.accepted_from_ms, request.accepted_before_ms)?;
         check_header(request.header.as_ref())?;
         check_bytes("destination", &request.destination, NAME_BYTES_MAX)?;
-        let undelivered = |why| Some(Outcome::Undelivered(why));
+        let undelivered = |why| Some(WantedOutcome::Undelivered(why));
         let outcome = match OutcomeFilter::try_from(request.outcome) {
             Ok(OutcomeFilter::Unspecified) => None,
-            Ok(OutcomeFilter::Delivered) => Some(Outcome::Delivered),
-            Ok(OutcomeFilter::Failed) => undelivered(Undelivered::Failed),
-            Ok(OutcomeFilter::Filtered) => undelivered(Undelivered::Filtered),
-            Ok(OutcomeFilter::Cancelled) => undelivered(Undelivered::Cancelled),
-            Ok(OutcomeFilter::Parked) => undelivered(Undelivered::Parked),
-            Ok(OutcomeFilter::Waiting) => Some(Outcome::Waiting),
-            Ok(OutcomeFilter::Unacknowledged) => Some(Outcome::Unacknowledged),
-            Ok(OutcomeFilter::Rejected) => Some(Outcome::Rejected),
+            Ok(OutcomeFilter::Delivered) => Some(WantedOutcome::Delivered),
+            Ok(OutcomeFilter::Failed) => undelivered(UndeliveredCause::Failed),
+            Ok(OutcomeFilter::Filtered) => undelivered(UndeliveredCause::Filtered),
+            Ok(OutcomeFilter::Cancelled) => undelivered(UndeliveredCause::Cancelled),
+            Ok(OutcomeFilter::Parked) => undelivered(UndeliveredCause::Parked),
+            Ok(OutcomeFilter::Waiting) => Some(WantedOutcome::Waiting),
+            Ok(OutcomeFilter::Unacknowledged) => Some(WantedOutcome::Unacknowledged),
+            Ok(OutcomeFilter::Rejected) => Some(WantedOutcome::Rejected),
             Err(_) => {
                 let text = format!(
                     "outcome is {}, which this node does not know",
@@ -79,7 +80,11 @@ impl Criteria {
             contents_term: header_term.or(key.as_ref().map(IndexKey::key)),
             key,
             header,
-            payload: request.payload.as_ref().map(Pattern::of).transpose()?,
+            payload: request
+                .payload
+                .as_ref()
+                .map(PayloadPattern::of)
+                .transpose()?,
         })
     }
 
@@ -105,9 +110,9 @@ impl Criteria {
     /// Returns an index term that every finished match has, if the filters imply one.
     pub(super) fn term(&self) -> Option<IndexKey> {
         self.contents_term.or(match self.outcome {
-            Some(Outcome::Undelivered(why)) => Some(IndexKey::outcome(why)),
-            Some(Outcome::Unacknowledged) => Some(IndexKey::UNACKNOWLEDGED),
-            Some(Outcome::Rejected) => Some(IndexKey::REJECTED),
+            Some(WantedOutcome::Undelivered(why)) => Some(IndexKey::outcome(why)),
+            Some(WantedOutcome::Unacknowledged) => Some(IndexKey::UNACKNOWLEDGED),
+            Some(WantedOutcome::Rejected) => Some(IndexKey::REJECTED),
             _ => None,
         })
     }
@@ -116,7 +121,7 @@ impl Criteria {
     pub(super) const fn is_by_reply(&self) -> bool {
         matches!(
             self.outcome,
-            Some(Outcome::Unacknowledged | Outcome::Rejected)
+            Some(WantedOutcome::Unacknowledged | WantedOutcome::Rejected)
         )
     }
 
@@ -139,11 +144,11 @@ impl Criteria {
                     .map(|settlement| settlement.attempts)
                     .unwrap_or_default();
                 let note = if record.destinations.contains(number) {
-                    Note::of(events, name)
+                    NotedReply::of(events, name)
                 } else {
                     None
                 };
-                self.admits_attempts(note.map_or(attempts, |note| note.after(attempts)))
+                self.admits_attempts(note.map_or(attempts, |note| note.apply_to(attempts)))
             })
     }
 
@@ -161,19 +166,21 @@ impl Criteria {
     /// Returns true if a stage's final rejection matches the filter for the destination `number`. Such a rejection
     /// counts for every destination in `meant`, to which the message was still addressed.
     fn admits_rejection_in_stage(&self, meant: DestinationSet, number: DestinationNumber) -> bool {
-        self.outcome == Some(Outcome::Rejected) && meant.contains(number)
+        self.outcome == Some(WantedOutcome::Rejected) && meant.contains(number)
     }
 
     fn admits_attempts(&self, attempts: Attempts) -> bool {
         match self.outcome {
-            Some(Outcome::Unacknowledged) => attempts.is_unacknowledged(),
+            Some(WantedOutcome::Unacknowledged) => attempts.is_unacknowledged(),
             _ => attempts.is_refused(),
         }
     }
 
     /// Returns true if [`Self::admits_record`] needs the state of an interface's destinations.
     pub(super) fn needs_destinations(&self) -> bool {
-        self.destination.is_some() || self.outcome == Some(Outcome::Delivered) || self.is_by_reply()
+        self.destination.is_some()
+            || self.outcome == Some(WantedOutcome::Delivered)
+            || self.is_by_reply()
     }
 
     pub(super) fn lacks_index(&self, config: &InterfaceConfig) -> bool {
@@ -206,26 +213,26 @@ impl Criteria {
     ) -> bool {
         let fits = |(number, destination, _): (DestinationNumber, &Destination, &str)| {
             if self.is_by_reply() {
-                if slot.given_up() == Some(GivenUp::Rejected) {
+                if slot.given_up() == Some(GiveUpCause::Rejected) {
                     return self.admits_rejection_in_stage(slot.destinations, number);
                 }
                 // An error reply that will be followed by another attempt does not count as a rejection yet.
                 let is_repeated = sequence > destination.checkpoint && !destination.is_held();
                 let attempts = slot.attempts_at(sequence, number, destination);
                 return attempts.is_some_and(|attempts| self.admits_attempts(attempts))
-                    && !(is_repeated && self.outcome == Some(Outcome::Rejected));
+                    && !(is_repeated && self.outcome == Some(WantedOutcome::Rejected));
             }
             let outcome = match slot.undelivered(number) {
-                Some(why) => Outcome::Undelivered(why),
-                None if sequence <= destination.checkpoint => Outcome::Delivered,
-                None => Outcome::Waiting,
+                Some(why) => WantedOutcome::Undelivered(why),
+                None if sequence <= destination.checkpoint => WantedOutcome::Delivered,
+                None => WantedOutcome::Waiting,
             };
             // A rejected message that holds its destination counts as both failed and waiting.
             let is_refused =
                 destination.refused.is_some() && sequence == destination.checkpoint.next();
             let is_wanted = |wanted| {
                 wanted == outcome
-                    || is_refused && wanted == Outcome::Undelivered(Undelivered::Failed)
+                    || is_refused && wanted == WantedOutcome::Undelivered(UndeliveredCause::Failed)
             };
             slot.destinations.contains(number) && self.outcome.is_none_or(is_wanted)
         };
@@ -255,16 +262,16 @@ impl Criteria {
             .destinations(config, destinations, sequence)
             .map(|destination| destination.0);
         let is_outcome = match self.outcome {
-            Some(Outcome::Waiting) => false,
-            Some(Outcome::Unacknowledged | Outcome::Rejected) => true,
+            Some(WantedOutcome::Waiting) => false,
+            Some(WantedOutcome::Unacknowledged | WantedOutcome::Rejected) => true,
             outcome if self.destination.is_some() => numbers.any(|number| {
                 let own = record.undelivered(number);
-                let own = own.map_or(Outcome::Delivered, Outcome::Undelivered);
+                let own = own.map_or(WantedOutcome::Delivered, WantedOutcome::Undelivered);
                 record.destinations.contains(number) && outcome.is_none_or(|wanted| wanted == own)
             }),
             // Without a destination filter, outcomes at destinations that have since been removed count too.
-            Some(Outcome::Delivered) => was_delivered(record, numbers.collect()),
-            Some(Outcome::Undelivered(why)) => {
+            Some(WantedOutcome::Delivered) => was_delivered(record, numbers.collect()),
+            Some(WantedOutcome::Undelivered(why)) => {
                 record.undelivered_anywhere().any(|cause| cause == why)
             }
             None => true,

@@ -7,14 +7,14 @@
 
 use super::super::walk::{Visit, Walk};
 use super::LIMITS;
-use super::criteria::{Criteria, Outcome};
-use super::place::{Direction, Place, Rank, overlap};
-use super::scan::{Reading, Scan};
-use super::source::{Need, Source, Stop};
+use super::criteria::{Criteria, WantedOutcome};
+use super::place::{BrowseDirection, DirectedPosition, ListPosition, overlap};
+use super::scan::{ScanInputs, SequenceScan};
+use super::source::{BrowseSource, MachineRequest, StepInterruption};
 use crate::calls::leadership::stopped;
-use crate::context::Slice;
+use crate::context::TimeSlice;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::{ClusterTime, Interface, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
@@ -35,9 +35,9 @@ const OPENING_STEPS: usize = 3;
 /// The parameters of one `BrowseMessages` call.
 pub(super) struct BrowseQuery {
     pub(super) criteria: Criteria,
-    pub(super) direction: Direction,
+    pub(super) direction: BrowseDirection,
     /// The list position from the request's cursor, at which the page begins. `None` for the newest messages.
-    pub(super) from: Option<Place>,
+    pub(super) from: Option<ListPosition>,
     pub(super) limit: usize,
     /// True if the request names a single interface, so that sequences determine the order and no times are needed.
     pub(super) is_single: bool,
@@ -46,50 +46,50 @@ pub(super) struct BrowseQuery {
 }
 
 /// One interface's input to the merge, with the progress of its scan.
-pub(super) struct Stream {
-    pub(super) source: Source,
+pub(super) struct MergeInput {
+    pub(super) source: BrowseSource,
     /// The interface's sequences that fall within the requested time range.
     pub(super) range: Range<u64>,
     /// The part of `range` that this call's page has covered.
     pub(super) passed: Range<u64>,
     /// The scan for matches, or `None` until the interface is opened.
-    pub(super) scan: Option<Scan>,
+    pub(super) scan: Option<SequenceScan>,
     opening_steps: usize,
     /// Sequences of matches whose list positions are not known yet.
     unplaced: Vec<u64>,
     /// True if the interface's key in the merge queue is the actual position of its next sequence, rather than a bound.
     is_placed: bool,
-    counting: Option<Scan>,
+    counting: Option<SequenceScan>,
 }
 
 /// The state of one call's merge. It moves between the thread that reads the store and the machine thread.
-pub(super) struct Merge {
+pub(super) struct BrowseMerge {
     pub(super) query: Arc<BrowseQuery>,
     /// One input per interface, sorted by name.
-    pub(super) streams: Vec<Stream>,
+    pub(super) streams: Vec<MergeInput>,
     outcomes_indexed_after: Option<ClusterTime>,
     /// Indexes of the streams that have unexamined sequences, keyed by the position of the next such sequence.
-    queue: BTreeMap<Rank, usize>,
+    queue: BTreeMap<DirectedPosition, usize>,
     /// The first matches found so far, each with the index of its stream. At most one more than fits on a page.
-    pub(super) found: BTreeMap<Rank, usize>,
+    pub(super) found: BTreeMap<DirectedPosition, usize>,
     /// Indexes of the streams that the current pass has yet to visit, in reverse order so that the next one can be
     /// popped.
     left: Vec<usize>,
     /// Streams that are waiting for data from the machine thread, as (stream index, request, former key in `queue`).
     /// The key is `None` for a stream taken from `left`.
-    waiting: Vec<(usize, Need, Option<Rank>)>,
+    waiting: Vec<(usize, MachineRequest, Option<DirectedPosition>)>,
     /// The remaining work budget.
     work: usize,
     /// The list position at which the page ends, or `None` if the page reaches the end of the list.
-    until: Option<Place>,
+    until: Option<ListPosition>,
     pub(super) matches: u64,
 }
 
 /// A function that does a bounded amount of work on the thread that reads the store. Returns true if nothing is left to
 /// do.
-type Steps = fn(&mut Merge, &StateStore) -> Result<bool, StoreError>;
+type Steps = fn(&mut BrowseMerge, &StateStore) -> Result<bool, StoreError>;
 
-impl Merge {
+impl BrowseMerge {
     /// Copies what the in-memory state knows about the walk's interfaces, and finds the sequences of the requested time
     /// range in each.
     pub(super) async fn begin(walk: &mut Walk, query: BrowseQuery) -> Result<Self, Failure> {
@@ -104,7 +104,7 @@ impl Merge {
             sources.extend(walk.slice(slice, visit).await?.1);
         }
         let read = move |store: &StateStore| {
-            let streams: Vec<_> = sources.into_iter().map(Stream::new).collect();
+            let streams: Vec<_> = sources.into_iter().map(MergeInput::new).collect();
             Ok(Self {
                 work: match query.criteria.payload {
                     Some(_) => LIMITS.payload_work,
@@ -124,40 +124,44 @@ impl Merge {
         let merge = walk.reader.read_store(read).await?;
         merge
             .run(&walk.reader, |merge, store| {
-                merge.pass(store, Self::find_range)
+                merge.step_streams(store, Self::find_range)
             })
             .await
     }
 
     /// Examines messages until a page of matches is known, or the work budget is spent.
-    pub(super) async fn search(self, reader: &Reader) -> Result<Self, Failure> {
+    pub(super) async fn search(self, reader: &StateReader) -> Result<Self, Failure> {
         self.run(reader, Self::merge).await
     }
 
     /// Returns the first list position that has not been examined, or `None` if all have.
-    pub(super) fn head(&self) -> Option<&Rank> {
+    pub(super) fn head(&self) -> Option<&DirectedPosition> {
         self.queue.keys().next()
     }
 
     /// Ends the page at `until`, and finds for each interface the sequences that lie between the page's start and end.
     pub(super) async fn end_at(
         mut self,
-        reader: &Reader,
-        until: Option<Place>,
+        reader: &StateReader,
+        until: Option<ListPosition>,
     ) -> Result<Self, Failure> {
         (self.until, self.left) = (until, (0..self.streams.len()).rev().collect());
-        self.run(reader, |merge, store| merge.pass(store, Self::find_passed))
-            .await
+        self.run(reader, |merge, store| {
+            merge.step_streams(store, Self::find_passed)
+        })
+        .await
     }
 
     /// Counts the matches on all pages. The returned flag is true if the count is exact, and false if the work budget
     /// ran out first.
-    pub(super) async fn count(mut self, reader: &Reader) -> Result<(Self, bool), Failure> {
+    pub(super) async fn count(mut self, reader: &StateReader) -> Result<(Self, bool), Failure> {
         (self.work, self.left) = (LIMITS.count_work, (0..self.streams.len()).rev().collect());
         let merge = self
-            .run(reader, |merge, store| merge.pass(store, Self::count_window))
+            .run(reader, |merge, store| {
+                merge.step_streams(store, Self::count_window)
+            })
             .await?;
-        let is_counted = |stream: &Stream| {
+        let is_counted = |stream: &MergeInput| {
             stream
                 .counting
                 .as_ref()
@@ -169,7 +173,7 @@ impl Merge {
 
     /// Runs `steps` on the thread that reads the store until it is done. In between, the machine thread supplies the
     /// data that the steps have requested.
-    async fn run(mut self, reader: &Reader, steps: Steps) -> Result<Self, Failure> {
+    async fn run(mut self, reader: &StateReader, steps: Steps) -> Result<Self, Failure> {
         loop {
             let read = move |store: &StateStore| steps(&mut self, store).map(|done| (self, done));
             let is_done;
@@ -183,7 +187,7 @@ impl Merge {
         }
     }
 
-    fn supply(&mut self, view: &LeaderView<'_>, slice: Slice) -> bool {
+    fn supply(&mut self, view: &LeaderView<'_>, slice: TimeSlice) -> bool {
         while let Some((at, need, head)) = self.waiting.pop() {
             let source = &mut self.streams[at].source;
             match view.state.interface(source.id) {
@@ -202,10 +206,10 @@ impl Merge {
     }
 
     /// Runs `step` for a batch of the streams in `left`. Returns true if none remain.
-    fn pass(
+    fn step_streams(
         &mut self,
         store: &StateStore,
-        step: fn(&mut Self, &StateStore, usize) -> Result<(), Stop>,
+        step: fn(&mut Self, &StateStore, usize) -> Result<(), StepInterruption>,
     ) -> Result<bool, StoreError> {
         for _ in 0..16 * STEPS_AT_ONCE {
             let Some(at) = self.left.pop() else {
@@ -213,14 +217,14 @@ impl Merge {
             };
             match step(self, store, at) {
                 Ok(()) => {}
-                Err(Stop::Need(need)) => self.waiting.push((at, need, None)),
-                Err(Stop::Store(error)) => return Err(error),
+                Err(StepInterruption::Need(need)) => self.waiting.push((at, need, None)),
+                Err(StepInterruption::Store(error)) => return Err(error),
             }
         }
         Ok(self.left.is_empty())
     }
 
-    fn find_range(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
+    fn find_range(&mut self, store: &StateStore, at: usize) -> Result<(), StepInterruption> {
         let query = &*self.query;
         let stream = &mut self.streams[at];
         let source = &mut stream.source;
@@ -236,18 +240,18 @@ impl Merge {
             source.expired = None;
         }
         if query.excludes(source) || stream.range.is_empty() {
-            stream.counting = Some(Scan::new(Direction::Newer, 0..0, 1));
+            stream.counting = Some(SequenceScan::new(BrowseDirection::Newer, 0..0, 1));
             return Ok(());
         }
         let (time_ms, sequence) = match query.direction {
-            Direction::Older => (source.latest_ms.min(accepted.end - 1), u64::MAX),
-            Direction::Newer => (accepted.start, 0),
+            BrowseDirection::Older => (source.latest_ms.min(accepted.end - 1), u64::MAX),
+            BrowseDirection::Newer => (accepted.start, 0),
         };
         self.queue.insert(query.rank(source, time_ms, sequence), at);
         Ok(())
     }
 
-    fn find_passed(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
+    fn find_passed(&mut self, store: &StateStore, at: usize) -> Result<(), StepInterruption> {
         let query = &*self.query;
         let stream = &mut self.streams[at];
         let begun = stream.beyond(store, query.from.as_ref(), query.direction)?;
@@ -256,10 +260,10 @@ impl Merge {
         Ok(())
     }
 
-    fn count_window(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
+    fn count_window(&mut self, store: &StateStore, at: usize) -> Result<(), StepInterruption> {
         let reading = self.query.reading(store, self.outcomes_indexed_after);
         let stream = &mut self.streams[at];
-        let new = || Scan::new(Direction::Newer, stream.range.clone(), LIMITS.window);
+        let new = || SequenceScan::new(BrowseDirection::Newer, stream.range.clone(), LIMITS.window);
         let scan = stream.counting.get_or_insert_with(new);
         if self.work > 0 && !scan.rest.is_empty() {
             let matches = scan.step(&mut stream.source, reading, usize::MAX);
@@ -299,8 +303,8 @@ impl Merge {
                     }
                     self.queue.extend(head.map(|head| (head, at)));
                 }
-                Err(Stop::Need(need)) => self.waiting.push((at, need, Some(head))),
-                Err(Stop::Store(error)) => return Err(error),
+                Err(StepInterruption::Need(need)) => self.waiting.push((at, need, Some(head))),
+                Err(StepInterruption::Store(error)) => return Err(error),
             }
         }
         Ok(false)
@@ -308,12 +312,12 @@ impl Merge {
 }
 
 fn visit(
-    (query, sources): &mut (Arc<BrowseQuery>, Vec<Source>),
+    (query, sources): &mut (Arc<BrowseQuery>, Vec<BrowseSource>),
     interface: &Interface,
     visit: &mut Visit,
 ) -> Option<Sequence> {
     if visit.position.after == Sequence::ZERO {
-        sources.push(Source::of(interface, &query.criteria, visit)?);
+        sources.push(BrowseSource::of(interface, &query.criteria, visit)?);
     }
     let source = sources
         .last_mut()
@@ -326,8 +330,8 @@ impl BrowseQuery {
         &'a self,
         store: &'a StateStore,
         outcomes_indexed_after: Option<ClusterTime>,
-    ) -> Reading<'a> {
-        Reading {
+    ) -> ScanInputs<'a> {
+        ScanInputs {
             store,
             criteria: &self.criteria,
             outcomes_indexed_after,
@@ -336,29 +340,29 @@ impl BrowseQuery {
 
     /// Returns true if no message of the interface can match, because the interface lacks the requested header index or
     /// destination.
-    fn excludes(&self, source: &Source) -> bool {
+    fn excludes(&self, source: &BrowseSource) -> bool {
         self.criteria.lacks_index(&source.config) || self.criteria.lacks_destination(&source.config)
     }
 
     /// Returns the sort key of a message. A time that lies before the cursor in the call's direction is clamped to the
     /// cursor's time, so that paging never goes backward, whatever has changed since the last call.
-    fn rank(&self, source: &Source, time_ms: u64, sequence: u64) -> Rank {
+    fn rank(&self, source: &BrowseSource, time_ms: u64, sequence: u64) -> DirectedPosition {
         let time_ms = match (&self.from, self.direction) {
-            (Some(from), Direction::Older) => time_ms.min(from.time_ms),
-            (Some(from), Direction::Newer) => time_ms.max(from.time_ms),
+            (Some(from), BrowseDirection::Older) => time_ms.min(from.time_ms),
+            (Some(from), BrowseDirection::Newer) => time_ms.max(from.time_ms),
             (None, _) => time_ms,
         };
-        let place = Place {
+        let place = ListPosition {
             time_ms,
             name: Arc::clone(&source.name),
             sequence,
         };
-        Rank(self.direction, place)
+        DirectedPosition(self.direction, place)
     }
 }
 
-impl Stream {
-    const fn new(source: Source) -> Self {
+impl MergeInput {
+    const fn new(source: BrowseSource) -> Self {
         Self {
             source,
             range: 0..0,
@@ -376,9 +380,9 @@ impl Stream {
     fn beyond(
         &mut self,
         store: &StateStore,
-        border: Option<&Place>,
-        direction: Direction,
-    ) -> Result<Range<u64>, Stop> {
+        border: Option<&ListPosition>,
+        direction: BrowseDirection,
+    ) -> Result<Range<u64>, StepInterruption> {
         let Some(border) = border else {
             return Ok(self.range.clone());
         };
@@ -387,8 +391,8 @@ impl Stream {
         }
         let first = self.source.first_from(store, border)?;
         let side = match direction {
-            Direction::Older => 0..first,
-            Direction::Newer => first..u64::MAX,
+            BrowseDirection::Older => 0..first,
+            BrowseDirection::Newer => first..u64::MAX,
         };
         Ok(overlap(&self.range, &side))
     }
@@ -401,9 +405,9 @@ impl Stream {
     fn advance(
         &mut self,
         query: &BrowseQuery,
-        reading: Reading<'_>,
+        reading: ScanInputs<'_>,
         work: &mut usize,
-    ) -> Result<(Vec<Rank>, Option<Rank>), Stop> {
+    ) -> Result<(Vec<DirectedPosition>, Option<DirectedPosition>), StepInterruption> {
         let criteria = &query.criteria;
         let store = reading.store;
         let wanted = query.limit + 1;
@@ -416,10 +420,11 @@ impl Stream {
                 } else {
                     FIRST_WINDOW
                 };
-                self.scan.insert(Scan::new(query.direction, rest, window))
+                self.scan
+                    .insert(SequenceScan::new(query.direction, rest, window))
             }
         };
-        let is_rare = criteria.term().is_some() || criteria.outcome == Some(Outcome::Waiting);
+        let is_rare = criteria.term().is_some() || criteria.outcome == Some(WantedOutcome::Waiting);
         let probes = is_rare && criteria.payload.is_none();
         while probes && self.opening_steps > 0 && self.unplaced.is_empty() {
             self.unplaced = scan.step(&mut self.source, reading, wanted)?;
@@ -431,7 +436,7 @@ impl Stream {
             *work = work.saturating_sub(std::mem::take(&mut scan.work));
             self.is_placed = false;
         }
-        let mut rank_of = |sequence: u64| -> Result<Rank, Stop> {
+        let mut rank_of = |sequence: u64| -> Result<DirectedPosition, StepInterruption> {
             let time_ms = if query.is_single {
                 0
             } else {

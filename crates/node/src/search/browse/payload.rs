@@ -2,7 +2,7 @@
 
 use memchr::memmem::Finder;
 use ordo_hl7::charset::Charset;
-use ordo_hl7::message::Message;
+use ordo_hl7::message::Hl7Message;
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, SearchGapKind};
@@ -10,7 +10,7 @@ use ordo_wire::v1::{self, SearchGapKind};
 const VALUE_BYTES_MAX: usize = 1_024;
 
 /// A validated [`v1::PayloadFilter`].
-pub(super) struct Pattern {
+pub(super) struct PayloadPattern {
     field: Option<FieldPath>,
     /// The text to search for, in lower case unless `is_exact` is set.
     value: String,
@@ -29,7 +29,7 @@ struct FieldPath {
     numbers: Vec<usize>,
 }
 
-impl Pattern {
+impl PayloadPattern {
     pub(super) fn of(filter: &v1::PayloadFilter) -> Result<Self, Failure> {
         check_bytes("payload.value", &filter.value, VALUE_BYTES_MAX)?;
         if filter.value.is_empty() {
@@ -66,7 +66,7 @@ impl Pattern {
 
     /// Returns whether `payload` matches, or the reason why it could not be examined.
     pub(super) fn matches(&self, payload: &[u8]) -> Result<bool, SearchGapKind> {
-        let message = || Message::read(payload).map_err(|_| SearchGapKind::NotHl7);
+        let message = || Hl7Message::read(payload).map_err(|_| SearchGapKind::NotHl7);
         let finder = self.ascii.as_ref();
         let has_ascii = finder.map(|finder| finder.find(&payload.to_ascii_lowercase()).is_some());
         match (&self.field, has_ascii) {
@@ -110,7 +110,11 @@ impl Pattern {
         }
     }
 
-    fn is_in_field(&self, message: &Message<'_>, path: &FieldPath) -> Result<bool, SearchGapKind> {
+    fn is_in_field(
+        &self,
+        message: &Hl7Message<'_>,
+        path: &FieldPath,
+    ) -> Result<bool, SearchGapKind> {
         let msh = message.msh();
         let encoding = msh.encoding_characters();
         let escapes = [
@@ -208,10 +212,10 @@ mod tests {
         b"MSH|^~\\&|WARD||||||ORM^O01|c-1\rPID|1||77^^^H&1.2~12345^^^MR||M\xdcLLER^JAN\r\
         OBR|1|||GLU\nOBR|2|||CBC^Cells \\T\\ more";
 
-    fn pattern(field: &str, value: &str, exact: bool) -> Result<Pattern, Failure> {
+    fn pattern(field: &str, value: &str, exact: bool) -> Result<PayloadPattern, Failure> {
         let field = field.to_owned();
         let value = value.to_owned();
-        Pattern::of(&v1::PayloadFilter {
+        PayloadPattern::of(&v1::PayloadFilter {
             field,
             value,
             exact,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// A message's position in the list, ordered by time, interface name and sequence, oldest first. When used as a border
 /// between pages, it means the point just before that message.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ListPosition {
     /// The time under which the message is listed. Always 0 in the list of a single interface, which is ordered by
     /// sequence alone.
     pub(super) time_ms: u64,
@@ -19,43 +19,43 @@ pub(super) struct Place {
 
 /// The direction in which a call moves through the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Direction {
+pub(super) enum BrowseDirection {
     Older,
     Newer,
 }
 
 /// A list position with a direction, which sorts in the order in which a call in that direction reaches the positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Rank(pub(super) Direction, pub(super) Place);
+pub(super) struct DirectedPosition(pub(super) BrowseDirection, pub(super) ListPosition);
 
-impl Ord for Rank {
+impl Ord for DirectedPosition {
     fn cmp(&self, other: &Self) -> Ordering {
         match self.0 {
-            Direction::Older => other.1.cmp(&self.1),
-            Direction::Newer => self.1.cmp(&other.1),
+            BrowseDirection::Older => other.1.cmp(&self.1),
+            BrowseDirection::Newer => self.1.cmp(&other.1),
         }
     }
 }
 
-impl PartialOrd for Rank {
+impl PartialOrd for DirectedPosition {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Rank {
+impl DirectedPosition {
     /// Returns the page border just past this message in the call's direction if `is_passed` is true, and otherwise the
     /// border just short of it.
-    pub(super) fn border(&self, is_passed: bool) -> Place {
-        let is_above = is_passed == (self.0 == Direction::Newer);
-        Place {
+    pub(super) fn border(&self, is_passed: bool) -> ListPosition {
+        let is_above = is_passed == (self.0 == BrowseDirection::Newer);
+        ListPosition {
             sequence: self.1.sequence + u64::from(is_above),
             ..self.1.clone()
         }
     }
 }
 
-impl Direction {
+impl BrowseDirection {
     pub(super) const fn opposite(self) -> Self {
         match self {
             Self::Older => Self::Newer,
@@ -96,13 +96,14 @@ impl Direction {
     }
 
     /// Encodes a cursor that continues from `border` in this direction. Returns an empty string if there is no border.
-    pub(super) fn cursor(self, border: Option<&Place>) -> String {
+    pub(super) fn cursor(self, border: Option<&ListPosition>) -> String {
         let mark = match self {
             Self::Older => 'o',
             Self::Newer => 'n',
         };
-        let text =
-            |place: &Place| format!("{mark}.{}.{}.{}", place.time_ms, place.sequence, place.name);
+        let text = |place: &ListPosition| {
+            format!("{mark}.{}.{}.{}", place.time_ms, place.sequence, place.name)
+        };
         border.map(text).unwrap_or_default()
     }
 }
@@ -112,12 +113,12 @@ impl Direction {
 pub(super) fn read_cursor(
     cursor: &str,
     only: Option<&str>,
-) -> Result<(Direction, Option<Place>), Failure> {
+) -> Result<(BrowseDirection, Option<ListPosition>), Failure> {
     let read = || {
         let mut parts = cursor.splitn(4, '.');
         let direction = match parts.next()? {
-            "o" => Direction::Older,
-            "n" => Direction::Newer,
+            "o" => BrowseDirection::Older,
+            "n" => BrowseDirection::Newer,
             _ => return None,
         };
         // Reject values that no real time or sequence reaches, so that later arithmetic cannot overflow.
@@ -132,7 +133,7 @@ pub(super) fn read_cursor(
         let sequence = number()?;
         let name = parts.next()?;
         let fits = only.is_none_or(|only| only == name && time_ms == 0);
-        let place = Place {
+        let place = ListPosition {
             time_ms,
             name: name.into(),
             sequence,
@@ -140,7 +141,7 @@ pub(super) fn read_cursor(
         (fits && name.len() <= INTERFACE_NAME_BYTES_MAX).then_some((direction, Some(place)))
     };
     if cursor.is_empty() {
-        return Ok((Direction::Older, None));
+        return Ok((BrowseDirection::Older, None));
     }
     read().ok_or_else(|| {
         let text = "cursor is not an older_cursor or a newer_cursor of this list; leave it empty for the newest messages";

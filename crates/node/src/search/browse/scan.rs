@@ -8,12 +8,12 @@
 //! - Unfinished messages, which have slots in memory.
 
 use super::LIMITS;
-use super::blocks::{Blocks, Run};
-use super::criteria::{Criteria, Outcome};
-use super::payload::Pattern;
-use super::place::{Direction, around, length, overlap};
-use super::source::{Candidate, Need, Source, Stop};
-use ordo_core::{BodyId, ClusterTime, IndexKey, Record, Sequence, Unlisted};
+use super::blocks::{BlockRun, BlockTermCache};
+use super::criteria::{Criteria, WantedOutcome};
+use super::payload::PayloadPattern;
+use super::place::{BrowseDirection, around, length, overlap};
+use super::source::{BrowseCandidate, BrowseSource, MachineRequest, StepInterruption};
+use ordo_core::{BodyId, ClusterTime, ImpliedSettlement, IndexKey, Record, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::v1::SearchGapKind;
 use std::ops::Range;
@@ -33,7 +33,7 @@ const WINDOW_BYTES: usize = 8 << 20;
 
 /// The read-only inputs that all scan steps of one call share.
 #[derive(Clone, Copy)]
-pub(super) struct Reading<'a> {
+pub(super) struct ScanInputs<'a> {
     pub(super) store: &'a StateStore,
     pub(super) criteria: &'a Criteria,
     /// The time after which the outcomes of all finished messages are indexed. See
@@ -42,8 +42,8 @@ pub(super) struct Reading<'a> {
 }
 
 /// The progress of a scan for matches through one interface's sequences.
-pub(super) struct Scan {
-    direction: Direction,
+pub(super) struct SequenceScan {
+    direction: BrowseDirection,
     /// The sequences that have not been examined yet.
     pub(super) rest: Range<u64>,
     /// Maximum number of candidates in the next window. Starts small and doubles with each step, so that few records
@@ -54,7 +54,7 @@ pub(super) struct Scan {
     /// True once the index term has filled more than one window. Until then, reading the block terms would cost more
     /// than it saves.
     is_term_common: bool,
-    blocks: Blocks,
+    blocks: BlockTermCache,
     /// Ranges of messages that could not be examined, each with the reason.
     pub(super) gaps: Vec<(SearchGapKind, Range<u64>)>,
     /// Work units spent since the merge last collected them.
@@ -66,18 +66,18 @@ type Window<T> = (Range<u64>, Vec<T>);
 
 /// Returns true if `record` has the receivers' replies recorded.
 fn has_replies(record: &Record) -> bool {
-    record.unlisted != Unlisted::NotRecorded
+    record.unlisted != ImpliedSettlement::NotRecorded
 }
 
-impl Scan {
-    pub(super) fn new(direction: Direction, rest: Range<u64>, window: usize) -> Self {
+impl SequenceScan {
+    pub(super) fn new(direction: BrowseDirection, rest: Range<u64>, window: usize) -> Self {
         Self {
             direction,
             rest,
             window: window.min(LIMITS.window),
             span: u64::MAX,
             is_term_common: false,
-            blocks: Blocks::default(),
+            blocks: BlockTermCache::default(),
             gaps: Vec::new(),
             work: 0,
         }
@@ -87,10 +87,10 @@ impl Scan {
     /// [`MachineRequest`] has been answered.
     pub(super) fn step(
         &mut self,
-        source: &mut Source,
-        reading: Reading<'_>,
+        source: &mut BrowseSource,
+        reading: ScanInputs<'_>,
         wanted: usize,
-    ) -> Result<Vec<u64>, Stop> {
+    ) -> Result<Vec<u64>, StepInterruption> {
         let criteria = reading.criteria;
         let direction = self.direction;
         let Some(first) = direction.first(&self.rest) else {
@@ -112,17 +112,17 @@ impl Scan {
         };
         let borders = [source.examined_from, indexed_from, source.unfinished_from];
         let part = around(self.rest.clone(), first, borders);
-        let wants_waiting = criteria.outcome == Some(Outcome::Waiting);
+        let wants_waiting = criteria.outcome == Some(WantedOutcome::Waiting);
         let is_old = first < source.examined_from && !wants_waiting;
         let gaps_before = self.gaps.len();
         let (mut covered, mut candidates) = if first >= source.unfinished_from {
-            self.unfinished(source, reading, part)?
+            self.scan_unfinished(source, reading, part)?
         } else if wants_waiting {
             (part, Vec::new())
         } else if is_old {
             let outlived = source.outlived_in(&part).iter().copied();
             let window = self.first_of(&part, outlived);
-            self.finished(source, reading, window, false)?
+            self.filter_finished(source, reading, window, false)?
         } else if criteria.is_by_reply() && first < indexed_from {
             self.gaps
                 .push((SearchGapKind::RepliesNotRecorded, part.clone()));
@@ -133,11 +133,11 @@ impl Scan {
             } else {
                 None
             };
-            self.recorded(source, reading, term, part)?
+            self.scan_recorded(source, reading, term, part)?
         };
         if let Some(pattern) = &criteria.payload {
             let mut bytes = 0;
-            let fits = |candidate: &&Candidate| {
+            let fits = |candidate: &&BrowseCandidate| {
                 let is_full = bytes >= WINDOW_BYTES;
                 bytes += candidate.payload_bytes as usize;
                 !is_full
@@ -165,37 +165,42 @@ impl Scan {
 
     /// Examines the first window of `part`, in which all messages have records. `term`, if given, is an index term that
     /// every match there has.
-    fn recorded(
+    fn scan_recorded(
         &mut self,
-        source: &Source,
-        reading: Reading<'_>,
+        source: &BrowseSource,
+        reading: ScanInputs<'_>,
         term: Option<IndexKey>,
         part: Range<u64>,
-    ) -> Result<Window<Candidate>, StoreError> {
+    ) -> Result<Window<BrowseCandidate>, StoreError> {
         let blocks = &mut self.blocks;
         let work = &mut self.work;
         let run = if term.is_none() || self.is_term_common {
             blocks.first_run(source, reading, self.direction, part.clone(), work)?
         } else {
-            Run::Possible(part.clone())
+            BlockRun::Possible(part.clone())
         };
         match (run, term) {
-            (Run::Skipped(run), _) => Ok((run, Vec::new())),
-            (Run::Possible(run), None) => {
+            (BlockRun::Skipped(run), _) => Ok((run, Vec::new())),
+            (BlockRun::Possible(run), None) => {
                 let window = self.first_of(&run, run.clone());
-                self.finished(source, reading, window, false)
+                self.filter_finished(source, reading, window, false)
             }
             // Look up the term over all of `part`, since a lookup reads a whole window however short the run is.
-            (Run::Possible(_), Some(term)) => {
+            (BlockRun::Possible(_), Some(term)) => {
                 let window = self.with_term(source, reading.store, term, &part)?;
                 self.is_term_common |= window.0 != part;
-                self.finished(source, reading, window, true)
+                self.filter_finished(source, reading, window, true)
             }
         }
     }
 
     /// Cuts a window down to its first `count` candidates. `count` must be at least 1 if the window has any.
-    fn truncate(&self, covered: &mut Range<u64>, candidates: &mut Vec<Candidate>, count: usize) {
+    fn truncate(
+        &self,
+        covered: &mut Range<u64>,
+        candidates: &mut Vec<BrowseCandidate>,
+        count: usize,
+    ) {
         if count < candidates.len() {
             candidates.truncate(count);
             *covered = self
@@ -230,22 +235,22 @@ impl Scan {
     /// the span until it has at most a window's worth of hits, and grows the span where hits are sparse.
     fn with_term(
         &mut self,
-        source: &Source,
+        source: &BrowseSource,
         store: &StateStore,
         term: IndexKey,
         part: &Range<u64>,
     ) -> Result<Window<u64>, StoreError> {
         loop {
             let start = match self.direction {
-                Direction::Older => part.start.max(part.end.saturating_sub(self.span)),
-                Direction::Newer => part.start,
+                BrowseDirection::Older => part.start.max(part.end.saturating_sub(self.span)),
+                BrowseDirection::Newer => part.start,
             };
             let found =
                 store.messages_with(source.id, term, Sequence(start - 1), self.window + 1)?;
             self.work += LOOKUP_WORK + found.len();
             let found = found.into_iter().map(|sequence| sequence.0);
             let found: Vec<_> = found.filter(|sequence| *sequence < part.end).collect();
-            if self.direction == Direction::Newer || found.len() <= self.window {
+            if self.direction == BrowseDirection::Newer || found.len() <= self.window {
                 self.span =
                     self.span
                         .saturating_mul(if found.len() * 2 < self.window { 4 } else { 2 });
@@ -257,12 +262,12 @@ impl Scan {
         }
     }
 
-    fn unfinished(
+    fn scan_unfinished(
         &mut self,
-        source: &Source,
-        reading: Reading<'_>,
+        source: &BrowseSource,
+        reading: ScanInputs<'_>,
         part: Range<u64>,
-    ) -> Result<Window<Candidate>, Stop> {
+    ) -> Result<Window<BrowseCandidate>, StepInterruption> {
         let direction = self.direction;
         let with_term = reading
             .criteria
@@ -283,7 +288,9 @@ impl Scan {
         let from_first = direction.opposite().through(&part, first);
         if !seen.contains(&first) {
             let wanted = self.window.max(LIMITS.slots_copied as usize);
-            return Err(Stop::Need(Need::Slots(from_first, direction, wanted)));
+            return Err(StepInterruption::Need(MachineRequest::Slots(
+                from_first, direction, wanted,
+            )));
         }
         let seen = overlap(seen, &from_first);
         if length(&seen) > LIMITS.slots_copied {
@@ -307,21 +314,21 @@ impl Scan {
 
     /// Filters a window of finished messages by their records. The records are not read if they cannot change the
     /// result. `has_term` is true if the window came from an index lookup.
-    fn finished(
+    fn filter_finished(
         &mut self,
-        source: &Source,
-        reading: Reading<'_>,
+        source: &BrowseSource,
+        reading: ScanInputs<'_>,
         (covered, sequences): Window<u64>,
         has_term: bool,
-    ) -> Result<Window<Candidate>, StoreError> {
-        let Reading {
+    ) -> Result<Window<BrowseCandidate>, StoreError> {
+        let ScanInputs {
             store, criteria, ..
         } = reading;
         if criteria.count() == usize::from(has_term)
             && !criteria.is_by_reply()
             && source.disorder_ms == 0
         {
-            let candidate = |sequence| Candidate {
+            let candidate = |sequence| BrowseCandidate {
                 sequence,
                 body: BodyId::of(Sequence(sequence)),
                 payload_bytes: 0,
@@ -359,7 +366,7 @@ impl Scan {
                     continue;
                 }
             }
-            let candidate = Candidate {
+            let candidate = BrowseCandidate {
                 sequence: sequence.0,
                 body: record.body_of(sequence),
                 payload_bytes: record.payload_bytes,
@@ -383,12 +390,12 @@ impl Scan {
 
     fn with_payload(
         &mut self,
-        source: &Source,
+        source: &BrowseSource,
         store: &StateStore,
-        pattern: &Pattern,
-        candidates: Vec<Candidate>,
-    ) -> Result<Vec<Candidate>, StoreError> {
-        let body_of = |candidate: &Candidate| {
+        pattern: &PayloadPattern,
+        candidates: Vec<BrowseCandidate>,
+    ) -> Result<Vec<BrowseCandidate>, StoreError> {
+        let body_of = |candidate: &BrowseCandidate| {
             source
                 .edited
                 .get(&candidate.sequence)
@@ -428,7 +435,7 @@ impl Scan {
 
     /// Records a gap for the messages in `covered`, a range before `examined_from`, that still have records but whose
     /// payloads have expired.
-    fn note_expired_payloads(&mut self, source: &Source, covered: &Range<u64>) {
+    fn note_expired_payloads(&mut self, source: &BrowseSource, covered: &Range<u64>) {
         let recorded = overlap(covered, &(source.recorded_from..u64::MAX));
         let mut from = recorded.start;
         for until in source

@@ -3,12 +3,12 @@
 //! A call runs on a thread that reads the store, and cannot see the unfinished messages in memory. When a step needs
 //! them, it returns a [`MachineRequest`], and is repeated once the machine thread has supplied the data.
 
-use super::super::gaps::{Expired, latest_ms};
-use super::super::times::{Border, bisect, time_of_slot};
+use super::super::gaps::{ExpiredRecords, latest_ms};
+use super::super::times::{BisectionBorder, bisect, time_of_slot};
 use super::super::walk::Visit;
 use super::LIMITS;
 use super::criteria::Criteria;
-use super::place::{Direction, Place, length, overlap};
+use super::place::{BrowseDirection, ListPosition, length, overlap};
 use ordo_core::{
     BodyId, Destination, Interface, InterfaceConfig, InterfaceId, Record, Sequence, WallTime,
 };
@@ -26,20 +26,20 @@ const COPY_WORK: usize = 16;
 const TIMES_AHEAD: u64 = 15;
 
 /// A request for data about unfinished messages, which only the machine thread can read.
-pub(super) enum Need {
+pub(super) enum MachineRequest {
     /// The first message at or after this sequence that has its own timestamp.
     Original(u64),
     /// The first slots of the range that pass the filters, in the given direction and up to the given number.
-    Slots(Range<u64>, Direction, usize),
+    Slots(Range<u64>, BrowseDirection, usize),
 }
 
 /// Why a step did not complete: it needs data from the machine thread, or the store failed.
-pub(super) enum Stop {
-    Need(Need),
+pub(super) enum StepInterruption {
+    Need(MachineRequest),
     Store(StoreError),
 }
 
-impl From<StoreError> for Stop {
+impl From<StoreError> for StepInterruption {
     fn from(error: StoreError) -> Self {
         Self::Store(error)
     }
@@ -47,14 +47,14 @@ impl From<StoreError> for Stop {
 
 /// A message that passes all filters, except possibly the payload filter.
 #[derive(Clone, Copy)]
-pub(super) struct Candidate {
+pub(super) struct BrowseCandidate {
     pub(super) sequence: u64,
     pub(super) body: BodyId,
     pub(super) payload_bytes: u32,
 }
 
 /// One call's copy of an interface's state, with cached slots and message times.
-pub(super) struct Source {
+pub(super) struct BrowseSource {
     pub(super) id: InterfaceId,
     pub(super) name: Arc<str>,
     pub(super) config: Arc<InterfaceConfig>,
@@ -78,16 +78,16 @@ pub(super) struct Source {
     /// Bodies that an operator has edited, by sequence. They override the bodies that slots and records name.
     pub(super) edited: BTreeMap<u64, BodyId>,
     /// The range of slots that the machine thread examined last, and the candidates in that range by sequence.
-    pub(super) slots: (Range<u64>, BTreeMap<u64, Candidate>),
+    pub(super) slots: (Range<u64>, BTreeMap<u64, BrowseCandidate>),
     /// A cache for finding the next message that has its own timestamp. An entry `from => (next, time)` says that no
     /// sequence in `from..next` has one. If `time` is set, it is the timestamp of `next`.
     originals: BTreeMap<u64, (u64, Option<u64>)>,
     /// The cached result of [`Self::outcomes_indexed_from`].
     outcomes_from: Option<u64>,
-    pub(super) expired: Option<Expired>,
+    pub(super) expired: Option<ExpiredRecords>,
 }
 
-impl Source {
+impl BrowseSource {
     /// Copies what a call needs from `interface`. Returns `None` if the state shows that the interface never had a
     /// message in the time range.
     pub(super) fn of(
@@ -143,7 +143,7 @@ impl Source {
             slots: Default::default(),
             originals: BTreeMap::new(),
             outcomes_from: None,
-            expired: Expired::of(interface, from_ms.max(criteria.unfinished_at_ms())),
+            expired: ExpiredRecords::of(interface, from_ms.max(criteria.unfinished_at_ms())),
         };
         visit.spend(INTERFACE_WORK + COPY_WORK * source.destinations.len());
         let unfinished = source.unfinished_from..source.end;
@@ -152,7 +152,7 @@ impl Source {
             unfinished
                 .clone()
                 .for_each(|at| source.note_time(interface, at));
-            let all = Need::Slots(unfinished, Direction::Newer, usize::MAX);
+            let all = MachineRequest::Slots(unfinished, BrowseDirection::Newer, usize::MAX);
             source.supply(interface, criteria, all);
         }
         Some(source)
@@ -211,11 +211,16 @@ impl Source {
 
     /// Supplies the data that `need` requests. Runs on the machine thread. Messages that have finished in the meantime
     /// are left to be read from their records.
-    pub(super) fn supply(&mut self, interface: &Interface, criteria: &Criteria, need: Need) {
+    pub(super) fn supply(
+        &mut self,
+        interface: &Interface,
+        criteria: &Criteria,
+        need: MachineRequest,
+    ) {
         self.unfinished_from = interface.finished_through().0 + 1;
         let unfinished = self.unfinished_from..self.end;
         match need {
-            Need::Original(at) if unfinished.contains(&at) => {
+            MachineRequest::Original(at) if unfinished.contains(&at) => {
                 let step = ((1u64 << at.trailing_zeros()) / (TIMES_AHEAD + 1)).max(1);
                 let first = at.saturating_sub(TIMES_AHEAD * step);
                 for count in 0..=2 * TIMES_AHEAD {
@@ -227,8 +232,8 @@ impl Source {
                 });
                 self.originals.insert(at, found.unwrap_or((until, None)));
             }
-            Need::Original(_) => {}
-            Need::Slots(range, direction, wanted) => {
+            MachineRequest::Original(_) => {}
+            MachineRequest::Slots(range, direction, wanted) => {
                 let range = overlap(&range, &unfinished);
                 let layout = (&*interface.config, &interface.destinations[..]);
                 let mut covered = 0..0;
@@ -242,7 +247,7 @@ impl Source {
                         && self.is_in_time(criteria, slot.listed_at(Sequence(sequence)))
                         && criteria.admits_slot(layout, Sequence(sequence), slot)
                     {
-                        let candidate = Candidate {
+                        let candidate = BrowseCandidate {
                             sequence,
                             body: slot.body,
                             payload_bytes: slot.payload_bytes,
@@ -300,7 +305,11 @@ impl Source {
     }
 
     /// Returns the first sequence that is listed at `from_ms` or later.
-    pub(super) fn first_at(&mut self, store: &StateStore, from_ms: u64) -> Result<u64, Stop> {
+    pub(super) fn first_at(
+        &mut self,
+        store: &StateStore,
+        from_ms: u64,
+    ) -> Result<u64, StepInterruption> {
         if from_ms == 0 {
             return Ok(self.sequences().start);
         }
@@ -337,7 +346,11 @@ impl Source {
     }
 
     /// Returns this interface's first sequence that is not before the list position `border`.
-    pub(super) fn first_from(&mut self, store: &StateStore, border: &Place) -> Result<u64, Stop> {
+    pub(super) fn first_from(
+        &mut self,
+        store: &StateStore,
+        border: &ListPosition,
+    ) -> Result<u64, StepInterruption> {
         if self.name == border.name {
             Ok(border.sequence)
         } else {
@@ -346,7 +359,11 @@ impl Source {
     }
 
     /// Returns the time under which `sequence` is listed.
-    pub(super) fn time_of(&mut self, store: &StateStore, sequence: u64) -> Result<u64, Stop> {
+    pub(super) fn time_of(
+        &mut self,
+        store: &StateStore,
+        sequence: u64,
+    ) -> Result<u64, StepInterruption> {
         Ok(self.border(store, |at, _| at > sequence)?.time_before_ms)
     }
 
@@ -354,7 +371,7 @@ impl Source {
         &mut self,
         store: &StateStore,
         is_later: impl Fn(u64, u64) -> bool,
-    ) -> Result<Border, Stop> {
+    ) -> Result<BisectionBorder, StepInterruption> {
         let sequences = self.sequences();
         let latest_ms = self.latest_ms;
         bisect(
@@ -369,7 +386,7 @@ impl Source {
         &mut self,
         store: &StateStore,
         range: Range<u64>,
-    ) -> Result<Option<(u64, u64)>, Stop> {
+    ) -> Result<Option<(u64, u64)>, StepInterruption> {
         let mut at = range.start;
         let mut count = 1;
         while at < range.end {
@@ -383,7 +400,9 @@ impl Source {
                     return Ok((original < range.end).then_some((original, time_ms)));
                 }
                 Some((until, None)) if at < until => at = until,
-                _ if at >= self.unfinished_from => return Err(Stop::Need(Need::Original(at))),
+                _ if at >= self.unfinished_from => {
+                    return Err(StepInterruption::Need(MachineRequest::Original(at)));
+                }
                 _ => {
                     let known = self.read_originals(store, at, count)?;
                     self.originals.insert(at, known);

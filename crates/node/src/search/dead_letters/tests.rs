@@ -23,10 +23,10 @@ fn state<'a>(dead_letters: impl IntoIterator<Item = (&'a str, &'a str)>) -> Test
 fn filter(
     state: &TestState,
     set: impl FnOnce(&mut v1::DeadLetterFilter),
-) -> Result<Filter, Failure> {
+) -> Result<DeadLetterMatcher, Failure> {
     let mut filter = v1::DeadLetterFilter::default();
     set(&mut filter);
-    Filter::of(LAB, &lab(state).config, &filter)
+    DeadLetterMatcher::of(LAB, &lab(state).config, &filter)
 }
 
 fn lab(state: &TestState) -> &Interface {
@@ -37,13 +37,13 @@ fn selection(
     state: &TestState,
     limit: usize,
     set: impl FnOnce(&mut v1::DeadLetterFilter),
-) -> Selection<u64> {
+) -> DeadLetterSelection<u64> {
     let filter = filter(state, set).expect("the filter is valid");
-    Selection::new(filter, limit, |_, key, _| key.sequence.0)
+    DeadLetterSelection::new(filter, limit, |_, key, _| key.sequence.0)
 }
 
 fn redrive(state: &mut TestState, sequence: u64) {
-    state.done(Command::RedriveDeadLetter(RedriveDeadLetter {
+    state.apply_ok(Command::RedriveDeadLetter(RedriveDeadLetter {
         interface: id(LAB),
         key: DeadLetterKey::of(Sequence(sequence)),
         in_place_only: false,
@@ -53,14 +53,15 @@ fn redrive(state: &mut TestState, sequence: u64) {
 }
 
 /// Runs a search, and returns the number of questions that it takes.
-fn search(state: &TestState, selection: &mut Selection<u64>) -> usize {
+fn search(state: &TestState, selection: &mut DeadLetterSelection<u64>) -> usize {
     let mut next = Some(Sequence::ZERO);
     let mut questions = 0;
     while let Some(after) = next {
         let candidates = selection.candidates(lab(state), after);
         let rest = candidates.through;
         let row = |id, at| Ok(state.state.dead_letter(&NoStore, id, at));
-        let rows = Rows::read(vec![candidates], usize::MAX, row).expect("no store is read");
+        let rows =
+            CandidateRows::read(vec![candidates], usize::MAX, row).expect("no store is read");
         let goes_on = selection.add(lab(state), rows);
         next = if goes_on { rest } else { None };
         questions += 1;
@@ -124,7 +125,7 @@ fn groups_follow_their_dead_letters_and_select_them() {
     assert_eq!(of_group(4), [2, 4]);
 
     for sequence in [2, 5, 1, 3] {
-        state.done(Command::DiscardDeadLetter(DiscardDeadLetter {
+        state.apply_ok(Command::DiscardDeadLetter(DiscardDeadLetter {
             interface: id(LAB),
             key: DeadLetterKey::of(Sequence(sequence)),
             turn: None,
@@ -175,7 +176,7 @@ fn a_limit_by_origin_takes_the_earliest_origins_wherever_they_stand() {
 #[test]
 fn many_dead_letters_are_looked_at_in_parts_and_those_in_hand_are_counted_apart() {
     let dead_letters =
-        (0..LOOKED_AT_ONCE + 10).map(|n| ("", if n % 2 == 0 { "even" } else { "odd" }));
+        (0..EXAMINED_AT_ONCE + 10).map(|n| ("", if n % 2 == 0 { "even" } else { "odd" }));
     let mut state = state(dead_letters);
     redrive(&mut state, 3);
     let idle = |limit| {
@@ -183,8 +184,8 @@ fn many_dead_letters_are_looked_at_in_parts_and_those_in_hand_are_counted_apart(
         idle.idle_only = true;
         (search(&state, &mut idle), idle)
     };
-    let (questions, all) = idle(LOOKED_AT_ONCE);
-    let even = LOOKED_AT_ONCE / 2 + 5;
+    let (questions, all) = idle(EXAMINED_AT_ONCE);
+    let even = EXAMINED_AT_ONCE / 2 + 5;
     assert_eq!((all.found.len(), all.being_redriven), (even - 1, 1));
     assert_eq!((all.more, questions), (false, 2));
     let (_, two) = idle(2);

@@ -6,7 +6,7 @@
 //! sealed segments. An erasure ends when none of the files that existed at its start is left, so any file that stays in
 //! use, for whatever reason, makes the erasure overdue.
 
-use super::{EVERY, Reclaimer, everything, failed, until};
+use super::{CHECK_EVERY, Reclaimer, all_keys, failed, poll_until};
 use crate::context::Context;
 use crate::identity::markers::Marker;
 use crate::serve::compact::{purge_limit, retained};
@@ -112,7 +112,7 @@ impl Eraser {
     }
 
     /// Checks for newly applied changes, and begins or continues an erasure if one is due.
-    pub(super) async fn look(&mut self, reclaimer: &mut Reclaimer) {
+    pub(super) async fn erase_if_due(&mut self, reclaimer: &mut Reclaimer) {
         if self.record.since_ms.is_none() {
             self.update(RUNNING).await;
         }
@@ -265,7 +265,7 @@ impl Eraser {
         if !has_snapshot() {
             reclaimer.check_flush().await?;
             raft.trigger().snapshot().await.map_err(failed)?;
-            if !until(EVERY, has_snapshot).await {
+            if !poll_until(CHECK_EVERY, has_snapshot).await {
                 return Ok(Some(RUNNING));
             }
         }
@@ -282,10 +282,10 @@ impl Eraser {
                 if !self.has_waited(FOLLOWERS_PERCENT) {
                     return for_follower;
                 }
-                context.peers.cut.through(last);
+                context.peers.replication_cutoff.cut_off_through(last);
             }
             raft.trigger().purge_log(last).await.map_err(failed)?;
-            if !until(EVERY, is_purged).await {
+            if !poll_until(CHECK_EVERY, is_purged).await {
                 return for_follower;
             }
         }
@@ -315,7 +315,7 @@ impl Eraser {
 }
 
 async fn compact(erasure: &mut Erasure, reclaimer: &mut Reclaimer) -> Result<(), Failure> {
-    reclaimer.compact(vec![everything()]).await?;
+    reclaimer.compact(vec![all_keys()]).await?;
     if erasure.compacted.is_none() {
         // A backup that began during the compaction pins table files from before the last step, so the erasure must
         // wait for those files too.

@@ -219,12 +219,12 @@ async fn what_only_other_nodes_report_as_archived_is_a_gap_and_a_backup_follows(
     // What a former leader reports that has written to an unmounted share.
     let context = cluster.context(1);
     let status = context.backups.as_ref().unwrap();
-    status.archived(written + 1, None);
+    status.record_archive_end(written + 1, None);
     let reported = LastBackup {
         index: written,
         ..status.last_backup().unwrap()
     };
-    status.backed_up(reported, None);
+    status.record_backup(reported, None);
     let purged = cluster.purge().await;
     mount.set_works(true);
     let backups = &context.metrics.backup.backups;

@@ -14,7 +14,7 @@ impl Cluster {
         for (node_id, node) in &self.nodes {
             let hash = u128::from(*node_id == odd);
             let divergence = &node.context().peers.divergence;
-            divergence.hashed(StateHash { index: 1, hash });
+            divergence.record_own_hash(StateHash { index: 1, hash });
         }
         until("all nodes know who has diverged", || {
             let mut nodes = self.nodes.values();

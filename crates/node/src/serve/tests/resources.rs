@@ -113,7 +113,7 @@ async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
     let alone = &cluster.nodes[&leader];
     let context = alone.context();
     until("the last node notices that it is alone", || {
-        context.resources.is_apart(&context.raft)
+        context.resources.is_out_of_touch(&context.raft)
     })
     .await;
     let page = get(alone.http, "/readyz").await;

@@ -5,8 +5,8 @@ use crate::config::TlsConfig;
 use crate::serve::ServeHandle;
 use hyper_util::rt::TokioIo;
 use ordo_test_support::waiting::retry;
-use ordo_tls::issue::{Authority, Subject, valid_for};
-use ordo_tls::{Cause, Connector, HandshakeError, Mode, Protocol, Settings};
+use ordo_tls::issue::{Authority, CertificateSubject, valid_for};
+use ordo_tls::{Connector, HandshakeError, HandshakeFailureCause, Mode, Protocol, Settings};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::GetClusterStatusRequest;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
@@ -36,12 +36,13 @@ impl Site {
             directory,
             authority,
         };
-        (1..=3).for_each(|node_id| site.issue(&Subject::node(node_id, &[HOST]), 100 * DAY));
-        site.issue(&Subject::client("lab"), DAY);
+        (1..=3)
+            .for_each(|node_id| site.issue(&CertificateSubject::node(node_id, &[HOST]), 100 * DAY));
+        site.issue(&CertificateSubject::client("lab"), DAY);
         site
     }
 
-    fn issue(&self, subject: &Subject, duration: Duration) {
+    fn issue(&self, subject: &CertificateSubject, duration: Duration) {
         let issued = self.authority.issue(subject, valid_for(duration)).unwrap();
         issued.write(self.directory.path(), &subject.name).unwrap();
     }
@@ -231,11 +232,12 @@ async fn only_a_node_may_call_the_peer_port_and_only_as_itself() {
     let node = &cluster.nodes[&1];
     // The refusal follows the handshake, and a slow machine may deliver it only at the first read.
     let error = match site.connect("lab", node.peer, Protocol::Grpc).await {
-        Ok(mut io) => HandshakeError::within(&io.read_u8().await.unwrap_err()).unwrap(),
+        Ok(mut io) => HandshakeError::find_in(&io.read_u8().await.unwrap_err()).unwrap(),
         Err(error) => error,
     };
     assert!(
-        error.cause == Cause::BadCertificate && error.text.contains("only for other nodes"),
+        error.cause == HandshakeFailureCause::BadCertificate
+            && error.text.contains("only for other nodes"),
         "{error}"
     );
 
@@ -300,7 +302,7 @@ async fn new_files_are_used_and_bad_ones_are_reported_while_a_connection_stays_o
             .is_ok()
     );
 
-    site.issue(&Subject::node(1, &[HOST]), 9 * DAY + DAY / 2);
+    site.issue(&CertificateSubject::node(1, &[HOST]), 9 * DAY + DAY / 2);
     await_problem(
         &cluster,
         1,
@@ -392,12 +394,15 @@ async fn a_handshake_that_would_fail_is_reported_while_connections_stay_open() {
     let deadline = Instant::now() + PATIENCE;
     while serials(&cluster.nodes[&2]) == before {
         assert!(Instant::now() < deadline, "it is not loaded");
-        site.issue(&Subject::node(2, &[HOST]), Duration::from_secs(4));
+        site.issue(
+            &CertificateSubject::node(2, &[HOST]),
+            Duration::from_secs(4),
+        );
         sleep(Duration::from_millis(1_500)).await;
     }
 
     await_problem(&cluster, 1, "the other end's certificate expired at").await;
-    site.issue(&Subject::node(2, &[HOST]), 100 * DAY);
+    site.issue(&CertificateSubject::node(2, &[HOST]), 100 * DAY);
     await_no_problems(&cluster).await;
     cluster.shutdown().await;
 }

@@ -27,24 +27,24 @@ use crate::calls::audit::Actor;
 use crate::calls::change::propose;
 use crate::ids::DestinationKey;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::{Command, DestinationNumber, FeatureLevel, InterfaceId, Reply, Sequence};
 use ordo_wire::instance::{self, Instance};
 use ordo_wire::status::Failure;
 use tonic::Request;
 
 /// Carries out one operator's call, and attributes its changes to that operator in the audit trail.
-pub(crate) struct Operator {
-    reader: Reader,
+pub(crate) struct OperatorActions {
+    reader: StateReader,
     caller: Caller,
     actor: Actor,
     /// The interface instance (`ID@INCARNATION`) that the caller expects to change; `None` if the call names none.
     instance: Option<Instance>,
 }
 
-impl Operator {
+impl OperatorActions {
     /// Creates the operator for `request`, from its caller and metadata.
-    pub(crate) fn of<T>(reader: &Reader, request: &Request<T>) -> Result<Self, Failure> {
+    pub(crate) fn of<T>(reader: &StateReader, request: &Request<T>) -> Result<Self, Failure> {
         let instance = request.metadata().get(instance::METADATA).map(|value| {
             let text = String::from_utf8_lossy(value.as_encoded_bytes());
             Instance::parse(instance::METADATA, &text)
@@ -116,7 +116,7 @@ impl Operator {
     /// Commits an audit row for a change to the cluster. Call this before making the change, so that no change goes
     /// unaudited.
     async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
-        let record = self.actor.records(action, "", detail);
+        let record = self.actor.audit_command(action, "", detail);
         propose(&self.reader.context, None, record, Vec::new()).await?;
         Ok(())
     }

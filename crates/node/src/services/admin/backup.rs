@@ -6,7 +6,9 @@ use crate::backup::BackupSnapshot;
 use crate::calls::audit::Actor;
 use crate::calls::leadership::{not_leader, stopped};
 use crate::context::Context;
-use crate::services::stream::{ResponseStream, Responses, end, received, spawn, while_permitted};
+use crate::services::stream::{
+    ResponseStream, Responses, end, frame_or_end, spawn, while_permitted,
+};
 use crate::transport::service::service;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
@@ -27,7 +29,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// Implements [`BackupService`].
-pub(crate) struct Backups {
+pub(crate) struct BackupHandler {
     context: Arc<Context>,
     slots: Arc<Semaphore>,
     /// Limits the file reads of backups. The semaphore is separate so that backups do not use up the permits for client
@@ -35,7 +37,7 @@ pub(crate) struct Backups {
     readers: Arc<Semaphore>,
 }
 
-impl Backups {
+impl BackupHandler {
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self {
             context,
@@ -48,7 +50,7 @@ impl Backups {
     async fn record(&self, actor: &Actor) -> Result<u64, Failure> {
         let node_id = self.context.config.node_id;
         let detail = format!("the whole state, from node {node_id}");
-        let row = actor.records("backup", "", detail);
+        let row = actor.audit_command("backup", "", detail);
         let committed = self.context.forwarder().forward(vec![row]).await;
         committed.map_err(|status| match not_leader(&self.context) {
             failure if failure.reason == Reason::NotInitialized => failure,
@@ -64,13 +66,13 @@ impl Backups {
 }
 
 service! {
-    impl BackupService for Backups {
+    impl BackupService for BackupHandler {
         type ReadBackupStream = ResponseStream<v1::ReadBackupResponse>;
         fn read_backup(Streaming<v1::ReadBackupRequest>) -> ResponseStream<v1::ReadBackupResponse>;
     }
 }
 
-impl Backups {
+impl BackupHandler {
     async fn read_backup(
         &self,
         request: Request<Streaming<v1::ReadBackupRequest>>,
@@ -87,7 +89,7 @@ impl Backups {
         })?;
         let index = self.record(&actor).await?;
         Ok(spawn(|responses| {
-            let sender = Sender {
+            let sender = BackupStreamTask {
                 context: Arc::clone(&self.context),
                 readers: Arc::clone(&self.readers),
                 responses,
@@ -99,14 +101,14 @@ impl Backups {
 }
 
 /// The task that serves one `ReadBackup` stream.
-struct Sender {
+struct BackupStreamTask {
     context: Arc<Context>,
     readers: Arc<Semaphore>,
     responses: Responses<v1::ReadBackupResponse>,
     _slot: OwnedSemaphorePermit,
 }
 
-impl Sender {
+impl BackupStreamTask {
     async fn run(self, caller: Caller, index: u64, requests: Streaming<v1::ReadBackupRequest>) {
         let _open = self.context.metrics.stream("backup");
         let serve = while_permitted(&caller, self.serve(index, requests));
@@ -132,7 +134,7 @@ impl Sender {
         loop {
             let request = timeout(IDLE_MAX, requests.message()).await;
             let request = request.map_err(|_| self.idle())?;
-            match received(request, &self.responses).await {
+            match frame_or_end(request, &self.responses).await {
                 Some(request) => self.send_file(&snapshot, &request.file).await?,
                 None => return Ok(()),
             }

@@ -17,7 +17,7 @@ use ordo_wire::v1;
 use tonic::{Response, Status};
 
 /// A response, or a part of one, from which message contents (payloads, keys and headers) can be withheld.
-pub(crate) trait Contents {
+pub(crate) trait HasContents {
     /// Returns true if this value contains any payload, key or header.
     fn has_contents(&self) -> bool;
 
@@ -29,7 +29,7 @@ pub(crate) trait Contents {
 /// contain some, or are the `withheld` flag.
 macro_rules! classify {
     ($($message:ident { $($other:ident)* $([$($contents:ident)+])? })*) => {$(
-        impl Contents for v1::$message {
+        impl HasContents for v1::$message {
             fn has_contents(&self) -> bool {
                 let Self { $($other: _,)* $($($contents,)+)? } = self;
                 false $($(|| $contents.has_contents())+)?
@@ -229,7 +229,7 @@ classify! {
 /// Implements [`HasContents`] for types whose whole value is contents. Withholding clears the value.
 macro_rules! entirely {
     ($($type:ty),*) => {$(
-        impl Contents for $type {
+        impl HasContents for $type {
             fn has_contents(&self) -> bool {
                 !self.is_empty()
             }
@@ -244,7 +244,7 @@ macro_rules! entirely {
 entirely!(Bytes, String, Vec<v1::Header>);
 
 /// Lets a response's `withheld` flag be listed among its contents, so that withholding sets the flag.
-impl Contents for bool {
+impl HasContents for bool {
     fn has_contents(&self) -> bool {
         false
     }
@@ -254,7 +254,7 @@ impl Contents for bool {
     }
 }
 
-impl<T: Contents> Contents for Vec<T> {
+impl<T: HasContents> HasContents for Vec<T> {
     fn has_contents(&self) -> bool {
         self.iter().any(T::has_contents)
     }
@@ -264,7 +264,7 @@ impl<T: Contents> Contents for Vec<T> {
     }
 }
 
-impl<T: Contents> Contents for Option<T> {
+impl<T: HasContents> HasContents for Option<T> {
     fn has_contents(&self) -> bool {
         self.iter().any(T::has_contents)
     }
@@ -278,6 +278,6 @@ pub(crate) type Answer<T> = Result<Response<T>, Status>;
 
 /// Converts a result to a gRPC response. The `HasContents` bound ensures at compile time that the fields of every
 /// response are classified.
-pub(super) fn respond<T: Contents>(result: Result<T, Failure>) -> Answer<T> {
+pub(super) fn respond<T: HasContents>(result: Result<T, Failure>) -> Answer<T> {
     result.map(Response::new).map_err(Status::from)
 }

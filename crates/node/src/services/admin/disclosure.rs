@@ -3,13 +3,13 @@
 //! Contents are withheld from a caller without the role `reader`. For a reader, the audit row is committed before the
 //! response is returned, and the call fails if the row cannot be committed.
 
-use super::contents::Contents;
+use super::contents::HasContents;
 use super::parameters::{dead_letter_parameters, find_parameters};
 use crate::access::Caller;
 use crate::calls::audit::{Actor, LIST, READ, SEARCH};
 use crate::calls::change::propose;
-use crate::calls::scope::Scope;
-use crate::queries::Reader;
+use crate::calls::scope::InterfaceScope;
+use crate::queries::StateReader;
 use ordo_core::access::Role;
 use ordo_core::{FeatureLevel, MessageId};
 use ordo_wire::request::quoted;
@@ -27,7 +27,7 @@ const WITHHOLD: &str = "withhold";
 
 /// Serves one call that may return message contents: withholds what the caller may not see, and audits the rest.
 pub(crate) struct Disclosure {
-    reader: Reader,
+    reader: StateReader,
     caller: Caller,
     /// The interface that the call is about; empty for a list across interfaces.
     interface: String,
@@ -39,8 +39,8 @@ pub(crate) struct Disclosure {
 
 impl Disclosure {
     /// Creates the disclosure for a call about one interface, and checks that `interface` is in the caller's scope.
-    pub(super) fn on<T>(
-        reader: &Reader,
+    pub(super) fn for_interface<T>(
+        reader: &StateReader,
         request: &Request<T>,
         interface: &str,
     ) -> Result<Self, Failure> {
@@ -53,7 +53,7 @@ impl Disclosure {
 
     /// Creates the disclosure for a call that lists items across interfaces, filtered by the caller's scope.
     pub(super) fn across_interfaces<T>(
-        reader: &Reader,
+        reader: &StateReader,
         request: &Request<T>,
     ) -> Result<Self, Failure> {
         let asked = request.metadata().get(CONTENTS);
@@ -80,7 +80,7 @@ impl Disclosure {
             .as_ref()
             .map_or(0, |message| message.sequence);
         let detail = format!("key and headers of sequence {sequence}");
-        self.release(response, READ, detail).await
+        self.disclose(response, READ, detail).await
     }
 
     pub(super) async fn explain(&self) -> Result<v1::ExplainInterfaceResponse, Failure> {
@@ -89,7 +89,7 @@ impl Disclosure {
         let response = self.reader.explain(&self.interface, hides).await?;
         let sequence = response.head.as_ref().map_or(0, |head| head.sequence);
         let detail = format!("key of sequence {sequence}");
-        self.release(response, READ, detail).await
+        self.disclose(response, READ, detail).await
     }
 
     pub(super) async fn dead_letter(
@@ -104,7 +104,7 @@ impl Disclosure {
             detail += &format!(" for {}", quoted(&request.destination));
         }
         let response = self.reader.dead_letter(request).await?;
-        self.release(response, READ, detail).await
+        self.disclose(response, READ, detail).await
     }
 
     pub(super) async fn found(
@@ -116,10 +116,10 @@ impl Disclosure {
             self.require_reader()?;
         }
         let parameters = find_parameters(&request);
-        let response = self.reader.found(request).await?;
+        let response = self.reader.find_messages(request).await?;
         let is_audited = is_by_contents || !self.withholds;
         let action = if is_audited { SEARCH } else { LIST };
-        self.release(response, action, parameters).await
+        self.disclose(response, action, parameters).await
     }
 
     pub(super) async fn dead_letters(
@@ -168,17 +168,17 @@ impl Disclosure {
     }
 
     /// Returns the scope of the interfaces for which [`Self::shows_contents_of`] is true.
-    pub(super) fn shown(&self) -> Scope {
+    pub(super) fn contents_scope(&self) -> InterfaceScope {
         if self.withholds {
-            Scope::empty()
+            InterfaceScope::empty()
         } else {
-            Scope::readable_by(&self.caller)
+            InterfaceScope::readable_by(&self.caller)
         }
     }
 
     /// Withholds or audits the contents of a response with dead letters. `search` is the result of
     /// [`Self::dead_letter_search`].
-    pub(super) async fn disclose_dead_letters<T: Contents>(
+    pub(super) async fn disclose_dead_letters<T: HasContents>(
         &self,
         response: T,
         search: Option<String>,
@@ -196,7 +196,7 @@ impl Disclosure {
                 )
             }
         };
-        self.release(response, action, detail).await
+        self.disclose(response, action, detail).await
     }
 
     /// Commits the audit row for a search whose response has no contents.
@@ -213,8 +213,8 @@ impl Disclosure {
             // With a key as the page cursor, a caller could discover the held keys by bisection.
             caller.require(Role::Reader, &request.after, "")?;
         }
-        let scope = Scope::seen_by(caller, &request.prefix);
-        let readable = self.shown();
+        let scope = InterfaceScope::seen_by(caller, &request.prefix);
+        let readable = self.contents_scope();
         let mut response = self.reader.held(request, scope, readable.clone()).await?;
         for held in &mut response.held {
             if !readable.contains(&held.interface) {
@@ -266,7 +266,7 @@ impl Disclosure {
         let orders = response.orders.iter();
         let ids = orders.filter_map(|order| Uuid::from_slice(&order.order_id).ok());
         let detail = format!("keys of open orders: {}", summary("order", ids));
-        self.release(response, LIST, detail).await
+        self.disclose(response, LIST, detail).await
     }
 
     /// Withholds or audits the items of a multipart order. A producer that is not also a reader gets them without an
@@ -278,7 +278,7 @@ impl Disclosure {
         after: u64,
         with_payloads: bool,
     ) -> Result<v1::ListItemsResponse, Failure> {
-        let has = |role| self.caller.has(role, &self.interface, "");
+        let has = |role| self.caller.has_role(role, &self.interface, "");
         if !self.withholds && has(Role::Producer) && !has(Role::Reader) {
             return Ok(response);
         }
@@ -291,7 +291,7 @@ impl Disclosure {
         let count = response.items.len() as u64;
         let last = after.saturating_add(count);
         let detail = format!("{what} of items {first} to {last} of order {order}");
-        self.release(response, READ, detail).await
+        self.disclose(response, READ, detail).await
     }
 
     /// Requires the role `reader` for a search by contents, because the results would reveal whether a message has
@@ -302,7 +302,7 @@ impl Disclosure {
 
     /// Withholds the contents that the caller may not see, and commits an audit row if the call is a search or the
     /// response still has contents.
-    pub(super) async fn release<T: Contents>(
+    pub(super) async fn disclose<T: HasContents>(
         &self,
         mut response: T,
         action: &str,
@@ -336,7 +336,7 @@ impl Disclosure {
             detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX - mark.len()));
             detail += mark;
         }
-        let record = actor.records(action, interface, detail);
+        let record = actor.audit_command(action, interface, detail);
         match propose(context, None, record, Vec::new()).await {
             Ok(_) => Ok(()),
             // Only the audit row can have been written, so report a failure that the client can safely retry.

@@ -1,6 +1,6 @@
 //! The Order service, with which producers build multipart orders over several calls.
 
-use super::actions::producer::Producer;
+use super::actions::producer::ProducerActions;
 use super::contents::{Answer, respond};
 use super::disclosure::Disclosure;
 use crate::access::Caller;
@@ -10,9 +10,9 @@ use ordo_core::access::Role;
 use ordo_wire::v1;
 use tonic::Request;
 
-ordo_wire::unary_methods!(OrderService, methods, Producer);
+ordo_wire::unary_methods!(OrderService, methods, ProducerActions);
 
-impl Producer {
+impl ProducerActions {
     async fn begin_order(
         &self,
         request: Request<v1::BeginOrderRequest>,
@@ -59,7 +59,8 @@ impl Producer {
         &self,
         request: Request<v1::ListItemsRequest>,
     ) -> Answer<v1::ListItemsResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         let order = order_of(&request.get_ref().order_id)?;
         let after = request.get_ref().after;
         let with_payloads = request.get_ref().with_payloads;
@@ -71,7 +72,8 @@ impl Producer {
         &self,
         request: Request<v1::ListOrdersRequest>,
     ) -> Answer<v1::ListOrdersResponse> {
-        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let disclosure =
+            Disclosure::for_interface(&self.reader, &request, &request.get_ref().interface)?;
         let orders = self.reader.orders(request.into_inner()).await?;
         respond(disclosure.orders(orders).await)
     }

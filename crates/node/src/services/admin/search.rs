@@ -1,15 +1,15 @@
 //! The Search service: queries across interfaces, and reading a message's contents. This module checks the caller's
 //! permissions, and withholds or audits contents. The queries themselves only read.
 
-use super::contents::{Answer, Contents, respond};
+use super::contents::{Answer, HasContents, respond};
 use super::disclosure::{Disclosure, summary};
 use super::parameters::{browse_parameters, dead_letter_parameters, search_parameters};
 use crate::access::Caller;
 use crate::calls::arguments::limit_of;
 use crate::calls::audit::{EXPORT, LIST, READ, SEARCH};
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::context::Context;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use crate::search::browse::Browser;
 use crate::search::walk::Walk;
 use crate::search::{accounts, counts, dead_letters, messages, summary};
@@ -24,13 +24,13 @@ use std::sync::Arc;
 use tonic::Request;
 
 /// Implements `SearchService`.
-pub(crate) struct Searches {
-    reader: Reader,
+pub(crate) struct SearchHandler {
+    reader: StateReader,
     browser: Browser,
 }
 
 /// The state of one Search call, which covers either the interfaces with a prefix or a single interface.
-struct Call {
+struct SearchCall {
     caller: Caller,
     disclosure: Disclosure,
     walk: Walk,
@@ -38,10 +38,10 @@ struct Call {
     interface: String,
 }
 
-impl Searches {
+impl SearchHandler {
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self {
-            reader: Reader { context },
+            reader: StateReader { context },
             browser: Browser::new(),
         }
     }
@@ -52,14 +52,14 @@ impl Searches {
         prefix: &str,
         interface: &str,
         cursor: &str,
-    ) -> Result<Call, Failure> {
+    ) -> Result<SearchCall, Failure> {
         let caller = Caller::of(request);
         let disclosure = match interface {
             "" => Disclosure::across_interfaces(&self.reader, request)?,
-            name => Disclosure::on(&self.reader, request, name)?,
+            name => Disclosure::for_interface(&self.reader, request, name)?,
         };
         let walk = Walk::begin(&self.reader, &caller, prefix, interface, cursor).await?;
-        Ok(Call {
+        Ok(SearchCall {
             caller,
             disclosure,
             walk,
@@ -69,7 +69,7 @@ impl Searches {
     }
 }
 
-impl Call {
+impl SearchCall {
     /// Requires the role `reader` on every interface that the call covers. A search by contents needs this, because the
     /// results would reveal whether a message has those contents.
     fn require_reader(&self) -> Result<(), Failure> {
@@ -91,7 +91,7 @@ impl Call {
 
     /// Withholds the contents of the items on interfaces whose contents the caller does not get. Returns true if there
     /// was such an item.
-    fn withhold<T: Contents>(&self, items: &mut [T], interface_of: fn(&T) -> &str) -> bool {
+    fn withhold<T: HasContents>(&self, items: &mut [T], interface_of: fn(&T) -> &str) -> bool {
         let mut withheld = false;
         for item in items {
             if !self.disclosure.shows_contents_of(interface_of(item)) {
@@ -116,7 +116,7 @@ impl Call {
 }
 
 /// Summarizes the messages of a page by interface, for an audit row.
-fn listed(messages: &[v1::Message]) -> String {
+fn summarize_page(messages: &[v1::Message]) -> String {
     let mut by_interface = BTreeMap::<&str, Vec<u64>>::new();
     for message in messages.iter().rev() {
         by_interface
@@ -137,9 +137,9 @@ fn listed(messages: &[v1::Message]) -> String {
     }
 }
 
-ordo_wire::unary_methods!(SearchService, methods, Searches);
+ordo_wire::unary_methods!(SearchService, methods, SearchHandler);
 
-impl Searches {
+impl SearchHandler {
     async fn summarize_dead_letters(
         &self,
         request: Request<v1::SummarizeDeadLettersRequest>,
@@ -199,7 +199,7 @@ impl Searches {
         if !asked.key.is_empty() || asked.header.is_some() {
             call.require_reader()?;
         }
-        let readable = Scope::readable_by(&call.caller);
+        let readable = InterfaceScope::readable_by(&call.caller);
         let mut response = messages::search(&mut call.walk, asked, readable).await?;
         response.withheld = call.withhold(&mut response.hits, |hit| {
             hit.message
@@ -223,10 +223,10 @@ impl Searches {
         if is_by_contents {
             call.require_reader()?;
         }
-        let shown = call.disclosure.shown();
+        let shown = call.disclosure.contents_scope();
         let response = self
             .browser
-            .browse(&mut call.walk, asked, &shown, Contents::withhold)
+            .browse(&mut call.walk, asked, &shown, HasContents::withhold)
             .await?;
         if is_by_contents || response.has_contents() {
             let action = match (asked.is_export, is_by_contents) {
@@ -237,7 +237,7 @@ impl Searches {
             let detail = format!(
                 "{}: {}",
                 browse_parameters(asked),
-                listed(&response.messages)
+                summarize_page(&response.messages)
             );
             call.record(action, detail).await?;
         }
@@ -249,7 +249,7 @@ impl Searches {
         request: Request<v1::ReadMessageRequest>,
     ) -> Answer<v1::ReadMessageResponse> {
         let asked = request.get_ref();
-        let disclosure = Disclosure::on(&self.reader, &request, &asked.interface)?;
+        let disclosure = Disclosure::for_interface(&self.reader, &request, &asked.interface)?;
         let response = self.reader.read_message(asked).await?;
         let what = match asked.part() {
             v1::MessagePart::Unspecified => "payload, key and headers of",
@@ -261,7 +261,7 @@ impl Searches {
         if !asked.destination.is_empty() {
             detail += &format!(" for {}", quoted(&asked.destination));
         }
-        respond(disclosure.release(response, READ, detail).await)
+        respond(disclosure.disclose(response, READ, detail).await)
     }
 
     async fn count_messages(

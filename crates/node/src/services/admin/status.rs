@@ -3,35 +3,35 @@
 
 use super::contents::{Answer, respond};
 use crate::access::Caller;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::context::Context;
 use crate::overview::SAMPLE_EVERY;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use crate::services::unary::methods;
 use ordo_wire::v1;
 use std::sync::Arc;
 use tonic::Request;
 
 /// Implements `StatusService`.
-pub(crate) struct Statuses {
-    reader: Reader,
+pub(crate) struct StatusHandler {
+    reader: StateReader,
 }
 
-impl Statuses {
+impl StatusHandler {
     pub(crate) const fn new(context: Arc<Context>) -> Self {
-        let reader = Reader { context };
+        let reader = StateReader { context };
         Self { reader }
     }
 }
 
-ordo_wire::unary_methods!(StatusService, methods, Statuses);
+ordo_wire::unary_methods!(StatusService, methods, StatusHandler);
 
-impl Statuses {
+impl StatusHandler {
     async fn list_problems(
         &self,
         request: Request<v1::ListProblemsRequest>,
     ) -> Answer<v1::ListProblemsResponse> {
-        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        let scope = InterfaceScope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
         respond(self.reader.problems(scope, request.into_inner()).await)
     }
 
@@ -39,7 +39,7 @@ impl Statuses {
         &self,
         request: Request<v1::QueryInterfacesRequest>,
     ) -> Answer<v1::QueryInterfacesResponse> {
-        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        let scope = InterfaceScope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
         respond(
             self.reader
                 .query_interfaces(scope, request.into_inner())
@@ -51,7 +51,7 @@ impl Statuses {
         &self,
         request: Request<v1::ListClientsRequest>,
     ) -> Answer<v1::ListClientsResponse> {
-        let scope = Scope::seen_by(&Caller::of(&request), "");
+        let scope = InterfaceScope::seen_by(&Caller::of(&request), "");
         respond(self.reader.clients(scope, request.into_inner()).await)
     }
 
@@ -67,7 +67,7 @@ impl Statuses {
         &self,
         request: Request<v1::GetActivityRequest>,
     ) -> Answer<v1::GetActivityResponse> {
-        self.reader.confirm().await?;
+        self.reader.confirm_leadership().await?;
         let history = &self.reader.context.overview.activity;
         respond(Ok(v1::GetActivityResponse {
             samples: history.after(request.get_ref().after_ms),

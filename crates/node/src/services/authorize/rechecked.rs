@@ -11,18 +11,18 @@ use std::task::{Context, Poll, ready};
 use tonic::Status;
 use tonic::body::Body;
 
-pub(super) struct Rechecked {
+pub(super) struct RecheckingBody {
     body: Body,
     caller: Caller,
 }
 
-impl Rechecked {
+impl RecheckingBody {
     pub(super) const fn new(body: Body, caller: Caller) -> Self {
         Self { body, caller }
     }
 }
 
-impl http_body::Body for Rechecked {
+impl http_body::Body for RecheckingBody {
     type Data = Bytes;
     type Error = Status;
 

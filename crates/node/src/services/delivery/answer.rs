@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 /// A subscription's grant as announced to the consumer, and the delivery progress under that grant.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Granted {
+pub(super) struct SubscriptionGrant {
     pub(super) interface: InterfaceId,
     pub(super) destination: DestinationNumber,
     pub(super) epoch: Epoch,
@@ -33,7 +33,7 @@ pub(super) struct Granted {
 
 /// One frame of a consumer's answers that is waiting for its results. Each entry has the subscription number and how
 /// the answer was handled.
-pub(super) struct Answers {
+pub(super) struct PendingAnswers {
     plan: Vec<(u32, AnswerHandling)>,
 }
 
@@ -45,7 +45,7 @@ enum AnswerHandling {
     Proposed(usize, &'static str),
 }
 
-impl Answers {
+impl PendingAnswers {
     /// Refuses invalid answers, and converts the others to commands.
     ///
     /// Consecutive acks of one subscription are merged into one command, except for an ack that carries a receiver's
@@ -56,7 +56,7 @@ impl Answers {
         level: FeatureLevel,
         applied_index: u64,
         answers: Vec<v1::Answer>,
-        subscriptions: &mut BTreeMap<u32, Option<Granted>>,
+        subscriptions: &mut BTreeMap<u32, Option<SubscriptionGrant>>,
     ) -> (Self, Vec<Command>) {
         let mut plan = Vec::with_capacity(answers.len());
         let mut commands: Vec<Command> = Vec::with_capacity(answers.len());
@@ -118,7 +118,7 @@ impl Answers {
                 },
             };
             if reason != Reason::Unspecified {
-                context.metrics.refused(reason);
+                context.metrics.count_refusal(reason);
             }
             v1::AnswerResult {
                 subscription,
@@ -129,7 +129,7 @@ impl Answers {
         };
         let results = self.plan.into_iter().map(result).collect();
         for (answer, answers) in recorded {
-            context.metrics.answered(answer, answers);
+            context.metrics.count_answers(answer, answers);
         }
         results
     }
@@ -139,7 +139,7 @@ fn command_of(
     rules: &dyn Rules,
     level: FeatureLevel,
     applied_index: u64,
-    granted: Option<&mut Granted>,
+    granted: Option<&mut SubscriptionGrant>,
     mut answer: v1::Answer,
     notes: &mut Vec<Command>,
 ) -> Result<(ordo_core::Answer, &'static str), Failure> {
@@ -152,7 +152,7 @@ fn command_of(
         );
         return Err(Failure::new(Reason::Epoch, text));
     };
-    if !rules.holds(granted.epoch, given) {
+    if !rules.is_current_epoch(granted.epoch, given) {
         return Err(Failure::from(&Refusal::WrongEpoch {
             given,
             current: granted.epoch,

@@ -16,7 +16,7 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
-    pub(super) fn arrived(&mut self, number: u64) {
+    pub(super) fn record_arrival(&mut self, number: u64) {
         let heartbeat = Some((number, Instant::now()));
         match self.oldest {
             None => self.oldest = heartbeat,

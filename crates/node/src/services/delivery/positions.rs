@@ -1,6 +1,6 @@
 //! Validates the stored positions that a consumer reports for its receiver, and forwards them to the leader loops.
 
-use super::Pump;
+use super::DeliveryStreamTask;
 use crate::leader::{Event, StoredPosition};
 use ordo_wire::request::position_of;
 use ordo_wire::status::Failure;
@@ -10,7 +10,7 @@ use std::time::Duration;
 /// How long a consumer may leave position queries unanswered before its stream ends.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
 
-impl Pump {
+impl DeliveryStreamTask {
     pub(super) async fn take_positions(
         &mut self,
         frame: &v1::DeliverRequest,
@@ -18,7 +18,9 @@ impl Pump {
         let session = self.stream.session;
         let reports_gap = |answer: &v1::Answer| matches!(&answer.answer, Some(Answer::Unavailable(unavailable)) if unavailable.stored.is_some());
         if frame.check_positions || frame.answers.iter().any(reports_gap) {
-            self.stream.tell(Event::CheckPositions(session), 1).await?;
+            self.stream
+                .send_event(Event::CheckPositions(session), 1)
+                .await?;
         }
         let given = frame.positions.len();
         if given == 0 {
@@ -46,7 +48,7 @@ impl Pump {
             .map(stored_position_of)
             .collect::<Result<_, _>>()?;
         self.stream
-            .tell(Event::Positions(session, positions), 1)
+            .send_event(Event::Positions(session, positions), 1)
             .await
     }
 }

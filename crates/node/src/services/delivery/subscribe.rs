@@ -1,6 +1,6 @@
 //! Validates a delivery stream's subscriptions, and forwards them to the leader loops.
 
-use super::Pump;
+use super::DeliveryStreamTask;
 use crate::access::Caller;
 use crate::calls::arguments::check_level;
 use crate::leader::{ClaimEvent, Event, SubscribeEvent, SubscriptionKey};
@@ -19,14 +19,14 @@ const IDLE_MS_MIN: u32 = 1_000;
 
 /// A delivery stream's claims, which are subscriptions to all interfaces with a name prefix.
 #[derive(Default)]
-pub(super) struct Claims {
+pub(super) struct PrefixSubscriptions {
     /// The destination and prefix that each subscription requested, by subscription number.
     pub(super) requested: BTreeMap<u32, PrefixKey>,
     /// The caller's role grants at the time the subscriptions were last narrowed to them, for detecting new grants.
     roles: Vec<RoleGrant>,
 }
 
-impl Pump {
+impl DeliveryStreamTask {
     pub(super) const fn key_of(&self, number: u32) -> SubscriptionKey {
         SubscriptionKey {
             session: self.stream.session,
@@ -37,7 +37,7 @@ impl Pump {
     pub(super) async fn subscribe(&mut self, subscribe: v1::Subscribe) -> Result<(), Failure> {
         let number = subscribe.subscription;
         let refused = match self.admit(subscribe) {
-            Ok(event) => return self.stream.tell(event, 1).await,
+            Ok(event) => return self.stream.send_event(event, 1).await,
             Err(failure) => failure,
         };
         // Report the refusal directly. An `Ended` push in the queue would also close an open subscription with the same
@@ -71,7 +71,7 @@ impl Pump {
             self.stream.context.peers.levels.cluster.get(),
         )?;
         let requested = PrefixKey::new(&event.destination, &prefix);
-        let mut keys = narrowed(&self.stream.caller, &requested);
+        let mut keys = permitted_prefixes(&self.stream.caller, &requested);
         if keys.is_empty() {
             self.stream
                 .caller
@@ -109,7 +109,7 @@ impl Pump {
             key: self.key_of(subscription),
             interface: wanted.interface,
             destination: wanted.destination,
-            consumer: ConsumerId(self.stream.caller.own_id(wanted.consumer.0)),
+            consumer: ConsumerId(self.stream.caller.namespaced_id(wanted.consumer.0)),
             name: wanted.name,
             receiver: wanted.receiver,
             credits,
@@ -145,9 +145,9 @@ impl Pump {
         for (number, requested) in &self.claims.requested {
             let event = Event::ExtendClaim(
                 self.key_of(*number),
-                narrowed(&self.stream.caller, requested),
+                permitted_prefixes(&self.stream.caller, requested),
             );
-            self.stream.tell(event, 1).await?;
+            self.stream.send_event(event, 1).await?;
         }
         Ok(())
     }
@@ -176,9 +176,9 @@ fn check_claim(event: &SubscribeEvent, prefix: &str, level: FeatureLevel) -> Res
 }
 
 /// Narrows a requested prefix to the prefixes within it on which the caller has the role `consumer`.
-pub(super) fn narrowed(caller: &Caller, requested: &PrefixKey) -> Vec<PrefixKey> {
+pub(super) fn permitted_prefixes(caller: &Caller, requested: &PrefixKey) -> Vec<PrefixKey> {
     let (destination, prefix) = requested.parts();
-    if caller.has(Role::Consumer, prefix, destination) {
+    if caller.has_role(Role::Consumer, prefix, destination) {
         return vec![requested.clone()];
     }
     let within = caller.grants().iter().filter(|grant| {

@@ -3,12 +3,12 @@
 use super::super::views::view_named;
 use super::originals::{self, Duplicate, KeyHash};
 use crate::access::Caller;
-use crate::calls::leadership::{failed, run_ended, stopped};
-use crate::calls::reasons::Reasons;
+use crate::calls::leadership::{proposal_failure, run_ended, stopped};
+use crate::calls::reasons::ReasonRedactor;
 use crate::calls::store::store_failed;
 use crate::context::Context;
-use crate::proposer::{Pending, RunId, headers_bytes};
-use crate::resources::admission::{AdmissionPermit, InterfaceView, Transient};
+use crate::proposer::{PendingProposal, RunId, headers_bytes};
+use crate::resources::admission::{AdmissionPermit, InterfaceView, TransientRefusal};
 use crate::resources::id_claims::IdClaim;
 use ordo_core::{
     Command, Digest, Ingest, InterfaceConfig, InterfaceId, Lookup, MessageId, Refusal,
@@ -27,7 +27,7 @@ use uuid::Uuid;
 const MESSAGE_BYTES: usize = 128;
 
 /// Validates and admits the frames of one ingest stream, and proposes their messages.
-pub(super) struct Acceptor {
+pub(super) struct IngestAcceptor {
     context: Arc<Context>,
     run: RunId,
     /// Number of transient refusals on this stream so far.
@@ -42,7 +42,7 @@ pub(super) struct Acceptor {
 }
 
 /// An ingest frame that is waiting for results, with how each message was handled.
-pub(super) struct Frame {
+pub(super) struct PendingIngestFrame {
     plan: Vec<MessageHandling>,
 }
 
@@ -62,7 +62,7 @@ enum MessageHandling {
 }
 
 /// A validated message, which is proposed if admission control has capacity for it.
-struct Candidate {
+struct IngestCandidate {
     ingest: Ingest,
     /// The refusal to return if the message exceeds a limit. Such a message is still proposed if the id is already
     /// known, so that a duplicate gets its original result.
@@ -87,7 +87,7 @@ struct CheckedBatch {
     candidates: usize,
 }
 
-impl Frame {
+impl PendingIngestFrame {
     /// Converts the state machine's replies to one result per message, in the order of the messages, and updates the
     /// metrics.
     pub(super) async fn results(
@@ -134,7 +134,7 @@ impl Frame {
                 },
             };
             if let ingest_result::Result::Refused(refused) = &result {
-                context.metrics.refused(refused.reason());
+                context.metrics.count_refusal(refused.reason());
             }
             results.push(v1::IngestResult {
                 result: Some(result),
@@ -143,7 +143,7 @@ impl Frame {
         context.metrics.ingested.inc_by(messages);
         context.metrics.ingested_bytes.inc_by(bytes);
         if !duplicates.is_empty() {
-            let reasons = Reasons::of_caller(caller);
+            let reasons = ReasonRedactor::of_caller(caller);
             originals::describe(context, &reasons, &duplicates, &mut results).await?;
         }
         Ok(results)
@@ -192,7 +192,7 @@ fn permanent(reason: Reason, text: impl Into<String>) -> IngestRefused {
     }
 }
 
-impl Acceptor {
+impl IngestAcceptor {
     pub(super) fn new(context: Arc<Context>, run: RunId) -> Self {
         Self {
             context,
@@ -209,8 +209,8 @@ impl Acceptor {
         &mut self,
         caller: &Caller,
         mut frame: v1::IngestRequest,
-    ) -> Result<(Frame, Option<Pending>, usize), Failure> {
-        let mut accepted = Accepted::default();
+    ) -> Result<(PendingIngestFrame, Option<PendingProposal>, usize), Failure> {
+        let mut accepted = IngestProposalBuilder::default();
         let messages: usize = frame.batches.iter().map(|batch| batch.messages.len()).sum();
         accepted.plan.reserve_exact(messages);
         accepted.commands.reserve_exact(messages);
@@ -243,7 +243,7 @@ impl Acceptor {
         if let Some(permit) = accepted.permits.first_mut() {
             permit.claim = claim;
         }
-        let Accepted {
+        let IngestProposalBuilder {
             plan,
             commands,
             permits,
@@ -259,10 +259,10 @@ impl Acceptor {
                 self.context
                     .proposer
                     .propose_ingest(commands, permits, self.run)
-                    .map_err(|error| failed(&self.context, error))?,
+                    .map_err(|error| proposal_failure(&self.context, error))?,
             )
         };
-        Ok((Frame { plan }, proposed, bytes))
+        Ok((PendingIngestFrame { plan }, proposed, bytes))
     }
 
     /// Maps a client-chosen producer session to an id that no other identity can use. 0 means no session, and stays 0.
@@ -271,7 +271,9 @@ impl Acceptor {
             return 0;
         }
         if self.session.0 != session {
-            let (_, own) = caller.own_id(Uuid::from_u64_pair(0, session)).as_u64_pair();
+            let (_, own) = caller
+                .namespaced_id(Uuid::from_u64_pair(0, session))
+                .as_u64_pair();
             self.session = (session, own);
         }
         self.session.1
@@ -280,7 +282,7 @@ impl Acceptor {
     async fn check_batch(
         &self,
         batch: &mut v1::IngestBatch,
-        accepted: &mut Accepted,
+        accepted: &mut IngestProposalBuilder,
     ) -> Result<Option<CheckedBatch>, Failure> {
         let Some(view) = view_named(&self.context, &batch.interface).await? else {
             let refused = permanent(
@@ -306,7 +308,10 @@ impl Acceptor {
 
     /// Claims the frame's message ids, and looks them up in the store to detect duplicates. The stream reads no further
     /// frame meanwhile, which preserves the order of its messages.
-    async fn look_up(&self, candidates: &mut [Candidate]) -> Result<Option<IdClaim>, Failure> {
+    async fn look_up(
+        &self,
+        candidates: &mut [IngestCandidate],
+    ) -> Result<Option<IdClaim>, Failure> {
         let stored = candidates
             .iter_mut()
             .filter(|candidate| candidate.stores_id);
@@ -338,7 +343,7 @@ impl Acceptor {
 
     /// Returns the transient refusal that applies to a whole batch: its interface is quarantined, or was refused
     /// earlier on this stream. A batch that acknowledges the latest refusal in `after_refusal` clears that refusal.
-    fn refusal_of(&mut self, batch: &CheckedBatch) -> Option<Transient> {
+    fn refusal_of(&mut self, batch: &CheckedBatch) -> Option<TransientRefusal> {
         if let Some(latest) = self.refused.get(&batch.view.name).copied() {
             if !self
                 .context
@@ -357,8 +362,8 @@ impl Acceptor {
     async fn admit(
         &mut self,
         batch: &CheckedBatch,
-        remaining: &mut std::vec::IntoIter<Candidate>,
-        accepted: &mut Accepted,
+        remaining: &mut std::vec::IntoIter<IngestCandidate>,
+        accepted: &mut IngestProposalBuilder,
     ) -> Result<(), Failure> {
         let CheckedBatch { view, config, .. } = batch;
         let candidates = &remaining.as_slice()[..batch.candidates];
@@ -374,10 +379,10 @@ impl Acceptor {
         let known = if transient.is_none() && sizes.len() == candidates.len() {
             Vec::new()
         } else {
-            self.known(view.id, candidates).await?
+            self.find_known_ids(view.id, candidates).await?
         };
         for (n, candidate) in remaining.take(batch.candidates).enumerate() {
-            let Candidate {
+            let IngestCandidate {
                 ingest,
                 refused,
                 impossible,
@@ -393,7 +398,7 @@ impl Acceptor {
                 continue;
             }
             match (refused, &transient) {
-                (Some(refused), _) if !behind => accepted.consume(ingest, refused, at),
+                (Some(refused), _) if !behind => accepted.refuse_permanently(ingest, refused, at),
                 (refused, Some(refusal)) if refused.is_some() || free == 0 => {
                     accepted.plan[at] = self.refuse(view, refusal);
                     transient = self
@@ -412,12 +417,16 @@ impl Acceptor {
 
     /// Returns for each candidate whether its id is already known in memory. Such a message gets its original result
     /// regardless of any limit.
-    async fn known(&self, id: InterfaceId, candidates: &[Candidate]) -> Result<Vec<bool>, Failure> {
+    async fn find_known_ids(
+        &self,
+        id: InterfaceId,
+        candidates: &[IngestCandidate],
+    ) -> Result<Vec<bool>, Failure> {
         let sent: Vec<(MessageId, Digest)> = candidates
             .iter()
             .map(|candidate| (candidate.ingest.message_id, candidate.ingest.digest))
             .collect();
-        let ask = move |view: ordo_storage::View<'_>| -> Vec<bool> {
+        let ask = move |view: ordo_storage::StateView<'_>| -> Vec<bool> {
             let interface = view.state.interface(id);
             let known = |(id, digest): &(MessageId, Digest)| {
                 interface.is_some_and(|interface| interface.is_known(*id, *digest))
@@ -433,7 +442,7 @@ impl Acceptor {
 
     /// Refuses a message transiently. Refusals are numbered, and the interface stays refused on this stream until a
     /// batch acknowledges the latest number in `after_refusal`.
-    fn refuse(&mut self, view: &InterfaceView, refusal: &Transient) -> MessageHandling {
+    fn refuse(&mut self, view: &InterfaceView, refusal: &TransientRefusal) -> MessageHandling {
         view.note_refusal(refusal);
         self.refusals += 1;
         self.refused.insert(Arc::clone(&view.name), self.refusals);
@@ -449,15 +458,15 @@ impl Acceptor {
 
 /// Accumulates the commands, admission permits and per-message plan while an ingest frame is processed.
 #[derive(Default)]
-struct Accepted {
+struct IngestProposalBuilder {
     plan: Vec<MessageHandling>,
     commands: Vec<Command>,
     permits: Vec<AdmissionPermit>,
     bytes: usize,
-    candidates: Vec<Candidate>,
+    candidates: Vec<IngestCandidate>,
 }
 
-impl Accepted {
+impl IngestProposalBuilder {
     fn refuse_all(&mut self, batch: &v1::IngestBatch, refused: &IngestRefused) {
         let messages = batch.messages.iter();
         self.plan
@@ -471,7 +480,7 @@ impl Accepted {
 
     /// Refuses a message permanently. If the message has a producer sequence, adds a command that uses up that number,
     /// so that the producer's numbering has no gap.
-    fn consume(&mut self, ingest: Ingest, refused: Box<IngestRefused>, at: usize) {
+    fn refuse_permanently(&mut self, ingest: Ingest, refused: Box<IngestRefused>, at: usize) {
         let Some(numbered) = ingest.numbered else {
             self.plan[at] = MessageHandling::Refused(refused);
             return;
@@ -498,7 +507,7 @@ fn check_all(
     view: &InterfaceView,
     config: &InterfaceConfig,
     batch: &mut v1::IngestBatch,
-    accepted: &mut Accepted,
+    accepted: &mut IngestProposalBuilder,
 ) {
     let wrong = |failure: Failure| Box::new(permanent(failure.reason, failure.text));
     let session = (batch.session, batch.heard_sequence);
@@ -516,21 +525,21 @@ fn check_all(
             interface: view.id,
             key: KeyHash::of(checked.ingest.key.as_ref()),
         });
-        accepted.candidates.push(Candidate {
+        accepted.candidates.push(IngestCandidate {
             ingest: checked.ingest,
             refused: checked.too_large.map(|failure| wrong(*failure)),
-            impossible: checked.impossible,
+            impossible: checked.exceeds_hard_limit,
             stores_id: !message.random_id && config.stores_ids(level),
             at,
         });
     }
 }
 
-fn earlier_refused(latest: u64) -> Transient {
+fn earlier_refused(latest: u64) -> TransientRefusal {
     let text = format!(
         "an earlier message of this interface was refused on this stream; send again with after_refusal = {latest}"
     );
-    Transient {
+    TransientRefusal {
         reason: Reason::EarlierRefused,
         text,
         retry_after_ms: 0,
@@ -570,7 +579,7 @@ mod tests {
             key: None,
             lookup: ordo_core::Lookup::Skipped,
         };
-        let mut accepted = Accepted::default();
+        let mut accepted = IngestProposalBuilder::default();
         accepted.ingest(ingest);
         assert!(accepted.bytes > 10_000, "{}", accepted.bytes);
     }

@@ -6,10 +6,12 @@
 //! the tail. Frames without duplicates cost nothing.
 
 use crate::calls::leadership::stopped;
-use crate::calls::reasons::Reasons;
+use crate::calls::reasons::ReasonRedactor;
 use crate::context::Context;
-use ordo_core::{Details, EventKind, EventRow, GivenUp, InterfaceId, MessageKey, Sequence, Status};
-use ordo_storage::{StateStore, StoreError, View};
+use ordo_core::{
+    EventKind, EventRow, GiveUpCause, InterfaceId, MessageDetails, MessageKey, Sequence, Status,
+};
+use ordo_storage::{StateStore, StateView, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{IngestResult, ingest_result};
 use std::collections::BTreeMap;
@@ -33,8 +35,8 @@ impl KeyHash {
         }))
     }
 
-    fn of_producer(details: Option<&Details>) -> Self {
-        Self::of(details.and_then(Details::producer_key))
+    fn of_producer(details: Option<&MessageDetails>) -> Self {
+        Self::of(details.and_then(MessageDetails::producer_key))
     }
 }
 
@@ -49,7 +51,7 @@ pub(super) struct Duplicate {
 
 /// The outcome of a message's stages, as reported to its producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum ProcessingOutcome {
     /// No stage has finally rejected the message, or its history is no longer kept.
     #[default]
     NotRejected,
@@ -65,7 +67,7 @@ pub(super) enum Fate {
 
 /// What is known about a previously accepted message, such as the one that a duplicate repeats.
 #[derive(Default)]
-pub(super) struct Original {
+pub(super) struct EarlierMessage {
     /// The name of the message's interface; `None` if the interface no longer exists.
     interface: Option<Arc<str>>,
     is_discarded: bool,
@@ -73,10 +75,10 @@ pub(super) struct Original {
     key: Option<KeyHash>,
     /// True if the message is finally rejected or parked, in which case its events must be read to determine `fate`.
     needs_events: bool,
-    pub(super) fate: Fate,
+    pub(super) fate: ProcessingOutcome,
 }
 
-pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), Original>;
+pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), EarlierMessage>;
 
 /// Adds to each duplicate's result whether the earlier message was discarded or finally rejected, or had another key.
 ///
@@ -84,7 +86,7 @@ pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), Original>;
 /// Fails if the node shuts down meanwhile. The producer then sends the messages again.
 pub(super) async fn describe(
     context: &Context,
-    reasons: &Reasons,
+    reasons: &ReasonRedactor,
     duplicates: &[Duplicate],
     results: &mut [IngestResult],
 ) -> Result<(), Failure> {
@@ -96,12 +98,13 @@ pub(super) async fn describe(
         else {
             continue;
         };
-        accepted.original_discarded = original.is_discarded && original.fate != Fate::Reprocessed;
+        accepted.original_discarded =
+            original.is_discarded && original.fate != ProcessingOutcome::Reprocessed;
         accepted.other_key = original.key.is_some_and(|key| key != duplicate.key);
-        accepted.original_unreadable = original.fate == Fate::Unreadable;
-        if let Fate::Rejected(reason) = &original.fate {
+        accepted.original_unreadable = original.fate == ProcessingOutcome::Unreadable;
+        if let ProcessingOutcome::Rejected(reason) = &original.fate {
             let interface = original.interface.as_deref().unwrap_or_default();
-            accepted.original_rejection = Some(reasons.shown(interface, reason));
+            accepted.original_rejection = Some(reasons.redact_for(interface, reason));
         }
     }
     Ok(())
@@ -114,8 +117,9 @@ pub(super) async fn look_up(
     messages: Vec<(InterfaceId, Sequence)>,
 ) -> Result<Originals, Failure> {
     let mut originals = look_up_in_place(context, &messages).await?;
-    let copy_of = |(id, _): (InterfaceId, Sequence), original: &Original| match original.fate {
-        Fate::Moved(copy) => Some((id, copy)),
+    let copy_of = |(id, _): (InterfaceId, Sequence), original: &EarlierMessage| match original.fate
+    {
+        ProcessingOutcome::Moved(copy) => Some((id, copy)),
         _ => None,
     };
     let mut moved: Vec<_> = originals
@@ -130,14 +134,14 @@ pub(super) async fn look_up(
         let copies = look_up_in_place(context, &copies).await?;
         for (place, copy) in std::mem::take(&mut moved) {
             let found = &copies[&copy];
-            if found.fate != Fate::NotRejected {
+            if found.fate != ProcessingOutcome::NotRejected {
                 originals.entry(place).or_default().fate = found.fate.clone();
             }
             moved.extend(copy_of(copy, found).map(|next| (place, next)));
         }
     }
     for (place, _) in moved {
-        originals.entry(place).or_default().fate = Fate::Unreadable;
+        originals.entry(place).or_default().fate = ProcessingOutcome::Unreadable;
     }
     Ok(originals)
 }
@@ -146,11 +150,11 @@ async fn look_up_in_place(
     context: &Context,
     messages: &[(InterfaceId, Sequence)],
 ) -> Result<Originals, Failure> {
-    let unknown = |place: &(InterfaceId, Sequence)| (*place, Original::default());
+    let unknown = |place: &(InterfaceId, Sequence)| (*place, EarlierMessage::default());
     let originals = messages.iter().map(unknown).collect();
     let asked = context.machine.query(|view| with_slots(view, originals));
     let originals = asked.await.map_err(|_| stopped(context))?;
-    let is_complete = |original: &Original| original.key.is_some() && !original.needs_events;
+    let is_complete = |original: &EarlierMessage| original.key.is_some() && !original.needs_events;
     if originals.values().all(is_complete) {
         return Ok(originals);
     }
@@ -159,7 +163,7 @@ async fn look_up_in_place(
     originals.ok_or_else(|| stopped(context))
 }
 
-fn with_slots(view: View<'_>, mut originals: Originals) -> Originals {
+fn with_slots(view: StateView<'_>, mut originals: Originals) -> Originals {
     for (&(id, sequence), original) in &mut originals {
         let Some(interface) = view.state.interface(id) else {
             continue;
@@ -169,7 +173,7 @@ fn with_slots(view: View<'_>, mut originals: Originals) -> Originals {
         if let Some(slot) = interface.slot(sequence) {
             original.key = Some(KeyHash::of_producer(slot.details.as_deref()));
             original.needs_events =
-                slot.status == Status::Parked || slot.given_up() == Some(GivenUp::Rejected);
+                slot.status == Status::Parked || slot.given_up() == Some(GiveUpCause::Rejected);
         }
     }
     originals
@@ -184,7 +188,7 @@ fn with_histories(store: &StateStore, mut originals: Originals) -> Originals {
     }
     let unreadable = |error: &StoreError| {
         tracing::debug!(%error, "the history of an accepted message could not be read");
-        Fate::Unreadable
+        ProcessingOutcome::Unreadable
     };
     for (id, sequences) in finished {
         match store.records(id, &sequences) {
@@ -213,16 +217,16 @@ fn with_histories(store: &StateStore, mut originals: Originals) -> Originals {
 }
 
 /// Derives the outcome of a finally rejected or parked message from its events.
-fn fate_of(events: &[EventRow]) -> Fate {
+fn fate_of(events: &[EventRow]) -> ProcessingOutcome {
     let last = |kind| events.iter().rfind(|event| event.kind == kind);
     if last(EventKind::Reprocessed).is_some() {
-        Fate::Reprocessed
+        ProcessingOutcome::Reprocessed
     } else if last(EventKind::RejectionFinal).is_some() {
         let reason = last(EventKind::Rejected).map(|event| event.reason.clone());
-        Fate::Rejected(reason.unwrap_or_default())
+        ProcessingOutcome::Rejected(reason.unwrap_or_default())
     } else {
         let copy = last(EventKind::Redriven).and_then(EventRow::copy);
-        copy.map_or(Fate::NotRejected, Fate::Moved)
+        copy.map_or(ProcessingOutcome::NotRejected, ProcessingOutcome::Moved)
     }
 }
 
@@ -247,7 +251,7 @@ mod tests {
             });
             fate_of(&events.collect::<Vec<_>>())
         };
-        let rejected = |reason: &str| Fate::Rejected(reason.to_owned());
+        let rejected = |reason: &str| ProcessingOutcome::Rejected(reason.to_owned());
         assert_eq!(fate(&[Rejected, Rejected, RejectionFinal]), rejected("r2"));
         assert_eq!(
             fate(&[Rejected, RejectionFinal, Corrected, Dismissed]),
@@ -255,9 +259,9 @@ mod tests {
         );
         assert_eq!(
             fate(&[Rejected, RejectionFinal, Reprocessed]),
-            Fate::Reprocessed
+            ProcessingOutcome::Reprocessed
         );
-        assert_eq!(fate(&[Parked]), Fate::NotRejected);
-        assert_eq!(fate(&[Redriven]), Fate::Moved(Sequence(9)));
+        assert_eq!(fate(&[Parked]), ProcessingOutcome::NotRejected);
+        assert_eq!(fate(&[Redriven]), ProcessingOutcome::Moved(Sequence(9)));
     }
 }

@@ -5,15 +5,15 @@
 
 use super::super::unary::methods;
 use super::super::views::view_named;
-use super::originals::{self, Fate, MOVES_MAX};
+use super::originals::{self, MOVES_MAX, ProcessingOutcome};
 use crate::access::Caller;
 use crate::calls::arguments::unknown_interface;
-use crate::calls::leadership::{lead, not_leader, stopped};
-use crate::calls::reasons::Reasons;
+use crate::calls::leadership::{not_leader, require_leadership, stopped};
+use crate::calls::reasons::ReasonRedactor;
 use crate::context::Context;
-use crate::leader::{Event, OutcomeWait, Progress, WaitKey};
+use crate::leader::{Event, OutcomeWait, StageProgress, WaitKey};
 use ordo_core::{InterfaceId, MessageId, Sequence};
-use ordo_storage::View;
+use ordo_storage::StateView;
 use ordo_wire::limits::{AWAITED_MESSAGES_MAX, STAGE_WAIT_MS_MAX};
 use ordo_wire::request::{name_of, sequence_of, uuid_of};
 use ordo_wire::status::Failure;
@@ -26,14 +26,14 @@ use tokio::time::{Instant, sleep_until};
 use tonic::{Request, Response, Status};
 
 /// Implements `OutcomeService`.
-pub(crate) struct Outcomes {
+pub(crate) struct OutcomeHandler {
     context: Arc<Context>,
     /// A counter that gives each wait a unique key.
     waits: AtomicU64,
 }
 
 /// A message whose outcome an `AwaitStage` request is waiting for.
-struct Awaited {
+struct AwaitedStageMessage {
     message_id: MessageId,
     /// The sequence under which the producer knows the message.
     accepted_as: Sequence,
@@ -56,9 +56,9 @@ impl Drop for WaitGuard<'_> {
     }
 }
 
-ordo_wire::unary_methods!(OutcomeService, methods, Outcomes);
+ordo_wire::unary_methods!(OutcomeService, methods, OutcomeHandler);
 
-impl Outcomes {
+impl OutcomeHandler {
     pub(crate) const fn new(context: Arc<Context>) -> Self {
         let waits = AtomicU64::new(0);
         Self { context, waits }
@@ -83,7 +83,7 @@ impl Outcomes {
         let mut messages = messages_of(&request)?;
         let stage = name_of("stage", request.stage)?;
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
-        lead(&self.context).await?;
+        require_leadership(&self.context).await?;
         let view = view_named(&self.context, &request.interface).await?;
         let id = view
             .ok_or_else(|| unknown_interface(&request.interface))?
@@ -98,10 +98,10 @@ impl Outcomes {
             let progress = self.wait(id, &stage, sequences, deadline).await?;
             self.decide(id, open, progress).await?;
         }
-        let reasons = Reasons::of_caller(caller);
+        let reasons = ReasonRedactor::of_caller(caller);
         let outcomes = messages.into_iter().map(|message| {
             let mut outcome = message.outcome.unwrap_or_else(|| plain(Kind::Unknown));
-            outcome.reason = reasons.shown(&request.interface, &outcome.reason);
+            outcome.reason = reasons.redact_for(&request.interface, &outcome.reason);
             outcome
         });
         Ok(outcomes.collect())
@@ -113,7 +113,7 @@ impl Outcomes {
         stage: &str,
         sequences: Vec<Sequence>,
         deadline: Instant,
-    ) -> Result<Vec<Progress>, Failure> {
+    ) -> Result<Vec<StageProgress>, Failure> {
         let context = &*self.context;
         let key = (interface, self.waits.fetch_add(1, Ordering::Relaxed));
         let (done, mut ended) = oneshot::channel();
@@ -147,19 +147,19 @@ impl Outcomes {
     async fn decide(
         &self,
         id: InterfaceId,
-        messages: Vec<&mut Awaited>,
-        progress: Vec<Progress>,
+        messages: Vec<&mut AwaitedStageMessage>,
+        progress: Vec<StageProgress>,
     ) -> Result<(), Failure> {
         let mut in_history = Vec::new();
         for (message, progress) in messages.into_iter().zip(progress) {
             let kind = match progress {
-                Progress::Pending => Kind::TimedOut,
-                Progress::Delayed => Kind::Delayed,
-                Progress::Busy => Kind::Busy,
-                Progress::Done => Kind::Done,
-                Progress::NotFinal => Kind::NotFinal,
-                Progress::Unknown => Kind::Unknown,
-                Progress::InHistory => {
+                StageProgress::Pending => Kind::TimedOut,
+                StageProgress::Delayed => Kind::Delayed,
+                StageProgress::Busy => Kind::Busy,
+                StageProgress::Done => Kind::Done,
+                StageProgress::NotFinal => Kind::NotFinal,
+                StageProgress::Unknown => Kind::Unknown,
+                StageProgress::InHistory => {
                     in_history.push(message);
                     continue;
                 }
@@ -177,17 +177,19 @@ impl Outcomes {
             message.outcome = match &original.fate {
                 // After a restore, or if the interface was created again, this sequence may belong to a different
                 // message.
-                Fate::Rejected(_) if !is_known => Some(plain(Kind::Unknown)),
-                Fate::Rejected(reason) => Some(v1::StageOutcome {
+                ProcessingOutcome::Rejected(_) if !is_known => Some(plain(Kind::Unknown)),
+                ProcessingOutcome::Rejected(reason) => Some(v1::StageOutcome {
                     kind: Kind::Rejected.into(),
                     reason: reason.clone(),
                 }),
-                Fate::Moved(copy) if *copy != message.sequence => {
+                ProcessingOutcome::Moved(copy) if *copy != message.sequence => {
                     message.sequence = *copy;
                     None
                 }
-                Fate::NotRejected | Fate::Reprocessed | Fate::Moved(_) => Some(plain(Kind::Done)),
-                Fate::Unreadable => Some(plain(Kind::Unknown)),
+                ProcessingOutcome::NotRejected
+                | ProcessingOutcome::Reprocessed
+                | ProcessingOutcome::Moved(_) => Some(plain(Kind::Done)),
+                ProcessingOutcome::Unreadable => Some(plain(Kind::Unknown)),
             };
         }
         Ok(())
@@ -198,13 +200,13 @@ impl Outcomes {
     async fn are_known(
         &self,
         id: InterfaceId,
-        messages: &[&mut Awaited],
+        messages: &[&mut AwaitedStageMessage],
     ) -> Result<Vec<bool>, Failure> {
         let sent = messages
             .iter()
             .map(|message| (message.message_id, message.accepted_as));
         let sent: Vec<_> = sent.collect();
-        let ask = move |view: View<'_>| {
+        let ask = move |view: StateView<'_>| {
             let interface = view.state.interface(id);
             let is_known = |(message_id, sequence): &(MessageId, Sequence)| {
                 interface.is_some_and(|interface| interface.all_of(*message_id).contains(sequence))
@@ -223,7 +225,7 @@ fn plain(kind: Kind) -> v1::StageOutcome {
     }
 }
 
-fn messages_of(request: &v1::AwaitStageRequest) -> Result<Vec<Awaited>, Failure> {
+fn messages_of(request: &v1::AwaitStageRequest) -> Result<Vec<AwaitedStageMessage>, Failure> {
     let wait_ms = request.wait_ms;
     if wait_ms > STAGE_WAIT_MS_MAX {
         let text = format!("wait_ms is {wait_ms}; at most {STAGE_WAIT_MS_MAX} are allowed");
@@ -237,7 +239,7 @@ fn messages_of(request: &v1::AwaitStageRequest) -> Result<Vec<Awaited>, Failure>
     }
     let messages = request.messages.iter().map(|message| {
         let sequence = sequence_of("messages.sequence", message.sequence)?;
-        Ok(Awaited {
+        Ok(AwaitedStageMessage {
             message_id: MessageId(uuid_of("messages.message_id", &message.message_id)?),
             accepted_as: sequence,
             sequence,

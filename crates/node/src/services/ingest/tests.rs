@@ -1,7 +1,7 @@
 use super::super::tests::{batch, message, node};
 use super::*;
 use crate::access::Credential;
-use crate::access::permissions::Rpc;
+use crate::access::permissions::RpcAccessRule;
 use ordo_test_support::waiting::{PATIENCE, eventually};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -13,11 +13,11 @@ async fn a_client_that_does_not_read_holds_no_capacity_and_is_let_go() {
         node.create(name, v1::InterfaceConfig::default()).await;
     }
     let context = Arc::clone(node.context());
-    let rpc = Rpc::of("/ordo.v1.IngestService/Ingest").unwrap();
+    let rpc = RpcAccessRule::of("/ordo.v1.IngestService/Ingest").unwrap();
     let caller = Caller::new(&context.gate, rpc, Credential::None, None);
-    let mut stream = Stream::open(&context, caller).await.unwrap();
-    stream.patience = Duration::from_millis(200);
-    let mut pump = Pump::new(stream);
+    let mut stream = ClientStreamState::open(&context, caller).await.unwrap();
+    stream.read_timeout = Duration::from_millis(200);
+    let mut pump = IngestStreamTask::new(stream);
     // Nobody reads, and the channel is full already.
     let (responses, unread) = mpsc::channel(1);
     responses

@@ -1,10 +1,10 @@
 //! The audit row of a worker's or a consumer's session.
 
-use super::Stream;
+use super::ClientStreamState;
 use crate::access::Caller;
-use crate::calls::leadership::failed;
+use crate::calls::leadership::proposal_failure;
 use crate::context::Context;
-use crate::proposer::Pending;
+use crate::proposer::PendingProposal;
 use ordo_core::access::Role;
 use ordo_core::{Command, RecordAction};
 use ordo_wire::status::Failure;
@@ -19,7 +19,7 @@ const LISTED_MAX: usize = 8;
 pub(in crate::services) enum SessionRow {
     #[default]
     Unproposed,
-    Pending(Pending),
+    Pending(PendingProposal),
     Committed,
 }
 
@@ -35,7 +35,7 @@ impl SessionRow {
 
     /// Proposes the session's audit row. `name` is the name that the client gives itself.
     pub(in crate::services) fn propose(
-        stream: &Stream,
+        stream: &ClientStreamState,
         action: &str,
         name: &str,
         detail: &str,
@@ -61,7 +61,9 @@ impl SessionRow {
         let Self::Pending(pending) = self else {
             return std::future::pending().await;
         };
-        pending.await.map_err(|error| failed(context, error))?;
+        pending
+            .await
+            .map_err(|error| proposal_failure(context, error))?;
         *self = Self::Committed;
         Ok(())
     }
@@ -70,11 +72,11 @@ impl SessionRow {
 /// Formats the caller's grants that include `role` as a list.
 pub(in crate::services) fn grants_for(caller: &Caller, role: Role) -> String {
     let grants = caller.grants().iter();
-    listed(grants.filter(|grant| grant.role.includes(role)))
+    format_list(grants.filter(|grant| grant.role.includes(role)))
 }
 
 /// Formats the first `LISTED_MAX` items as a list in parentheses, followed by the number of omitted items.
-pub(in crate::services) fn listed(mut items: impl Iterator<Item = impl Display>) -> String {
+pub(in crate::services) fn format_list(mut items: impl Iterator<Item = impl Display>) -> String {
     let first = items.by_ref().take(LISTED_MAX);
     let mut first: Vec<_> = first.map(|item| item.to_string()).collect();
     match items.count() {

@@ -2,11 +2,11 @@
 
 use super::secure::{SecureNode, TOKEN_LIFETIME, failure, grant};
 use super::*;
-use crate::access::permissions::Rpc;
+use crate::access::permissions::RpcAccessRule;
 use crate::access::{Caller, Credential};
 use crate::config::AccessMode;
 use crate::services::access::AccessControl;
-use ordo_tls::issue::{Issued, Subject, valid_for};
+use ordo_tls::issue::{CertificateSubject, IssuedCertificate, valid_for};
 use v1::Role::{Admin, Consumer, Producer, Reader, Viewer, Worker};
 
 fn of(identity: &str, grant: v1::RoleGrant) -> Option<v1::RoleGrant> {
@@ -273,7 +273,10 @@ async fn invalid_values_are_refused_by_their_field_and_valid_ones_take_effect() 
 
 #[test]
 fn a_call_with_any_authorization_is_never_judged_by_its_certificate() {
-    let issued = Issued::self_signed(&Subject::client("admin"), valid_for(TOKEN_LIFETIME));
+    let issued = IssuedCertificate::self_signed(
+        &CertificateSubject::client("admin"),
+        valid_for(TOKEN_LIFETIME),
+    );
     let certificate = Arc::new(issued.unwrap().certificate);
     let uses_certificate = |value: Option<&'static str>| {
         let value = value.map(http::HeaderValue::from_static);
@@ -294,13 +297,16 @@ fn a_call_with_any_authorization_is_never_judged_by_its_certificate() {
 async fn an_admin_cannot_deny_the_certificate_that_makes_the_call() {
     let secure = SecureNode::start().await;
     let context = secure.node.context();
-    let issued = Issued::self_signed(&Subject::client("admin"), valid_for(TOKEN_LIFETIME));
+    let issued = IssuedCertificate::self_signed(
+        &CertificateSubject::client("admin"),
+        valid_for(TOKEN_LIFETIME),
+    );
     let certificate = issued.unwrap().certificate;
     let mut request = tonic::Request::new(v1::SetCertificateDeniedRequest {
         serial: certificate.serial.to_string(),
         denied: true,
     });
-    let rpc = Rpc::of("/ordo.v1.AccessService/SetCertificateDenied").unwrap();
+    let rpc = RpcAccessRule::of("/ordo.v1.AccessService/SetCertificateDenied").unwrap();
     let credential = Credential::Certificate(Arc::new(certificate));
     request
         .extensions_mut()

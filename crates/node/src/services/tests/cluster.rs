@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::error::ServeError;
 use crate::identity::IdentityError;
 use crate::serve::{Seams, ServeHandle, start};
-use crate::transport::net::Listening;
+use crate::transport::net::ConnectionSource;
 use openraft::async_runtime::WatchReceiver;
 use ordo_test_support::waiting::{PATIENCE, eventually};
 use ordo_wire::v1::GetClusterStatusResponse;
@@ -87,7 +87,7 @@ impl Cluster {
     /// The seams for a node's next start. The first one takes the listeners that have kept its addresses.
     pub(crate) fn seams(&mut self, node_id: u64) -> Seams {
         let (peer, public) = self.listeners.remove(&node_id).unzip();
-        let listening = |listener| Listening::on(listener).unwrap();
+        let listening = |listener| ConnectionSource::from_listener(listener).unwrap();
         Seams {
             peer: peer.map(listening),
             public: public.map(listening),

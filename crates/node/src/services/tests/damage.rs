@@ -4,12 +4,14 @@ use super::*;
 use crate::serve::SimulatedStorage;
 use ordo_core::Key;
 use ordo_storage::log::LogOptions;
-use ordo_test_support::{Flawed, MemDisk, MemoryState};
+use ordo_test_support::{FlawedOperation, MemDisk, MemoryState};
 
 /// A node that has accepted a message for an interface "a" with these stages, and lost its payload over a restart.
 async fn node_without_payload(names: &[&str]) -> Node {
     let disk = Arc::new(MemDisk::new());
-    let state = MemoryState::flawed(Flawed::Flushes, |key| matches!(key, Key::Payload(..)));
+    let state = MemoryState::flawed(FlawedOperation::Flushes, |key| {
+        matches!(key, Key::Payload(..))
+    });
     let storage = || SimulatedStorage {
         disk: disk.clone(),
         log: LogOptions::default(),
@@ -34,7 +36,7 @@ async fn node_without_payload(names: &[&str]) -> Node {
 
 async fn assert_stops(mut node: Node) {
     let mut handle = node.cluster.nodes.remove(&1).unwrap();
-    let failed = tokio::time::timeout(PATIENCE, handle.failed());
+    let failed = tokio::time::timeout(PATIENCE, handle.wait_for_failure());
     let error = failed.await.unwrap();
     assert_eq!(error.exit_status(), 10);
     let said = error.to_string();

@@ -8,7 +8,7 @@ use axum::routing::get;
 use futures_util::StreamExt as _;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
-use ordo_server::http::{Shutdown, accept, serve};
+use ordo_server::http::{HttpShutdown, accept, serve};
 use ordo_wire::v1::Role;
 use ordo_wire::v1::watch_service_client::WatchServiceClient;
 use serde_json::{Value, json};
@@ -265,7 +265,7 @@ async fn keys_are_discovered_and_follow_a_rotation_and_an_outage_is_reported() {
         )
         .route("/keys", get(move || ready(keys.lock().unwrap().clone())));
     let incoming = accept(listener, 8, None).boxed();
-    tokio::spawn(serve(incoming, router, pending(), Shutdown::Immediate));
+    tokio::spawn(serve(incoming, router, pending(), HttpShutdown::Immediate));
 
     let node = SecureNode::with_oidc(AccessMode::Log, Some(config(&issuer))).await;
     let [by_old, by_new] =

@@ -235,7 +235,12 @@ async fn a_worker_learns_and_takes_nothing_outside_its_scope() {
         .await;
     drop(owner.requests);
     let context = node.node.context();
-    let is_free = async || context.ask(|view| view.in_work().is_empty()).await.unwrap();
+    let is_free = async || {
+        context
+            .ask(|view| view.assigned_interfaces().is_empty())
+            .await
+            .unwrap()
+    };
     eventually("nobody holds it", async || is_free().await.then_some(())).await;
 
     let user = node.user("w", &[grant(Role::Worker, "lab")]).await;
@@ -549,7 +554,7 @@ async fn revoking_a_worker_that_does_not_read_costs_its_messages_no_attempt() {
     let user = node.user("w", &[grant(Role::Worker, "lab")]).await;
     let unread = work(&user, hello("lab", 40)).await;
     let context = node.node.context();
-    let in_work = async || context.ask(|view| view.in_work().len()).await;
+    let in_work = async || context.ask(|view| view.assigned_interfaces().len()).await;
     eventually("all are assigned", async || {
         in_work().await.filter(|it| *it == 40)
     })

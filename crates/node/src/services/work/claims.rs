@@ -4,7 +4,7 @@
 //! An assignment that was sent on the same stream needs no check. For any other, only the machine thread knows the
 //! holder.
 
-use super::super::stream::Stream;
+use super::super::stream::ClientStreamState;
 use super::super::views::view_of;
 use crate::calls::leadership::stopped;
 use crate::fixed_map::FixedMap;
@@ -24,14 +24,14 @@ const SENT_MAX: usize = 16_384;
 /// An assignment that a worker claims to hold, preceded by its index in the frame.
 type Claim = (usize, HeldAssignment);
 /// The failure of each refused claim, by the claim's index in the frame.
-pub(super) type Denied = BTreeMap<usize, Failure>;
+pub(super) type DeniedClaims = BTreeMap<usize, Failure>;
 
 /// The assignments that were sent on one stream and not reported yet. Each message maps to (stage, turn, applied log
 /// index at the time of sending).
 #[derive(Default)]
-pub(super) struct Sent(FixedMap<MessageRef, (Arc<str>, Turn, u64)>);
+pub(super) struct SentAssignments(FixedMap<MessageRef, (Arc<str>, Turn, u64)>);
 
-impl Sent {
+impl SentAssignments {
     pub(super) fn add(&mut self, assignment: Assignment, applied_index: u64) {
         if self.0.len() >= SENT_MAX {
             self.0.clear();
@@ -47,9 +47,9 @@ impl Sent {
     /// sent, or 0 if this stream did not send the assignment.
     pub(super) async fn check_reports(
         &mut self,
-        stream: &Stream,
+        stream: &ClientStreamState,
         reports: &[v1::WorkReport],
-    ) -> Result<(Denied, Vec<u64>), Failure> {
+    ) -> Result<(DeniedClaims, Vec<u64>), Failure> {
         let mut began_indexes = vec![0; reports.len()];
         let mut claims = Vec::new();
         for (at, report) in reports.iter().enumerate() {
@@ -88,13 +88,13 @@ impl Sent {
         let denied = if stream.caller.is_audited() {
             check(stream, claims).await?
         } else {
-            Denied::new()
+            DeniedClaims::new()
         };
         Ok((denied, began_indexes))
     }
 
     /// Returns the lease extensions for assignments that this stream did not send, which therefore have to be checked.
-    pub(super) fn others_among(&self, extensions: &[HeldAssignment]) -> Vec<Claim> {
+    pub(super) fn unsent_among(&self, extensions: &[HeldAssignment]) -> Vec<Claim> {
         let is_other = |held: &&HeldAssignment| {
             let sent = self.0.get(&held.message);
             sent.is_none_or(|(stage, turn, _)| **stage != held.stage || *turn != held.turn)
@@ -109,7 +109,10 @@ impl Sent {
 }
 
 /// Checks the claims against the caller's scope and against their current holders, and returns the refused ones.
-pub(super) async fn check(stream: &Stream, claims: Vec<Claim>) -> Result<Denied, Failure> {
+pub(super) async fn check(
+    stream: &ClientStreamState,
+    claims: Vec<Claim>,
+) -> Result<DeniedClaims, Failure> {
     let (claims, mut denied) = check_scope(stream, claims).await?;
     denied.append(&mut check_holders(stream, claims).await?);
     Ok(denied)
@@ -118,12 +121,12 @@ pub(super) async fn check(stream: &Stream, claims: Vec<Claim>) -> Result<Denied,
 /// Splits the claims into those that the caller's grants permit and those that are denied. A claim on an unknown
 /// interface has no effect, and is permitted.
 pub(super) async fn check_scope(
-    stream: &Stream,
+    stream: &ClientStreamState,
     claims: Vec<Claim>,
-) -> Result<(Vec<Claim>, Denied), Failure> {
+) -> Result<(Vec<Claim>, DeniedClaims), Failure> {
     let caller = &stream.caller;
     let mut permitted = Vec::new();
-    let mut denied = Denied::new();
+    let mut denied = DeniedClaims::new();
     let mut last = None;
     let mut view = None;
     for (at, claim) in claims {
@@ -142,7 +145,9 @@ pub(super) async fn check_scope(
             Failure::new(Reason::PermissionDenied, text)
         };
         let checked = match &view {
-            Some(view) if !caller.has(Role::Worker, &view.name, &claim.stage) => caller.deny(lacks),
+            Some(view) if !caller.has_role(Role::Worker, &view.name, &claim.stage) => {
+                caller.deny(lacks)
+            }
             _ => Ok(()),
         };
         match checked {
@@ -155,11 +160,11 @@ pub(super) async fn check_scope(
 
 /// Returns a denial for each claim on a message that a worker of another identity holds.
 pub(super) async fn check_holders(
-    stream: &Stream,
+    stream: &ClientStreamState,
     mut claims: Vec<Claim>,
-) -> Result<Denied, Failure> {
+) -> Result<DeniedClaims, Failure> {
     if claims.is_empty() {
-        return Ok(Denied::new());
+        return Ok(DeniedClaims::new());
     }
     let context = &stream.context;
     let caller = &stream.caller;

@@ -1,7 +1,7 @@
 //! Checks a worker's hello against its grants, and describes its session for the audit trail.
 
-use super::super::stream::Stream;
-use super::super::stream::session_row::{SessionRow, grants_for, listed};
+use super::super::stream::ClientStreamState;
+use super::super::stream::session_row::{SessionRow, format_list, grants_for};
 use crate::access::Caller;
 use crate::leader::WorkerHello;
 use ordo_core::access::{Role, RoleGrant};
@@ -28,8 +28,8 @@ pub(super) fn may_know_of(caller: &Caller, stage: &str) -> bool {
     caller.may(Role::Worker, "") || caller.grants().iter().any(names_it)
 }
 
-pub(super) fn propose_row(stream: &Stream, hello: &WorkerHello) -> SessionRow {
-    let stages = listed(hello.stages.iter().map(|stage| quoted(stage)));
+pub(super) fn propose_row(stream: &ClientStreamState, hello: &WorkerHello) -> SessionRow {
+    let stages = format_list(hello.stages.iter().map(|stage| quoted(stage)));
     let detail = format!(
         "stages {stages}; prefix {}",
         quoted(&hello.interface_prefix)

@@ -1,12 +1,12 @@
 //! Converts a worker's reports to commands, and the state machine's replies to results for the worker.
 
-use super::super::stream::Stream;
+use super::super::stream::ClientStreamState;
 use super::super::views::view_of;
-use super::claims::Denied;
+use super::claims::DeniedClaims;
 use super::turns::TurnOffset;
 use crate::access::Caller;
 use crate::context::Context;
-use crate::leader::{Freed, MessageRef};
+use crate::leader::{FreedAssignment, MessageRef};
 use crate::resources::admission::InterfaceView;
 use ordo_core::access::Role;
 use ordo_core::limits::STAGES_MAX;
@@ -27,7 +27,7 @@ use uuid::Uuid;
 const COMPLETE: &str = "complete";
 
 /// One frame of a worker's reports that is waiting for its results, with how each report was handled.
-pub(super) struct Reports {
+pub(super) struct PendingReports {
     plan: Vec<ReportHandling>,
 }
 
@@ -35,9 +35,9 @@ pub(super) struct Reports {
 enum ReportHandling {
     Refused(Box<Failure>),
     /// The report was refused because its interface was deleted. The worker's assignment ends too.
-    Deleted(Freed, Box<Failure>),
+    Deleted(FreedAssignment, Box<Failure>),
     Proposed {
-        freed: Freed,
+        freed: FreedAssignment,
         /// The number of chained stages whose outcomes the report also carries.
         chained: usize,
         /// The metric label of the report's last outcome. All earlier outcomes in a chain are `complete`.
@@ -45,12 +45,12 @@ enum ReportHandling {
     },
 }
 
-impl Reports {
+impl PendingReports {
     /// Refuses the denied and invalid reports, and converts the others to commands, preserving their order.
     pub(super) async fn check(
-        stream: &Stream,
+        stream: &ClientStreamState,
         reports: &mut [v1::WorkReport],
-        mut denied: Denied,
+        mut denied: DeniedClaims,
         began_indexes: &[u64],
         prefix_bytes: u8,
     ) -> Result<(Self, Vec<Command>), Failure> {
@@ -62,7 +62,7 @@ impl Reports {
         let ids = reports
             .iter()
             .filter_map(|report| Uuid::from_slice(&report.interface_id).ok());
-        context.admission.read_ahead(ids.map(InterfaceId));
+        context.admission.prefetch(ids.map(InterfaceId));
         for (at, report) in reports.iter_mut().enumerate() {
             if let Some(failure) = denied.remove(&at) {
                 plan.push(ReportHandling::Refused(failure.into()));
@@ -80,7 +80,7 @@ impl Reports {
                     .await?
                     .map(|view| (view.config(), view));
             }
-            let freed = Freed {
+            let freed = FreedAssignment {
                 message: MessageRef {
                     interface: id,
                     sequence: Sequence(report.sequence),
@@ -93,7 +93,7 @@ impl Reports {
                 plan.push(ReportHandling::Deleted(freed, failure.into()));
                 continue;
             };
-            cut_to_role(&stream.caller, view, &mut report.chain);
+            truncate_to_permitted_stages(&stream.caller, view, &mut report.chain);
             match command_of(context, view, config, report) {
                 Ok(mut command) => {
                     if has_sources {
@@ -123,7 +123,7 @@ impl Reports {
         context: &Context,
         turns: TurnOffset,
         replies: Vec<Reply>,
-    ) -> (Vec<v1::WorkResult>, Vec<Freed>) {
+    ) -> (Vec<v1::WorkResult>, Vec<FreedAssignment>) {
         let mut replies = replies.into_iter();
         let mut freed = Vec::with_capacity(self.plan.len());
         let mut applied = BTreeMap::<_, u64>::new();
@@ -171,7 +171,7 @@ impl Reports {
                 },
             };
             if reason != Reason::Unspecified {
-                context.metrics.refused(reason);
+                context.metrics.count_refusal(reason);
             }
             results.push(v1::WorkResult {
                 reason: reason.into(),
@@ -183,14 +183,18 @@ impl Reports {
             *applied.entry(COMPLETE).or_default() += completed;
         }
         for (outcome, reports) in applied {
-            context.metrics.reported(outcome, reports);
+            context.metrics.count_reports(outcome, reports);
         }
         (results, freed)
     }
 }
 
 /// Truncates a report's chained outcomes before the first stage for which the caller lacks the role `worker`.
-fn cut_to_role(caller: &Caller, view: &InterfaceView, chain: &mut Vec<v1::WorkChainedOutcome>) {
+fn truncate_to_permitted_stages(
+    caller: &Caller,
+    view: &InterfaceView,
+    chain: &mut Vec<v1::WorkChainedOutcome>,
+) {
     if chain.is_empty() || !caller.is_audited() {
         return;
     }

@@ -1,8 +1,12 @@
-use super::{Connection, ConnectionTracker, Io, Listening, PortSecurity, READ_IN_A_ROW_BYTES};
+use super::{
+    ConnectionSource, ConnectionTracker, Io, LimitedConnection, PortSecurity, READ_IN_A_ROW_BYTES,
+};
 use futures_util::{Stream, StreamExt};
 use ordo_server::tls::TlsPort;
-use ordo_tls::issue::{Issued, Subject, valid_for};
-use ordo_tls::{Acceptor, Cause, Connector, HANDSHAKE_WITHIN, Mode, Protocol, Settings};
+use ordo_tls::issue::{CertificateSubject, IssuedCertificate, valid_for};
+use ordo_tls::{
+    Acceptor, Connector, HANDSHAKE_TIMEOUT, HandshakeFailureCause, Mode, Protocol, Settings,
+};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +21,7 @@ fn acceptor(
     hello_bytes: usize,
 ) -> (
     Dial,
-    impl Stream<Item = io::Result<Connection>> + Unpin,
+    impl Stream<Item = io::Result<LimitedConnection>> + Unpin,
     ConnectionTracker,
 ) {
     secured_acceptor(connections, hello_bytes, PortSecurity::default())
@@ -29,31 +33,31 @@ fn secured_acceptor(
     security: PortSecurity,
 ) -> (
     Dial,
-    impl Stream<Item = io::Result<Connection>> + Unpin,
+    impl Stream<Item = io::Result<LimitedConnection>> + Unpin,
     ConnectionTracker,
 ) {
     let (sender, receiver) = tokio::sync::mpsc::unbounded_channel();
     let incoming = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
     let incoming = incoming.map(|io: DuplexStream| Ok((Box::new(io) as Box<dyn Io>, None)));
-    let listening = Listening {
+    let listening = ConnectionSource {
         address: ([127, 0, 0, 1], 1).into(),
         incoming: Box::pin(incoming),
     };
-    let (accepted, open) = listening.bounded(connections, hello_bytes, security);
+    let (accepted, open) = listening.with_limits(connections, hello_bytes, security);
     (sender, accepted, open)
 }
 
 async fn connect(
     dial: &Dial,
-    accepted: &mut (impl Stream<Item = io::Result<Connection>> + Unpin),
-) -> (DuplexStream, Connection) {
+    accepted: &mut (impl Stream<Item = io::Result<LimitedConnection>> + Unpin),
+) -> (DuplexStream, LimitedConnection) {
     let (client, server) = duplex(64);
     dial.send(server).unwrap();
     (client, accepted.next().await.unwrap().unwrap())
 }
 
 /// Waits for the connection to be closed. Returns the kind of error and the seconds that it took.
-async fn closed(connection: &mut Connection) -> (ErrorKind, u64) {
+async fn closed(connection: &mut LimitedConnection) -> (ErrorKind, u64) {
     let started = Instant::now();
     let error = connection.read_u8().await.unwrap_err();
     (error.kind(), started.elapsed().as_secs())
@@ -143,7 +147,7 @@ async fn all_connections_can_be_closed() {
     let serving = tokio::spawn(async move { connection.read_u8().await.unwrap_err().kind() });
     drop(accepted);
     let started = Instant::now();
-    open.cut(Duration::from_secs(60)).await;
+    open.close_all(Duration::from_secs(60)).await;
     assert_eq!(
         started.elapsed(),
         Duration::ZERO,
@@ -174,7 +178,8 @@ async fn others_run_while_a_connection_has_much_to_read() {
 async fn a_stalled_handshake_delays_nobody_and_holds_one_place_for_ten_seconds() {
     let directory = tempfile::tempdir().unwrap();
     let validity = valid_for(Duration::from_secs(86_400));
-    let issued = Issued::self_signed(&Subject::client("own"), validity).unwrap();
+    let issued =
+        IssuedCertificate::self_signed(&CertificateSubject::client("own"), validity).unwrap();
     issued.write(directory.path(), "own").unwrap();
     let settings = Settings {
         mode: Mode::Required,
@@ -209,11 +214,14 @@ async fn a_stalled_handshake_delays_nobody_and_holds_one_place_for_ten_seconds()
 
     // This client begins late, so that its own time limit is not the first to pass.
     let late = async {
-        tokio::time::sleep(HANDSHAKE_WITHIN / 2).await;
+        tokio::time::sleep(HANDSHAKE_TIMEOUT / 2).await;
         connector.connect(open(), "own").await
     };
     let (second, _client) = tokio::join!(accepted.next(), late);
     assert_ne!(second.unwrap().unwrap().remote().id, first.remote().id);
-    assert_eq!(began.elapsed(), HANDSHAKE_WITHIN, "both places were taken");
-    assert_eq!(causes.try_iter().collect::<Vec<_>>(), [Cause::Timeout]);
+    assert_eq!(began.elapsed(), HANDSHAKE_TIMEOUT, "both places were taken");
+    assert_eq!(
+        causes.try_iter().collect::<Vec<_>>(),
+        [HandshakeFailureCause::Timeout]
+    );
 }

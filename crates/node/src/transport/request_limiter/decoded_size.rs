@@ -3,20 +3,20 @@
 use crate::limits::{
     DECODED_BYTES_MAX, DECODED_HEADER as HEADER, DECODED_ITEM as ITEM, DECODED_LEASE as LEASE,
 };
-use ordo_wire::shape::{self, Limits, ScanError};
+use ordo_wire::shape::{self, DecodeLimits, ScanError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 
 pub(crate) use ordo_wire::shape::{
-    ADD_ITEMS, CHANGE_INTERFACES, DELIVER, FLAT, INGEST, REDRIVE, RESOLVE_KEY, RESOLVE_MESSAGE,
-    Shape, WORK, void_excess,
+    ADD_ITEMS, CHANGE_INTERFACES, DELIVER, FLAT, INGEST, MessageShape, REDRIVE, RESOLVE_KEY,
+    RESOLVE_MESSAGE, WORK, hide_excess_headers,
 };
 
 /// Maximum number of excess headers in one frame, that is, headers beyond the limit per message. Excess headers are
 /// scanned but never decoded.
 const EXCESS_MAX: u32 = DECODED_BYTES_MAX;
 
-const LIMITS: Limits = Limits {
+const LIMITS: DecodeLimits = DecodeLimits {
     item_weight: ITEM,
     lease_weight: LEASE,
     header_weight: HEADER,
@@ -27,7 +27,7 @@ const LIMITS: Limits = Limits {
 /// Fails if a gRPC message is malformed or its estimated decoded size is too large. Returns true if the message has
 /// excess headers (beyond the limit per Ordo message), which the estimate leaves out and which therefore must not be
 /// decoded: see [`void_excess`].
-pub(crate) fn check(message: &[u8], shape: &Shape) -> Result<bool, Failure> {
+pub(crate) fn check(message: &[u8], shape: &MessageShape) -> Result<bool, Failure> {
     match shape::check(message, shape, &LIMITS) {
         Ok(excess) => Ok(excess),
         Err(ScanError::TooLarge) => {

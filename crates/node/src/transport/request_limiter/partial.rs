@@ -11,12 +11,12 @@ const BLOCK_BYTES: usize = 32 * 1024;
 /// grows, megabytes at a time, while all other streams wait. Keeping the original chunks would pin one of the
 /// connection's read buffers per chunk, even for a single byte.
 #[derive(Default)]
-pub(super) struct Partial {
+pub(super) struct PartialMessage {
     blocks: Vec<Vec<u8>>,
     len: usize,
 }
 
-impl Partial {
+impl PartialMessage {
     pub(super) const fn len(&self) -> usize {
         self.len
     }

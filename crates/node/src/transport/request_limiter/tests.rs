@@ -36,15 +36,18 @@ fn frame(bytes: usize) -> Vec<u8> {
 
 type Sent = mpsc::UnboundedSender<Bytes>;
 
-fn body(limiter: &RequestLimiter) -> (Sent, Incoming) {
+fn body(limiter: &RequestLimiter) -> (Sent, LimitedRequestBody) {
     let (sent, received) = mpsc::unbounded_channel();
     let data =
         UnboundedReceiverStream::new(received).map(|data| Ok::<_, Status>(Frame::data(data)));
     let body = Body::new(StreamBody::new(data));
-    (sent, Incoming::new(body, limiter.clone(), public(INGEST)))
+    (
+        sent,
+        LimitedRequestBody::new(body, limiter.clone(), public_limits(INGEST)),
+    )
 }
 
-async fn next(body: &mut Incoming) -> Result<Bytes, Reason> {
+async fn next(body: &mut LimitedRequestBody) -> Result<Bytes, Reason> {
     let frame = body.frame().await.unwrap();
     frame
         .map(|frame| frame.into_data().unwrap())
@@ -57,7 +60,7 @@ fn held(limiter: &RequestLimiter) -> usize {
 
 #[tokio::test]
 async fn messages_go_on_whole_however_they_were_cut() {
-    let limiter = RequestLimiter::new(10, 1 << 20, public);
+    let limiter = RequestLimiter::new(10, 1 << 20, public_limits);
     let sent: Vec<u8> = [frame(10), frame(100_000), frame(0), frame(500)].concat();
     for cut in [1, 2, 5, 7, 100, 1_000, 40_000, sent.len()] {
         let (send, mut body) = body(&limiter);
@@ -81,7 +84,7 @@ async fn messages_go_on_whole_however_they_were_cut() {
 
 #[tokio::test]
 async fn beginnings_of_messages_have_one_budget_and_those_that_hold_most_are_refused_first() {
-    let limiter = RequestLimiter::new(10, 1_000, public);
+    let limiter = RequestLimiter::new(10, 1_000, public_limits);
     let (send_hog, mut hog) = body(&limiter);
     let large = frame(2_000);
     send_hog.send(large[..600].to_vec().into()).unwrap();
@@ -101,7 +104,7 @@ async fn beginnings_of_messages_have_one_budget_and_those_that_hold_most_are_ref
 
 #[tokio::test]
 async fn a_message_over_the_limit_is_refused_before_it_has_come() {
-    let limiter = RequestLimiter::new(10, 1 << 20, public);
+    let limiter = RequestLimiter::new(10, 1 << 20, public_limits);
     let length = u32::try_from(FRAME_BYTES_MAX + 1).unwrap();
     let mut prefix = vec![0];
     prefix.extend_from_slice(&length.to_be_bytes());
@@ -117,7 +120,7 @@ async fn a_message_over_the_limit_is_refused_before_it_has_come() {
 
 #[tokio::test(start_paused = true)]
 async fn a_message_must_grow() {
-    let limiter = RequestLimiter::new(10, 64 << 20, public);
+    let limiter = RequestLimiter::new(10, 64 << 20, public_limits);
     let (send, mut body) = body(&limiter);
     let large = frame(3 * PROGRESS_BYTES);
     let started = Instant::now();
@@ -140,7 +143,7 @@ async fn a_message_must_grow() {
 
 #[tokio::test]
 async fn a_stream_that_ends_in_a_message_is_no_clean_end() {
-    let limiter = RequestLimiter::new(10, 1 << 20, public);
+    let limiter = RequestLimiter::new(10, 1 << 20, public_limits);
     let (send, mut body) = body(&limiter);
     send.send(frame(100)[..50].to_vec().into()).unwrap();
     drop(send);
@@ -149,7 +152,7 @@ async fn a_stream_that_ends_in_a_message_is_no_clean_end() {
 
 #[tokio::test]
 async fn calls_are_counted_until_their_answers_are_through() {
-    let limiter = RequestLimiter::new(1, 1 << 20, public);
+    let limiter = RequestLimiter::new(1, 1 << 20, public_limits);
     let serve = service_fn(|_: Request<Body>| async {
         let data = stream::iter([Ok::<_, Status>(Frame::data(Bytes::from_static(b"x")))]);
         Ok::<_, Infallible>(Response::new(Body::new(StreamBody::new(data))))

@@ -1,10 +1,10 @@
 //! The commands that are suggested for an outage of a dependency. They cover the waiting, failed and finally rejected
 //! messages.
 
-use super::{Commands, REPEATING, Remedy};
+use super::{REPEATING, Remedy, RemedyBuilder};
 use crate::holds::HoldAction;
 
-impl Commands<'_> {
+impl RemedyBuilder<'_> {
     /// Suggests commands for an outage. The command that lists the messages comes first, because the operator must know
     /// the cause before deciding.
     pub(super) fn of_outage(&self) -> Vec<Remedy> {

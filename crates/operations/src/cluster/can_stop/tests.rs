@@ -3,13 +3,13 @@ use ordo_client::proto::{ClusterProblem, Node, NodeRoom, NodeSecurity};
 use super::StopVerdict::{Hidden, NotMember, NotNow, Safe, TooFewVoters};
 use super::*;
 
-const PROOF: Proof = Proof {
+const PROOF: LivenessProof = LivenessProof {
     index: 100,
     age_ms: 200,
 };
 
 /// The answers of a healthy cluster that node 1 leads.
-struct Nodes(Answers);
+struct Nodes(StatusResponses);
 
 impl Nodes {
     fn new(voters: u64, learners: u64) -> Self {

@@ -44,7 +44,7 @@ impl RocksEngine {
     pub(super) fn largest_compaction(&self) -> u64 {
         match self.db.live_files() {
             Ok(files) => largest_compaction(&files),
-            Err(_) => self.number(properties::TOTAL_SST_FILES_SIZE),
+            Err(_) => self.int_property(properties::TOTAL_SST_FILES_SIZE),
         }
     }
 
@@ -57,7 +57,7 @@ impl RocksEngine {
         };
         // Try the total size of all tables first. That bound is much cheaper to get, and usually shows that there is
         // enough space.
-        let lacks_space = !fits(self.number(properties::TOTAL_SST_FILES_SIZE))
+        let lacks_space = !fits(self.int_property(properties::TOTAL_SST_FILES_SIZE))
             && !fits(self.largest_compaction());
         let mut paused = self.paused.lock();
         let pause = lacks_space || self.pause.is_shared();

@@ -32,7 +32,7 @@ const END: [u8; BOUND_BYTES] = [0xff; BOUND_BYTES];
 
 /// The measurements of one sample window, in bytes: the current size on disk, and the compressed and uncompressed size
 /// of the live rows. `keys` is a sample of the live rows' keys.
-struct Window {
+struct SampleWindow {
     stored: u64,
     live: u64,
     live_raw: u64,
@@ -149,7 +149,7 @@ impl RocksEngine {
         from: &[u8],
         to: &[u8],
         is_replaced: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<Window, StoreError> {
+    ) -> Result<SampleWindow, StoreError> {
         let failed = || self.error("estimate its size");
         let mut options = self.options.clone();
         options.set_env(&Env::mem_env().map_err(failed())?);
@@ -183,7 +183,7 @@ impl RocksEngine {
             table.finish().map_err(failed())?;
         }
         let end = self.bytes_before(rows.key().unwrap_or(to));
-        Ok(Window {
+        Ok(SampleWindow {
             stored: end.saturating_sub(self.bytes_before(from)),
             live: table.file_size(),
             live_raw,

@@ -6,23 +6,23 @@ use std::time::Duration;
 
 /// The timeout at process exit for closing all stores. Threads that are scanning or sending the state need time to
 /// notice that they were canceled.
-const CLOSED_WITHIN: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of RocksDB handles that this process has open, and the condition variable that is notified when the
 /// number drops.
 static OPEN: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
 
 /// A guard that counts as one open RocksDB handle in [`OPEN`] until dropped.
-pub(super) struct Open;
+pub(super) struct OpenStoreGuard;
 
-impl Open {
+impl OpenStoreGuard {
     pub(super) fn new() -> Self {
         *OPEN.0.lock() += 1;
         Self
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenStoreGuard {
     fn drop(&mut self) {
         *OPEN.0.lock() -= 1;
         OPEN.1.notify_all();
@@ -46,7 +46,7 @@ pub fn wait_until_closed(within: Duration) -> bool {
 #[must_use]
 pub fn wait_before_exit() -> bool {
     static CLOSED: OnceLock<bool> = OnceLock::new();
-    *CLOSED.get_or_init(|| wait_until_closed(CLOSED_WITHIN))
+    *CLOSED.get_or_init(|| wait_until_closed(CLOSE_TIMEOUT))
 }
 
 /// Registers [`wait_before_exit`] as an exit handler. Call this after a store was opened: the first store creates

@@ -2,7 +2,7 @@
 
 use super::open::wait_until_closed;
 use super::*;
-use crate::driver::Driver;
+use crate::driver::WorkDriver;
 use crate::store::write_buffer::WriteBuffer;
 use std::cell::Cell;
 use std::os::unix::fs::MetadataExt;
@@ -44,7 +44,11 @@ fn a_checkpoint_does_not_wait_for_merges() {
     let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
-    let engine = unmerged(&shared, &directory.path().join("state"), LEVEL_ZERO_BEHIND);
+    let engine = unmerged(
+        &shared,
+        &directory.path().join("state"),
+        LEVEL_ZERO_BACKPRESSURE,
+    );
     let copy = directory.path().join("copy");
     let (done, result) = mpsc::channel();
     let making = thread::spawn(move || done.send(engine.checkpoint(&copy)).unwrap());
@@ -62,13 +66,13 @@ fn the_filter_of_a_file_with_many_small_rows_is_not_read_for_every_key() {
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
     let engine = RocksEngine::create(&shared, &directory.path().join("state")).unwrap();
-    let mut fill = |batch: &mut dyn Batch| {
+    let mut fill = |batch: &mut dyn EngineBatch| {
         (0..ROWS).for_each(|row| batch.put(&row.to_be_bytes(), b"v"));
     };
     engine.write(&mut fill).unwrap();
     let inserted = || {
         let ticker = Ticker::BlockCacheFilterBytesInsert;
-        shared.counting.get_ticker_count(ticker)
+        shared.statistics_options.get_ticker_count(ticker)
     };
     let before = inserted();
     for row in (0..ROWS).step_by(2_000) {
@@ -84,7 +88,11 @@ fn what_merges_write_is_counted_apart() {
     let _alone = ALONE.lock();
     let directory = tempfile::tempdir().unwrap();
     let shared = RocksShared::new(0);
-    let engine = unmerged(&shared, &directory.path().join("state"), LEVEL_ZERO_BEHIND);
+    let engine = unmerged(
+        &shared,
+        &directory.path().join("state"),
+        LEVEL_ZERO_BACKPRESSURE,
+    );
     let before = engine.sizes();
     assert_eq!(before.compacted, 0);
     merging_threads(1);
@@ -111,7 +119,7 @@ fn no_compaction_starts_that_the_disk_has_no_space_for_or_during_a_pause() {
         engine.level_zero_files()
     };
     let engine = RocksEngine::create(&shared, &state).unwrap();
-    (0..LEVEL_ZERO_BEHIND).for_each(|_| write(&engine).unwrap());
+    (0..LEVEL_ZERO_BACKPRESSURE).for_each(|_| write(&engine).unwrap());
     assert!(settled(&engine) > LEVEL_ZERO_FILES as u64);
     drop(engine);
     let mut engine = RocksEngine::open(&shared, &state).unwrap();
@@ -220,7 +228,7 @@ fn an_estimate_reads_a_sample_and_holds_until_much_is_deleted() {
     let read = read.get();
     assert!((1..ROWS / 8).contains(&read), "{read} rows");
 
-    let buffer = WriteBuffer::new(engine, 1 << 30, Driver::Tasks);
+    let buffer = WriteBuffer::new(engine, 1 << 30, WorkDriver::Tasks);
     let traffic = buffer.write(&mut |batch| {
         for sequence in ROWS..ROWS + 1_000 {
             batch.put(&key(sequence), b"payload");
@@ -243,7 +251,7 @@ fn a_write_waits_for_merges_and_goes_on_with_them() {
     let engine = unmerged(&shared, &directory.path().join("state"), LEVEL_ZERO_MAX);
     let (done, result) = mpsc::channel();
     let writing = thread::spawn(move || done.send(write(&engine)).unwrap());
-    let written = result.recv_timeout(3 * COUNTED_EVERY);
+    let written = result.recv_timeout(3 * LEVEL_ZERO_POLL_INTERVAL);
     assert!(written.is_err(), "it does not wait");
     merging_threads(1);
     result

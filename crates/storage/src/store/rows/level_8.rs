@@ -1,7 +1,9 @@
 //! Encodes and decodes the fields of feature level 8, which precede an older row under the version [`WITH_LEVEL_8`].
 
 use super::{WITH_LEVEL_8, decode_below_level_8, prepend_fields};
-use ordo_core::{AwaitedExtension, DependencyId, Destination, Key, Row, Sequence, Standing};
+use ordo_core::{
+    AwaitedExtension, DependencyHealth, DependencyId, Destination, Key, Row, Sequence,
+};
 
 /// Inserts the version byte and the level 8 fields of `row` before the encoded row in `out`. Does nothing if those
 /// fields all have their defaults.
@@ -34,14 +36,14 @@ fn awaited_extension(destination: &Destination) -> Option<&AwaitedExtension> {
 
 fn has_any(row: &Row) -> bool {
     match row {
-        Row::Stage(stage) => stage.standing != Standing::default(),
+        Row::Stage(stage) => stage.standing != DependencyHealth::default(),
         Row::Slot(slot) => slot.last_waiter().is_some() || !slot.repeats_for().is_empty(),
         Row::Destination(destination) => {
             destination.dependency != DependencyId::default()
                 || destination.stores_positions
                 || awaited_extension(destination).is_some()
                 || destination.is_acknowledged_before_restore
-                || destination.extension.standing != Standing::default()
+                || destination.extension.standing != DependencyHealth::default()
         }
         _ => false,
     }
@@ -51,7 +53,7 @@ fn has_any(row: &Row) -> bool {
 /// `None` if the bytes are invalid.
 pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
     let mut dependency = DependencyId::default();
-    let mut standing = Standing::default();
+    let mut standing = DependencyHealth::default();
     let mut stores_positions = false;
     let mut is_before_restore = false;
     let mut awaited: Option<AwaitedExtension> = None;

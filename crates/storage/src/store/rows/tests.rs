@@ -3,15 +3,16 @@
 use super::*;
 use ordo_core::access::{Role, RoleGrant, Token, TokenHash};
 use ordo_core::{
-    AuditHead, AuditRow, BodyId, Branch, ClockRow, ClusterTime, ConsumerId, Contents, CountersRow,
-    DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
-    DestinationNumber, DestinationSet, Details, Digest, Epoch, EventKind, EventRow, FailCause,
-    FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, IndexKey, InterfaceConfig,
-    InterfaceId, KeptHeadersRow, MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage,
-    Producer, ProducerSession, Quarantine, ReceiverAhead, Record, Refused, RepairProgress, Repairs,
-    RestorePoint, Restored, RunPosition, Sequence, SessionRow, StageConfig, StageNumber,
-    StageState, Status, Stopwatch, Try, TryKind, Turn, Undelivered, UnfinishedRepair,
-    UnreceivedAnswer, Variant, WallTime, WatchEvent, WatchGroup, WatchKind, WatchRow,
+    AuditHead, AuditRow, BodyId, BodyRef, BranchPoint, ClockRow, ClusterTime, ConsumerId,
+    CountersRow, DeadLetter, DeadLetterKey, DeliveryTry, Destination, DestinationConfig,
+    DestinationDetails, DestinationNumber, DestinationSet, Digest, Epoch, EventKind, EventRow,
+    FailCause, FinishedHour, GiveUpCause, GrantHolder, HeadRefusal, Header, HeldKey, IdVariant,
+    Incarnation, IndexKey, InterfaceConfig, InterfaceId, KeptHeadersRow, MessageDetails, MessageId,
+    MessageKey, OnFailure, OrderItem, OrderRow, Outage, Producer, ProducerSession, Quarantine,
+    ReceiverAhead, Record, RepairProgress, Repairs, RestorePoint, RestoreState, RunPosition,
+    Sequence, SessionRow, StageConfig, StageNumber, StageState, Status, Stopwatch, TryKind, Turn,
+    UndeliveredCause, UnfinishedRepair, UnreceivedAnswer, WallTime, WatchEvent, WatchGroup,
+    WatchKind, WatchRow,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -44,9 +45,9 @@ fn body() -> impl Strategy<Value = BodyId> {
         .prop_map(|(origin, edits)| BodyId::of(Sequence(origin)).edited(edits))
 }
 
-fn contents() -> impl Strategy<Value = Contents> {
+fn contents() -> impl Strategy<Value = BodyRef> {
     let sizes = any::<(u32, u64, u16, u8)>();
-    (body(), sizes).prop_map(|(body, sizes)| Contents {
+    (body(), sizes).prop_map(|(body, sizes)| BodyRef {
         body,
         payload_bytes: sizes.0,
         header_rows: sizes.1,
@@ -82,11 +83,11 @@ fn status() -> impl Strategy<Value = Status> {
     ]
 }
 
-fn details() -> impl Strategy<Value = Option<Box<Details>>> {
+fn details() -> impl Strategy<Value = Option<Box<MessageDetails>>> {
     let given_up = prop_oneof![
-        Just(GivenUp::ByOperator),
-        Just(GivenUp::ByTime),
-        Just(GivenUp::Discarded),
+        Just(GiveUpCause::ByOperator),
+        Just(GiveUpCause::ByTime),
+        Just(GiveUpCause::Discarded),
     ];
     let state = proptest::collection::vec(any::<u8>(), 0..9);
     let details = (
@@ -98,7 +99,7 @@ fn details() -> impl Strategy<Value = Option<Box<Details>>> {
     );
     of(
         details.prop_map(|(key, resend_of, numbers, state, given_up)| {
-            Box::new(Details {
+            Box::new(MessageDetails {
                 key,
                 resend_of,
                 timeouts: numbers.0,
@@ -108,7 +109,7 @@ fn details() -> impl Strategy<Value = Option<Box<Details>>> {
                 failed_at_ms: numbers.3,
                 given_up,
                 cancelled_for: DestinationSet::from_iter([DestinationNumber(3)]),
-                ..Details::default()
+                ..MessageDetails::default()
             })
         }),
     )
@@ -332,7 +333,7 @@ fn unreceived() -> impl Strategy<Value = (Key, Row)> {
 fn variant() -> impl Strategy<Value = (Key, Row)> {
     (message(), message(), of(sequence()), any::<bool>()).prop_map(
         |(sent_as, message_id, corrects, discarded)| {
-            let row = Variant {
+            let row = IdVariant {
                 sent_as,
                 message_id,
                 digest: Digest([6; 16]),
@@ -345,7 +346,7 @@ fn variant() -> impl Strategy<Value = (Key, Row)> {
     )
 }
 
-fn one_try() -> impl Strategy<Value = Try> {
+fn one_try() -> impl Strategy<Value = DeliveryTry> {
     let kinds = vec![
         TryKind::Retry,
         TryKind::Unavailable,
@@ -355,17 +356,17 @@ fn one_try() -> impl Strategy<Value = Try> {
     let kind = proptest::sample::select(kinds);
     (kind, any::<u64>(), ".{0,9}").prop_map(|(kind, at, reason)| {
         let at = WallTime(at);
-        Try { kind, at, reason }
+        DeliveryTry { kind, at, reason }
     })
 }
 
 fn destination() -> impl Strategy<Value = (Key, Row)> {
-    let holder = (any::<u128>(), ".{0,9}").prop_map(|(consumer, name)| Holder {
+    let holder = (any::<u128>(), ".{0,9}").prop_map(|(consumer, name)| GrantHolder {
         consumer: ConsumerId(Uuid::from_u128(consumer)),
         name,
     });
     let tries = proptest::collection::vec(one_try(), 0..4);
-    let refused = (cause(), any::<u64>()).prop_map(|(cause, at_ms)| Refused { cause, at_ms });
+    let refused = (cause(), any::<u64>()).prop_map(|(cause, at_ms)| HeadRefusal { cause, at_ms });
     (
         any::<[u64; 5]>(),
         of(holder),
@@ -724,19 +725,19 @@ proptest! {
     #[test]
     fn the_fields_of_level_5_have_row_versions_of_their_own((key, mut row) in every_kind()) {
         let one = DestinationSet::from_iter([DestinationNumber(2)]);
-        let fill = |details: &mut Option<Box<Details>>| {
+        let fill = |details: &mut Option<Box<MessageDetails>>| {
             let details = details.get_or_insert_default();
             (details.parked_for, details.only_for, details.made_at) = (one, one, WallTime(7));
-            details.settlements = [Settlement::at_once(DestinationNumber(1), ordo_core::Decider::Operator, WallTime(9))].into();
+            details.settlements = [Settlement::without_failures(DestinationNumber(1), ordo_core::Decider::Operator, WallTime(9))].into();
         };
         let mut version = 6;
         match &mut row {
             Row::Counters(row) if row.failed % 2 == 0 => row.originals_through = Sequence(7),
             Row::Counters(row) => row.time_order.fallen_ms = 7,
             Row::Slot(row) => fill(&mut row.details),
-            Row::Record(row) if row.derived => row.unlisted = Unlisted::Acknowledged,
+            Row::Record(row) if row.derived => row.unlisted = ImpliedSettlement::Acknowledged,
             Row::Record(row) => {
-                row.unlisted = Unlisted::Unknown;
+                row.unlisted = ImpliedSettlement::Unknown;
                 fill(&mut row.details);
             }
             Row::DeadLetter(row) => (row.details.get_or_insert_default().only_for, version) = (one, 3),
@@ -843,12 +844,12 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         restored_to: WallTime(5),
         at: WallTime(6),
     };
-    let branch = Branch {
+    let branch = BranchPoint {
         incarnation: Incarnation(1),
         watermark: Sequence(3),
         last_sequence: Sequence(5),
     };
-    let restored = Restored {
+    let restored = RestoreState {
         branches: vec![branch],
         delivery_held: true,
         ingest_clock: same_fields(&(6u64, Some(7u64))),
@@ -857,7 +858,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         received_before: vec![(ProducerSession(NonZeroU64::MIN), Sequence(10))],
         forked: Vec::new(),
     };
-    let forked = Restored {
+    let forked = RestoreState {
         forked: vec![Incarnation(1)],
         ..restored.clone()
     };
@@ -866,7 +867,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
     extension.losses = 2;
     let mut with_receiver = destination.clone();
     let extension = &mut with_receiver.details.get_or_insert_default().extension;
-    extension.receiver = Receiver {
+    extension.receiver = ReceiverProgress {
         received_through: Sequence(4),
         ahead: Some(ReceiverAhead {
             incarnation: Incarnation(1),
@@ -877,7 +878,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
     };
     let mut behind = with_receiver.clone();
     behind.last_acknowledged = Sequence(8);
-    behind.details.get_or_insert_default().extension.gap = Some(ordo_core::Gap {
+    behind.details.get_or_insert_default().extension.gap = Some(ordo_core::ReceiverGap {
         from: Sequence(6),
         through: Sequence(8),
         stored: Sequence(5),
@@ -1137,7 +1138,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Row::Destination(Box::new(Destination {
                 checkpoint: Sequence(9),
                 epoch: Epoch(8),
-                holder: Some(Holder {
+                holder: Some(GrantHolder {
                     consumer: ConsumerId(uuid(1)),
                     name: "c".to_owned(),
                 }),
@@ -1150,7 +1151,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 last_acknowledged: Sequence::ZERO,
                 turn: Turn(2),
                 details: DestinationDetails {
-                    tries: vec![Try {
+                    tries: vec![DeliveryTry {
                         kind: TryKind::Sent,
                         at: WallTime(1),
                         reason: "t".to_owned(),
@@ -1215,7 +1216,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Key::Variant(ID, at),
             "01 10 01010101010101010101010101010101 10 02020202020202020202020202020202 \
              03030303030303030303030303030303 01 04 01",
-            Row::Variant(Box::new(Variant {
+            Row::Variant(Box::new(IdVariant {
                 sent_as: MessageId(uuid(1)),
                 message_id: MessageId(uuid(2)),
                 digest: Digest([3; 16]),
@@ -1326,11 +1327,11 @@ fn the_rows_for_browsing_messages_have_permanent_bytes() {
         assert_eq!(bytes_of(&read_hex(&key, hex)), bytes_of(&row), "{key:?}");
     }
     assert_eq!(
-        IndexKey::outcome(Undelivered::Failed).0,
+        IndexKey::outcome(UndeliveredCause::Failed).0,
         1u128.to_be_bytes()
     );
     assert_eq!(
-        IndexKey::outcome(Undelivered::Parked).0,
+        IndexKey::outcome(UndeliveredCause::Parked).0,
         4u128.to_be_bytes()
     );
 }

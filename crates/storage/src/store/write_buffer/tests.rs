@@ -1,7 +1,7 @@
 //! Tests of the write buffer, with an engine in memory behind it.
 
 use super::*;
-use crate::store::engine::Sizes;
+use crate::store::engine::EngineSizes;
 use crate::store::test_engine::TestEngine;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ fn range(first: &[u8], to: Option<u8>) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((first.to_vec(), end))
 }
 
-fn rows(cursor: &mut dyn Cursor, from: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn rows(cursor: &mut dyn EngineCursor, from: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows = Vec::new();
     cursor.seek(from);
     while let Some((key, value)) = cursor.item() {
@@ -78,13 +78,13 @@ proptest! {
     #[test]
     fn it_reads_like_a_plain_map(steps in steps(), table_bytes_max in 100..4_000usize) {
         let engine = Arc::new(TestEngine::default());
-        let buffer = WriteBuffer::new(engine, table_bytes_max, Driver::Tasks);
+        let buffer = WriteBuffer::new(engine, table_bytes_max, WorkDriver::Tasks);
         let mut plain: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
         let mut written = Vec::new();
         for step in steps {
-            let change = |fill: &mut dyn FnMut(&mut dyn Batch)| {
+            let change = |fill: &mut dyn FnMut(&mut dyn EngineBatch)| {
                 if buffer.write(fill).unwrap() >= 100 {
-                    buffer.end_table().unwrap();
+                    buffer.freeze_and_flush().unwrap();
                 }
             };
             match step {
@@ -108,8 +108,8 @@ batch.put(&key, &value)
                         plain.retain(|key, _| *key < first || *key >= end);
                     }
                 }
-                Step::Flush => buffer.end_table().unwrap(),
-                Step::EndTable => buffer.shared.end_table(),
+                Step::Flush => buffer.freeze_and_flush().unwrap(),
+                Step::EndTable => buffer.shared.freeze_table(),
             }
         }
         for (key, value) in &plain {
@@ -131,7 +131,7 @@ batch.put(&key, &value)
         let from_event = all.iter().filter(|(key, _)| key[0] >= keys::EVENT).cloned();
         prop_assert_eq!(rows(&mut buffer.cursor(), &[keys::EVENT]), from_event.collect::<Vec<_>>());
         // Not written to the engine: the reader takes it from the table.
-        buffer.shared.end_table();
+        buffer.shared.freeze_table();
         let (answer, answered) = mpsc::channel();
         buffer.read_in_background(Box::new(move |cursor| {
             answer.send(rows(cursor, &[0])).unwrap();
@@ -146,11 +146,11 @@ batch.put(&key, &value)
 
 /// Counts the moves of an engine's cursor.
 struct CountingCursor<'a> {
-    inner: Box<dyn Cursor + 'a>,
+    inner: Box<dyn EngineCursor + 'a>,
     moves: usize,
 }
 
-impl Cursor for CountingCursor<'_> {
+impl EngineCursor for CountingCursor<'_> {
     fn seek(&mut self, key: &[u8]) {
         self.moves += 1;
         self.inner.seek(key);
@@ -173,16 +173,16 @@ impl Cursor for CountingCursor<'_> {
 #[test]
 fn a_cursor_steps_neither_through_a_deleted_range_nor_beyond_its_end() {
     let key = |kind: u8, number: u16| [&[kind][..], &number.to_be_bytes()].concat();
-    let buffer = WriteBuffer::new(Arc::new(TestEngine::default()), 1 << 30, Driver::Tasks);
-    let fill = &mut |batch: &mut dyn Batch| {
+    let buffer = WriteBuffer::new(Arc::new(TestEngine::default()), 1 << 30, WorkDriver::Tasks);
+    let fill = &mut |batch: &mut dyn EngineBatch| {
         for number in 0..=20_000 {
             batch.put(&key(keys::TERM, number), b"old");
             batch.put(&key(keys::STORED_ID, number), b"old");
         }
     };
     buffer.write(fill).unwrap();
-    buffer.end_table().unwrap();
-    let expire = &mut |batch: &mut dyn Batch| {
+    buffer.freeze_and_flush().unwrap();
+    let expire = &mut |batch: &mut dyn EngineBatch| {
         batch.delete_range(&key(keys::TERM, 0), &key(keys::TERM, 20_000));
         batch.put(&key(keys::TERM, 7), b"new");
         for number in 0..20_000 {
@@ -214,7 +214,7 @@ struct SlowEngine {
 }
 
 impl Engine for SlowEngine {
-    fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
+    fn write(&self, fill: &mut dyn FnMut(&mut dyn EngineBatch)) -> Result<(), StoreError> {
         let turn = self.turns.lock().recv_timeout(PATIENCE);
         turn.map_err(|error| StoreError::Engine {
             directory: "slow".to_owned(),
@@ -228,7 +228,7 @@ impl Engine for SlowEngine {
         self.engine.get(key)
     }
 
-    fn cursor(&self) -> Box<dyn Cursor + '_> {
+    fn cursor(&self) -> Box<dyn EngineCursor + '_> {
         self.engine.cursor()
     }
 
@@ -242,7 +242,7 @@ impl Engine for SlowEngine {
 
     fn retire(&self) {}
 
-    fn sizes(&self) -> Sizes {
+    fn sizes(&self) -> EngineSizes {
         self.engine.sizes()
     }
 }
@@ -255,7 +255,7 @@ fn slow_buffer() -> (WriteBuffer, mpsc::Sender<()>) {
         turns: Mutex::new(turns),
     };
     (
-        WriteBuffer::new(Arc::new(engine), 1 << 20, Driver::Threads),
+        WriteBuffer::new(Arc::new(engine), 1 << 20, WorkDriver::Threads),
         turn,
     )
 }
@@ -271,7 +271,7 @@ fn end_table(buffer: &WriteBuffer, n: usize) -> Result<(), StoreError> {
         batch.put(&NEWEST, &[n]);
         batch.insert(&[keys::WATCH, n], b"own");
     })?;
-    buffer.end_table()
+    buffer.freeze_and_flush()
 }
 
 /// The rows after table `n`.
@@ -309,7 +309,10 @@ fn tables_that_wait_for_the_disk_are_read_and_reach_it_in_order() {
     for n in 1..=last {
         end_table(&buffer, n).unwrap();
         assert_reads(&buffer, n);
-        assert_eq!(buffer.behind().is_some(), n >= TABLES_BEHIND);
+        assert_eq!(
+            buffer.backpressure_reason().is_some(),
+            n >= TABLES_BACKPRESSURE
+        );
     }
     for n in 1..=last {
         turn.send(()).unwrap();
@@ -317,7 +320,10 @@ fn tables_that_wait_for_the_disk_are_read_and_reach_it_in_order() {
         // What a crash would leave.
         assert_eq!(rows(&mut *buffer.engine().cursor(), &NEWEST), rows_after(n));
         assert_reads(&buffer, last);
-        assert_eq!(buffer.behind().is_some(), last - n >= TABLES_BEHIND);
+        assert_eq!(
+            buffer.backpressure_reason().is_some(),
+            last - n >= TABLES_BACKPRESSURE
+        );
     }
     assert_eq!(buffer.buffered_bytes(), 0);
 }

@@ -6,17 +6,21 @@ use ordo_operations::command::{about, option};
 use ordo_operations::instance;
 
 use super::subject::Target;
-use super::{Action, Outcome, Preview, nothing_to_do};
-use crate::console::Failure;
-use crate::console::{dead_letters_of, masked, message_link};
+use super::{Outcome, PreparedAction, Preview, nothing_to_do};
+use crate::console::PageFailure;
+use crate::console::{admin_without_contents, dead_letters_of, message_link};
 use crate::session::Visitor;
 
-pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+pub(super) async fn prepare(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
     let destination = target.destination_in(&interface)?;
     let sequence = target.sequence;
-    let sequence = sequence.ok_or_else(|| Failure::invalid("The address names no sequence."))?;
-    let admin = masked(visitor);
+    let sequence =
+        sequence.ok_or_else(|| PageFailure::invalid("The address names no sequence."))?;
+    let admin = admin_without_contents(visitor);
     let message = admin.get_message(&interface.name, MessageSelector::Sequence(sequence));
     let message = message.await?;
     let dead_letters = dead_letters_of(&admin, &interface.name, sequence).await?;
@@ -55,7 +59,10 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         interface: interface.name.clone(),
         instance,
         sequence,
-        facts: vec![("State", ordo_operations::Message::from(message).standing())],
+        facts: vec![(
+            "State",
+            ordo_operations::Message::from(message).status_text(),
+        )],
         effects: effects.map(str::to_owned).into(),
         warnings,
         command,
@@ -67,7 +74,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         destination: target.destination.clone(),
         ..CancelMessageRequest::default()
     };
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = admin.cancel_message(request).await;
         Outcome::of(result.map(|answer| {
             if answer.may_have_been_sent {

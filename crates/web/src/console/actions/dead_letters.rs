@@ -17,62 +17,63 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest, Role};
 use ordo_client::{Admin, CallError};
 use ordo_operations::dead_letters::{self, Action as DeadLetterAction, DeadLetterPlan, Effect};
-use ordo_operations::resend::{Repair, Selected};
+use ordo_operations::resend::{RepairOptions, SelectedSequences};
 use serde::Deserialize;
 
-use self::form::Name;
+use self::form::DeadLetterRef;
 use super::decide::{FROM_ORIGINAL, discard_request, redrive_request};
 use super::forecast::{self, Forecast, KEY_ORDER_UNKNOWN};
 use super::{
-    Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance, resend,
+    Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance,
+    resend,
 };
 use crate::console::dead_letters::Filter;
-use crate::console::{EXACT_REASONS_MAX, dead_letters_of, masked, require};
-use crate::console::{Failure, number, parse_query};
+use crate::console::{EXACT_REASONS_MAX, admin_without_contents, dead_letters_of, require_role};
+use crate::console::{PageFailure, number, parse_query};
 use crate::places;
 use crate::session::Visitor;
 
 /// Maximum number of interfaces on which a preview makes a dry run.
-const TRIED_INTERFACES_MAX: usize = 32;
+const DRY_RUN_INTERFACES_MAX: usize = 32;
 /// Maximum total number of dead letters on the interfaces of a preview's dry run. The first interface is always
 /// included.
-const TRIED_DEAD_LETTERS_MAX: u64 = 2_000;
+const DRY_RUN_DEAD_LETTERS_MAX: u64 = 2_000;
 /// Maximum number of dead letters for which a redrive is planned as a repair, which preserves the order within each
 /// key. A larger redrive only gets a warning.
-const PLANNED_MAX: u64 = 10_000;
+const ORDERED_REDRIVE_MAX: u64 = 10_000;
 /// Maximum number of dead letter groups whose reasons a preview lists.
 const REASONS_MAX: usize = 3;
 /// Maximum number of concurrent calls while a preview reads the selected dead letters.
-const EXAMINED_AT_ONCE: usize = 8;
+const CONCURRENT_CALLS_MAX: usize = 8;
 
 /// A dead letter with the predicted effect of redriving it. The forecast is `None` if the dead letter cannot be changed
 /// now.
-type Examined = (DeadLetter, Option<Forecast>);
+type ExaminedDeadLetter = (DeadLetter, Option<Forecast>);
 
 #[derive(Deserialize)]
-struct Query {
+struct SelectAllQuery {
     all: Option<String>,
 }
 
 /// Prepares a redrive or discard of all dead letters that match the filter in the URL.
-pub(super) async fn matching(
+pub(super) async fn prepare_matching(
     visitor: &Visitor,
     action: DeadLetterAction,
     uri: &Uri,
-) -> Result<Action, Failure> {
+) -> Result<PreparedAction, PageFailure> {
     let filter: Filter = parse_query(uri)?;
-    if filter.is_empty() && parse_query::<Query>(uri)?.all.is_none() {
-        return Err(Failure::invalid("The address selects no dead letters."));
+    if filter.is_empty() && parse_query::<SelectAllQuery>(uri)?.all.is_none() {
+        return Err(PageFailure::invalid("The address selects no dead letters."));
     }
     let forbidden = || {
         let text = "This needs the role operator on the interfaces of these dead letters.";
-        Failure::new(StatusCode::FORBIDDEN, text)
+        PageFailure::new(StatusCode::FORBIDDEN, text)
     };
     if !visitor.may_somewhere(Role::Operator) {
         return Err(forbidden());
     }
-    let _place = places::take()?;
-    let admin = masked(visitor);
+    let _place = places::try_acquire()?;
+    let admin = admin_without_contents(visitor);
     let mut plan = DeadLetterPlan::new(&admin, action, filter.selection()?).await?;
     plan.count_reasons(&admin).await?;
     let matching = plan.summary.dead_letters;
@@ -98,10 +99,10 @@ pub(super) async fn matching(
     let tried = summary
         .interfaces
         .iter()
-        .take(TRIED_INTERFACES_MAX)
+        .take(DRY_RUN_INTERFACES_MAX)
         .take_while(|entry| {
             dead_letters += entry.dead_letters;
-            dead_letters <= TRIED_DEAD_LETTERS_MAX
+            dead_letters <= DRY_RUN_DEAD_LETTERS_MAX
         });
     let tried = tried.count().max(1);
     let tried = plan.preview(&admin, tried).await;
@@ -121,24 +122,26 @@ pub(super) async fn matching(
     }
     let may_pass = action == DeadLetterAction::Redrive
         && (tried.total.at_tail > 0 || tried.total.examined < total);
-    if may_pass && total > PLANNED_MAX {
+    if may_pass && total > ORDERED_REDRIVE_MAX {
         preview.order_warnings.push(format!(
             "To keep the order within keys, select at most {} dead letters, or \
              use the command line with --repeat-later.",
-            number(PLANNED_MAX)
+            number(ORDERED_REDRIVE_MAX)
         ));
     } else if may_pass {
         let mut selection = filter.selection()?;
         selection.filter.as_counted = true;
-        let mut selected = Selected::dead_letters(&admin, &selection).await?;
+        let mut selected = SelectedSequences::dead_letters(&admin, &selection).await?;
         selected.retain(|selected| visitor.may(Role::Operator, &selected.interface));
-        if let Some(plan) = resend::redrive_plan(visitor, selected, Repair::default()).await? {
+        if let Some(plan) =
+            resend::redrive_plan(visitor, selected, RepairOptions::default()).await?
+        {
             return resend::redrive(plan, preview);
         }
     }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), total);
-    let action = Action::new(preview, move |admin| async move {
+    let action = PreparedAction::new(preview, move |admin| async move {
         let advance = move |count| {
             done.fetch_add(count, Ordering::Relaxed);
         };
@@ -151,22 +154,22 @@ pub(super) async fn matching(
         let is_unknown = ran.unknown > 0;
         result(action, total, ran.total, is_unknown, failures.collect())
     });
-    Ok(Action { progress, ..action })
+    Ok(PreparedAction { progress, ..action })
 }
 
 /// Prepares a redrive or discard of the dead letters selected in `form`. The URL carries the list's filter, for the
 /// link back to the list.
-pub(super) async fn ticked(
+pub(super) async fn prepare_selected(
     visitor: &Visitor,
     uri: &Uri,
     form: &[(String, String)],
-) -> Result<Action, Failure> {
-    let (action, names) = form::parse(form).map_err(Failure::invalid)?;
+) -> Result<PreparedAction, PageFailure> {
+    let (action, names) = form::parse(form).map_err(PageFailure::invalid)?;
     for (interface, ..) in &names {
-        require(visitor, Role::Operator, interface)?;
+        require_role(visitor, Role::Operator, interface)?;
     }
     let count = names.len() as u64;
-    let examined = examine(masked(visitor), names).await?;
+    let examined = examine(admin_without_contents(visitor), names).await?;
     let mut effect = Effect {
         unavailable: count,
         ..Effect::default()
@@ -210,9 +213,14 @@ pub(super) async fn ticked(
         preview.warnings.push(FROM_ORIGINAL.to_owned());
     }
     if action == DeadLetterAction::Redrive {
-        preview
-            .warnings
-            .extend(forecast::unserved(&masked(visitor), &dead_letters, from_original).await?);
+        preview.warnings.extend(
+            forecast::unserved_stage_warnings(
+                &admin_without_contents(visitor),
+                &dead_letters,
+                from_original,
+            )
+            .await?,
+        );
     }
     preview.columns = &["Where", "Reason", ">Turn", "Effect"];
     preview.rows = rows;
@@ -221,7 +229,7 @@ pub(super) async fn ticked(
     if effect.at_tail > 0 || from_original {
         let mut selected = Vec::new();
         for dead_letter in &dead_letters {
-            Selected::dead_letter(
+            SelectedSequences::dead_letter(
                 &dead_letter.interface,
                 &dead_letter.instance,
                 dead_letter.sequence,
@@ -229,22 +237,22 @@ pub(super) async fn ticked(
             )
             .add_to(&mut selected);
         }
-        let repair = Repair {
+        let repair = RepairOptions {
             edit: from_original.then(dead_letters::from_original),
-            ..Repair::default()
+            ..RepairOptions::default()
         };
         if let Some(plan) = resend::redrive_plan(visitor, selected, repair).await? {
             return resend::redrive(plan, preview);
         }
     }
     dead_letters.sort_by_key(|dead_letter| (dead_letter.origin, dead_letter.sequence));
-    Ok(Action::new(preview, move |admin| {
+    Ok(PreparedAction::new(preview, move |admin| {
         execute(admin, action, from_original, dead_letters)
     }))
 }
 
 /// Fails if the dry run (`effect`) examined all of the `planned` dead letters and would change none of them.
-fn require_effect(planned: u64, effect: Effect) -> Result<(), Failure> {
+fn require_effect(planned: u64, effect: Effect) -> Result<(), PageFailure> {
     if effect.changed > 0 || effect.examined < planned {
         return Ok(());
     }
@@ -389,9 +397,12 @@ fn plan_preview(plan: &DeadLetterPlan, tried: &dead_letters::Outcome) -> Preview
 
 /// Reads those of the named dead letters that still exist, and forecasts a redrive of each. A discard uses the forecast
 /// too, because a dead letter that cannot be redriven cannot be discarded either.
-async fn examine(admin: Admin, names: BTreeSet<Name>) -> Result<Vec<Examined>, Failure> {
+async fn examine(
+    admin: Admin,
+    names: BTreeSet<DeadLetterRef>,
+) -> Result<Vec<ExaminedDeadLetter>, PageFailure> {
     let reads = stream::iter(names).map(|name| read(admin.clone(), name));
-    let found: Vec<_> = reads.buffered(EXAMINED_AT_ONCE).try_collect().await?;
+    let found: Vec<_> = reads.buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
     let found: Vec<_> = found.into_iter().flatten().collect();
     let by_interface = found.chunk_by(|a, b| a.interface == b.interface);
     let by_interface: Vec<_> = by_interface.map(<[DeadLetter]>::to_vec).collect();
@@ -399,11 +410,14 @@ async fn examine(admin: Admin, names: BTreeSet<Name>) -> Result<Vec<Examined>, F
         let admin = admin.clone();
         async move { forecast::of(&admin, &dead_letters).await }
     });
-    let forecasts: Vec<_> = forecasts.buffered(EXAMINED_AT_ONCE).try_concat().await?;
+    let forecasts: Vec<_> = forecasts
+        .buffered(CONCURRENT_CALLS_MAX)
+        .try_concat()
+        .await?;
     Ok(found.into_iter().zip(forecasts).collect())
 }
 
-async fn read(admin: Admin, name: Name) -> Result<Option<DeadLetter>, Failure> {
+async fn read(admin: Admin, name: DeadLetterRef) -> Result<Option<DeadLetter>, PageFailure> {
     let (name, sequence, destination, shown) = name;
     // Take the instance from the interface, because nodes before version 0.3 do not report it in a dead letter.
     let interface = admin.get_interface(&name).await?;

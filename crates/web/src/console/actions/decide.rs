@@ -6,13 +6,13 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError};
 use ordo_operations::dead_letters::{PARKED_KEEP_RESULTS, from_original};
-use ordo_operations::resend::{Repair, Selected};
+use ordo_operations::resend::{RepairOptions, SelectedSequences};
 
 use super::forecast::{self, KEY_ORDER_UNKNOWN};
-use super::subject::{State, Subject, Target};
-use super::{Action, Outcome, Preview, counted, nothing_to_do, operator_holds, resend};
-use crate::console::Failure;
-use crate::console::masked;
+use super::subject::{ActionSubject, SubjectState, Target};
+use super::{Outcome, PreparedAction, Preview, counted, nothing_to_do, operator_holds, resend};
+use crate::console::PageFailure;
+use crate::console::admin_without_contents;
 use crate::session::Visitor;
 
 const KEY_IS_HELD: &str = "This message waits for the decision about its key. Retry, edit or skip that key on the \
@@ -22,64 +22,74 @@ const REDRIVE_ORIGINAL: &str = "Redrive from the original";
 pub(super) const FROM_ORIGINAL: &str = "A message begins again at the first stage, with the contents that it was ingested \
                                         with. The stages' side effects happen again.";
 
-pub(super) async fn retry_original(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
-    let subject = Subject::find(visitor, target).await?;
-    if !matches!(subject.state, State::DeadLetter(_) | State::Key(_))
-        && !subject.has_failed_in_place()
+pub(super) async fn retry_original(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
+    let subject = ActionSubject::find(visitor, target).await?;
+    if !matches!(
+        subject.state,
+        SubjectState::DeadLetter(_) | SubjectState::Key(_)
+    ) && !subject.has_failed_in_place()
     {
         return Err(nothing_to_do(format!(
             "{} has no dead letter.",
             subject.name()
         )));
     }
-    let mut preview = retry_preview(&masked(visitor), &subject, REDRIVE_ORIGINAL).await?;
+    let mut preview =
+        retry_preview(&admin_without_contents(visitor), &subject, REDRIVE_ORIGINAL).await?;
     preview.title = format!("Redrive {} from the original", subject.name());
     if subject.has_failed_in_place() {
         preview.effects = vec!["It keeps its own sequence, and so the order.".to_owned()];
     }
     preview.warnings.push(FROM_ORIGINAL.to_owned());
-    if matches!(&subject.state, State::Key(hold) if hold.behind > 0) {
+    if matches!(&subject.state, SubjectState::Key(hold) if hold.behind > 0) {
         preview.warnings.push(PARKED_KEEP_RESULTS.to_owned());
     }
     preview.command = subject.command("edit --from-original", Some("redrive --from-original"));
-    retrying(visitor, preview, subject, Some(from_original()), Vec::new()).await
+    prepare_retry(visitor, preview, subject, Some(from_original()), Vec::new()).await
 }
 
-pub(super) async fn retry(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
-    let subject = Subject::find(visitor, target).await?;
+pub(super) async fn retry(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
+    let subject = ActionSubject::find(visitor, target).await?;
     let verb = match subject.state {
-        State::DeadLetter(_) if !subject.has_failed_in_place() => "Redrive",
+        SubjectState::DeadLetter(_) if !subject.has_failed_in_place() => "Redrive",
         _ => "Retry",
     };
-    let mut preview = retry_preview(&masked(visitor), &subject, verb).await?;
+    let mut preview = retry_preview(&admin_without_contents(visitor), &subject, verb).await?;
     preview.command = subject.command("retry", Some("redrive"));
-    retrying(visitor, preview, subject, None, Vec::new()).await
+    prepare_retry(visitor, preview, subject, None, Vec::new()).await
 }
 
 /// Prepares the action that runs a message again, with new contents if `edit` is given and a new key if `key` is not
 /// empty. The action is a repair if a plain retry could reorder the messages of a key or undo an edit.
-pub(super) async fn retrying(
+pub(super) async fn prepare_retry(
     visitor: &Visitor,
     preview: Preview,
-    subject: Subject,
+    subject: ActionSubject,
     edit: Option<MessageEdit>,
     key: Vec<u8>,
-) -> Result<Action, Failure> {
-    let is_free = matches!(subject.state, State::DeadLetter(_)) && !subject.has_failed_in_place();
+) -> Result<PreparedAction, PageFailure> {
+    let is_free =
+        matches!(subject.state, SubjectState::DeadLetter(_)) && !subject.has_failed_in_place();
     if is_free
-        || matches!(subject.state, State::Key(_))
+        || matches!(subject.state, SubjectState::Key(_))
         || subject.has_failed_in_place() && edit.is_some()
     {
-        let selected = Selected::dead_letter(
+        let selected = SelectedSequences::dead_letter(
             &subject.interface,
             &subject.instance,
             subject.sequence,
             &subject.destination,
         );
-        let repair = Repair {
+        let repair = RepairOptions {
             edit: edit.clone(),
             key,
-            ..Repair::default()
+            ..RepairOptions::default()
         };
         if let Some(plan) = resend::redrive_plan(visitor, vec![selected], repair).await?
             && (is_free
@@ -95,26 +105,28 @@ pub(super) async fn retrying(
     } else {
         Decision::Retry
     };
-    Ok(deciding(preview, subject, decision, edit))
+    Ok(decision_action(preview, subject, decision, edit))
 }
 
 /// Builds the preview for retrying or redriving a message, which describes the effect on the delivery order.
 pub(super) async fn retry_preview(
     admin: &Admin,
-    subject: &Subject,
+    subject: &ActionSubject,
     verb: &str,
-) -> Result<Preview, Failure> {
+) -> Result<Preview, PageFailure> {
     let mut preview = subject.preview(verb);
     let effect = match &subject.state {
         _ if subject.has_failed_in_place() => {
             "It returns to the stage that failed, under its own sequence. The order is kept."
                 .to_owned()
         }
-        State::Unreleased(message) if message.status() == MessageStatus::Pending => {
+        SubjectState::Unreleased(message) if message.status() == MessageStatus::Pending => {
             "It runs now instead of after its delay. The order is kept.".to_owned()
         }
-        State::Unreleased(_) | State::Delivered => return Err(has_not_failed(subject)),
-        State::Head(destination, _) => {
+        SubjectState::Unreleased(_) | SubjectState::Delivered => {
+            return Err(has_not_failed(subject));
+        }
+        SubjectState::Head(destination, _) => {
             if destination.repeats > 0 {
                 let text = "An earlier attempt may have reached the receiver, which would then get it twice.";
                 preview.warnings.push(text.to_owned());
@@ -125,12 +137,12 @@ pub(super) async fn retry_preview(
                 operator_holds::when_sent(destination)
             )
         }
-        State::Key(hold) => format!(
+        SubjectState::Key(hold) => format!(
             "Its key is no longer held. The message is requeued at the tail, followed by {} and the key's other \
              waiting messages. The order within the key is kept.",
             counted(hold.behind, "parked message")
         ),
-        State::DeadLetter(dead_letter) => {
+        SubjectState::DeadLetter(dead_letter) => {
             check_idle(dead_letter)?;
             let mut forecasts = forecast::of(admin, std::slice::from_ref(dead_letter)).await?;
             let redrive = forecasts.pop().flatten().ok_or_else(|| {
@@ -151,9 +163,9 @@ pub(super) async fn retry_preview(
             format!("Its sequence was skipped, so it goes to the tail under a new one{behind}.")
         }
     };
-    if let State::DeadLetter(dead_letter) = &subject.state {
+    if let SubjectState::DeadLetter(dead_letter) = &subject.state {
         preview.warnings.extend(
-            forecast::unserved(
+            forecast::unserved_stage_warnings(
                 admin,
                 std::slice::from_ref(dead_letter),
                 verb == REDRIVE_ORIGINAL,
@@ -165,48 +177,56 @@ pub(super) async fn retry_preview(
     Ok(preview)
 }
 
-pub(super) async fn skip(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
-    let subject = Subject::find(visitor, target).await?;
+pub(super) async fn skip(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
+    let subject = ActionSubject::find(visitor, target).await?;
     let mut preview = subject.preview("Skip");
     preview.effects = match &subject.state {
         _ if subject.has_failed_in_place() => vec![
             "Consumers get a skip marker in its place, and the messages behind it are released."
                 .to_owned(),
         ],
-        State::Head(destination, 0) => vec![format!(
+        SubjectState::Head(destination, 0) => vec![format!(
             "It is not sent to {}. No other message waits behind it.",
             destination.name
         )],
-        State::Head(destination, behind) => vec![format!(
+        SubjectState::Head(destination, behind) => vec![format!(
             "It is not sent to {}, and delivery continues with the {} behind it.",
             destination.name,
             counted(*behind, "message")
         )],
-        State::Key(hold) => vec![format!(
+        SubjectState::Key(hold) => vec![format!(
             "Its key is no longer held. {} and the key's other waiting messages are requeued at the tail in order, \
              without it.",
             counted(hold.behind, "parked message")
         )],
-        State::DeadLetter(_) => {
+        SubjectState::DeadLetter(_) => {
             let text = format!(
                 "{} is skipped already. Redrive or discard its dead letter.",
                 subject.name()
             );
             return Err(nothing_to_do(text));
         }
-        State::Unreleased(_) | State::Delivered => return Err(has_not_failed(&subject)),
+        SubjectState::Unreleased(_) | SubjectState::Delivered => {
+            return Err(has_not_failed(&subject));
+        }
     };
     let kept = "It is kept as a dead letter. A later redrive delivers it after the messages that went ahead.";
     preview.effects.push(kept.to_owned());
     preview.command = subject.command("skip", None);
-    Ok(deciding(preview, subject, Decision::Skip, None))
+    Ok(decision_action(preview, subject, Decision::Skip, None))
 }
 
-pub(super) async fn discard(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
-    let subject = Subject::find(visitor, target).await?;
+pub(super) async fn discard(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
+    let subject = ActionSubject::find(visitor, target).await?;
     let dead_letter = match &subject.state {
-        State::DeadLetter(dead_letter) => dead_letter.clone(),
-        State::Key(_) => return Err(nothing_to_do(KEY_IS_HELD)),
+        SubjectState::DeadLetter(dead_letter) => dead_letter.clone(),
+        SubjectState::Key(_) => return Err(nothing_to_do(KEY_IS_HELD)),
         _ => {
             return Err(nothing_to_do(format!(
                 "{} has no dead letter.",
@@ -226,7 +246,7 @@ pub(super) async fn discard(visitor: &Visitor, target: &Target) -> Result<Action
             "Consumers get a skip marker in its place, and the messages behind it are released.";
         preview.effects.push(effect.to_owned());
     }
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = admin
             .discard_dead_letter_with(discard_request(&dead_letter))
             .await;
@@ -238,20 +258,20 @@ pub(super) async fn discard(visitor: &Visitor, target: &Target) -> Result<Action
 
 /// Builds the action that executes `decision`, conditional on the turn or key hold generation with which `subject` was
 /// read.
-fn deciding(
+fn decision_action(
     preview: Preview,
-    subject: Subject,
+    subject: ActionSubject,
     decision: Decision,
     edit: Option<MessageEdit>,
-) -> Action {
-    Action::new(preview, move |admin| async move {
+) -> PreparedAction {
+    PreparedAction::new(preview, move |admin| async move {
         Outcome::of(decide(&admin, &subject, decision, edit).await)
     })
 }
 
 async fn decide(
     admin: &Admin,
-    subject: &Subject,
+    subject: &ActionSubject,
     decision: Decision,
     edit: Option<MessageEdit>,
 ) -> Result<String, CallError> {
@@ -267,7 +287,7 @@ async fn decide(
         _ => format!("{name} is being retried"),
     };
     match &subject.state {
-        State::Key(hold) => {
+        SubjectState::Key(hold) => {
             let request = ResolveKeyRequest {
                 interface,
                 destination,
@@ -286,7 +306,7 @@ async fn decide(
                 ),
             })
         }
-        State::DeadLetter(dead_letter) if decision != Decision::Skip => {
+        SubjectState::DeadLetter(dead_letter) if decision != Decision::Skip => {
             let request = RedriveDeadLetterRequest {
                 edit,
                 ..redrive_request(dead_letter)
@@ -341,7 +361,7 @@ pub(super) fn discard_request(dead_letter: &DeadLetter) -> DiscardDeadLetterRequ
     }
 }
 
-fn check_idle(dead_letter: &DeadLetter) -> Result<(), Failure> {
+fn check_idle(dead_letter: &DeadLetter) -> Result<(), PageFailure> {
     match dead_letter.redriven_as {
         0 if dead_letter.parked => Err(nothing_to_do(KEY_IS_HELD)),
         0 => Ok(()),
@@ -351,7 +371,7 @@ fn check_idle(dead_letter: &DeadLetter) -> Result<(), Failure> {
     }
 }
 
-fn has_not_failed(subject: &Subject) -> Failure {
+fn has_not_failed(subject: &ActionSubject) -> PageFailure {
     nothing_to_do(format!(
         "{} has not failed, or someone has decided about it already.",
         subject.name()

@@ -14,18 +14,21 @@ use serde::Deserialize;
 
 use super::subject::Target;
 use super::{
-    Action, Outcome, Preview, ROWS_MAX, Row, counted, decide, nothing_to_do, operator_holds,
+    Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, decide, nothing_to_do, operator_holds,
 };
-use crate::console::{Failure, link, number, parse_query};
+use crate::console::{PageFailure, link, number, parse_query};
 use crate::places;
 use crate::session::Visitor;
 
 const MAY_FAIL_AGAIN: &str =
     "If the receiver still does not accept it, delivery stops again and nothing is lost.";
 
-pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+pub(super) async fn resume(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
-    let blocked = blocked(&interface, target)?;
+    let blocked = blocked_destination(&interface, target)?;
     let name = interface.name.clone();
     let destination = blocked.name.clone();
     let turn = blocked.turn;
@@ -35,7 +38,7 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             let text =
                 format!("Delivery to {destination} is neither held nor suspended at the moment.");
             return Err(nothing_to_do(
-                operator_holds::remains(blocked).unwrap_or(text),
+                operator_holds::remaining_hold_warning(blocked).unwrap_or(text),
             ));
         }
         (false, ms) => format!(
@@ -82,7 +85,9 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
         ..Preview::default()
     };
     preview.facts.retain(|(_, value)| !value.is_empty());
-    preview.warnings.extend(operator_holds::remains(blocked));
+    preview
+        .warnings
+        .extend(operator_holds::remaining_hold_warning(blocked));
     if blocked.repeats > 0 {
         let text = format!(
             "An earlier attempt may have reached the receiver, which would then get #{next} twice."
@@ -113,7 +118,7 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
         ),
         None => format!("The delivery from {name} to {destination} was resumed."),
     };
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = if is_out_of_step {
             admin.resume_delivery(&name, &destination, Some(turn)).await
         } else {
@@ -125,16 +130,22 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
     }))
 }
 
-pub(super) async fn skip(visitor: &Visitor, mut target: Target) -> Result<Action, Failure> {
+pub(super) async fn skip(
+    visitor: &Visitor,
+    mut target: Target,
+) -> Result<PreparedAction, PageFailure> {
     if target.destination.is_empty() {
         let interface = target.read_interface(visitor).await?;
-        target.destination = blocked(&interface, &target)?.name.clone();
+        target.destination = blocked_destination(&interface, &target)?.name.clone();
     }
     decide::skip(visitor, &target).await
 }
 
 /// Returns the destination that `target` names, or else the interface's first held or suspended destination.
-fn blocked<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
+fn blocked_destination<'a>(
+    interface: &'a Interface,
+    target: &Target,
+) -> Result<&'a DestinationState, PageFailure> {
     let mut all = interface.destinations.iter();
     let first = all.find(|state| state.held || state.suspended_ms > 0);
     let text = || format!("No destination of {} is held or suspended.", interface.name);
@@ -143,15 +154,18 @@ fn blocked<'a>(interface: &'a Interface, target: &Target) -> Result<&'a Destinat
 }
 
 #[derive(Deserialize)]
-pub(super) struct Query {
+pub(super) struct ProblemScopeQuery {
     pub(super) problem: String,
     #[serde(default)]
     pub(super) prefix: String,
 }
 
-pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Failure> {
-    let Query { problem, prefix } = parse_query(uri)?;
-    let _place = places::take()?;
+pub(super) async fn resume_all(
+    visitor: &Visitor,
+    uri: &Uri,
+) -> Result<PreparedAction, PageFailure> {
+    let ProblemScopeQuery { problem, prefix } = parse_query(uri)?;
+    let _place = places::try_acquire()?;
     let mut command = format!("ordo delivery resume --problem {}", shell_word(&problem));
     if !prefix.is_empty() {
         command += &format!(" --prefix={}", shell_word(&prefix));
@@ -165,7 +179,7 @@ pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, F
         Ok(plan) => plan,
         Err(PlanError::Call(error)) => return Err(error.into()),
         Err(PlanError::NotFound(_)) => return Err(nothing_to_do("This problem no longer exists.")),
-        Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+        Err(PlanError::WrongKind(text)) => return Err(PageFailure::invalid(text)),
     };
     let blocked = plan.deliveries.len();
     plan.deliveries
@@ -177,7 +191,7 @@ pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, F
     }
     if plan.deliveries.is_empty() {
         let text = "This needs the role operator on the interfaces of this problem.";
-        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        return Err(PageFailure::new(StatusCode::FORBIDDEN, text));
     }
     let mut preview = preview_of(&plan);
     match blocked - plan.deliveries.len() {
@@ -187,7 +201,7 @@ pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, F
             counted(denied as u64, "interface")
         )),
     }
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         outcome(plan.run(&admin).await)
     }))
 }
@@ -280,14 +294,19 @@ mod tests {
             destination: destination.to_owned(),
             ..Target::default()
         };
-        assert_eq!(blocked(&interface, &target("")).unwrap().name, "lab");
         assert_eq!(
-            blocked(&interface, &target("archive")).unwrap().name,
+            blocked_destination(&interface, &target("")).unwrap().name,
+            "lab"
+        );
+        assert_eq!(
+            blocked_destination(&interface, &target("archive"))
+                .unwrap()
+                .name,
             "archive"
         );
-        assert!(blocked(&interface, &target("lba")).is_err());
+        assert!(blocked_destination(&interface, &target("lba")).is_err());
         interface.destinations.pop();
-        assert!(blocked(&interface, &target("")).is_err());
+        assert!(blocked_destination(&interface, &target("")).is_err());
     }
 
     #[test]

@@ -7,16 +7,19 @@ use ordo_operations::command::{about, option};
 use ordo_operations::instance;
 
 use super::subject::Target;
-use super::{Action, Outcome, Preview, counted, nothing_to_do};
-use crate::console::{Failure, link, number};
+use super::{Outcome, PreparedAction, Preview, counted, nothing_to_do};
+use crate::console::{PageFailure, link, number};
 use crate::session::Visitor;
 
 /// Prepares the dismissal of a late rejection. If `target` has no sequence, the action dismisses all open rejections of
 /// the destination.
-pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+pub(super) async fn prepare(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
     let state = target.destination_in(&interface)?;
-    let state = state.ok_or_else(|| Failure::invalid("The address names no destination."))?;
+    let state = state.ok_or_else(|| PageFailure::invalid("The address names no destination."))?;
     let name = &interface.name;
     let destination = &state.name;
     let open = if target.unmatched {
@@ -82,7 +85,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         overdue: false,
         unmatched: if target.unmatched { open } else { 0 },
     };
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = dismiss(&admin, request, open).await;
         result.unwrap_or_else(|error| Outcome::of(Err(error)))
     }))

@@ -6,25 +6,25 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use ordo_client::Bytes;
 use ordo_client::proto::{MessageEdit, ReadMessageRequest, RepairKind, Role};
-use ordo_operations::resend::{Repair, newest_version};
+use ordo_operations::resend::{RepairOptions, newest_version};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::decide::{retry_preview, retrying};
-use super::subject::{State, Subject, Target};
-use super::{Action, nothing_to_do, resend};
+use super::decide::{prepare_retry, retry_preview};
+use super::subject::{ActionSubject, SubjectState, Target};
+use super::{PreparedAction, nothing_to_do, resend};
 use crate::console::content::items_of;
-use crate::console::editable::{self, Editable};
-use crate::console::{Failure, Page, link, parse_query, respond};
-use crate::console::{diff, expired, masked, redirect, require};
-use crate::session::{Posted, Visitor};
+use crate::console::editable::{self, EditablePayload};
+use crate::console::{Page, PageFailure, link, parse_query, respond};
+use crate::console::{admin_without_contents, diff, expired_error, redirect, require_role};
+use crate::session::{PostedForm, Visitor};
 
 /// A message that is being edited. The draft is stored in the session, so that the edit is conditional on the turn at
 /// which the contents were read.
-struct Draft {
-    subject: Subject,
-    payload: Payload,
+struct EditDraft {
+    subject: ActionSubject,
+    payload: DraftPayload,
     /// The message's contents before the edit, against which the diff is computed.
     original: Texts,
     /// The form fields that the editor last submitted.
@@ -32,8 +32,8 @@ struct Draft {
 }
 
 /// The payload of a message that is being edited.
-enum Payload {
-    Text(Editable),
+enum DraftPayload {
+    Text(EditablePayload),
     /// A multipart order, whose encoding would be corrupted by editing as text. The editor can change only the headers
     /// and the key.
     Order(Bytes),
@@ -52,19 +52,19 @@ pub(super) struct Texts {
 }
 
 #[derive(Deserialize)]
-struct Query {
+struct DraftQuery {
     draft: Option<String>,
 }
 
 /// Shows the editor for the draft that the URL names. Without a draft, shows a page that asks whether to reveal the
 /// message's contents.
 pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
-    respond(&visitor, shown(&visitor, &uri).await)
+    respond(&visitor, load_page(&visitor, &uri).await)
 }
 
-async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
-    if let Some(id) = parse_query::<Query>(uri)?.draft {
-        let draft = kept(visitor, &id)?;
+async fn load_page(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
+    if let Some(id) = parse_query::<DraftQuery>(uri)?.draft {
+        let draft = stored_draft(visitor, &id)?;
         let texts = draft.edited.lock();
         return Ok(page(
             &draft.subject,
@@ -77,24 +77,28 @@ async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
 }
 
 /// Reads the message's contents into a new draft and redirects to the editor. The read is audited.
-pub(super) async fn open(visitor: Visitor, uri: Uri, _: Posted<Vec<(String, String)>>) -> Response {
-    let address = opened(&visitor, &uri).await;
-    redirect(&visitor, address.map_err(Failure::no_retry))
+pub(super) async fn open(
+    visitor: Visitor,
+    uri: Uri,
+    _: PostedForm<Vec<(String, String)>>,
+) -> Response {
+    let address = create_draft(&visitor, &uri).await;
+    redirect(&visitor, address.map_err(PageFailure::no_retry))
 }
 
-async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
+async fn create_draft(visitor: &Visitor, uri: &Uri) -> Result<String, PageFailure> {
     let subject = find(visitor, &parse_query(uri)?).await?;
     let interface = &subject.interface;
     let destination = &subject.destination;
     let admin = visitor.admin_because("editing in the console");
     let admin = admin.for_instance(interface, &subject.instance);
     let (payload, headers) = match subject.state {
-        State::Key(_) | State::DeadLetter(_) => {
+        SubjectState::Key(_) | SubjectState::DeadLetter(_) => {
             let dead_letter = admin.get_dead_letter(interface, subject.sequence, destination);
             let dead_letter = dead_letter.await?;
             (!dead_letter.withheld).then_some((dead_letter.payload, dead_letter.headers))
         }
-        State::Head(..) | State::Unreleased(_) | State::Delivered => {
+        SubjectState::Head(..) | SubjectState::Unreleased(_) | SubjectState::Delivered => {
             let request = ReadMessageRequest {
                 interface: interface.clone(),
                 sequence: subject.sequence,
@@ -106,19 +110,19 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
             (!read.withheld).then_some((read.payload, read.headers))
         }
     }
-    .ok_or_else(|| Failure::new(StatusCode::FORBIDDEN, "Editing needs the role reader."))?;
-    let payload = Payload::of(payload, &subject)?;
+    .ok_or_else(|| PageFailure::new(StatusCode::FORBIDDEN, "Editing needs the role reader."))?;
+    let payload = DraftPayload::of(payload, &subject)?;
     let original = Texts {
         key: String::new(),
         draft: String::new(),
         repeat_later: true,
         payload: match &payload {
-            Payload::Text(editable) => editable.text(),
-            Payload::Order(_) => String::new(),
+            DraftPayload::Text(editable) => editable.text(),
+            DraftPayload::Order(_) => String::new(),
         },
         headers: editable::headers_text(&headers),
     };
-    Ok(editor_link(&visitor.keep(Draft {
+    Ok(editor_link(&visitor.store(EditDraft {
         subject,
         payload,
         edited: Mutex::new(original.clone()),
@@ -127,8 +131,8 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
 }
 
 /// Handles the editor's form: redirects to the preview of the edit, or shows the editor again if the input is invalid.
-pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> Response {
-    let draft = match kept(&visitor, &texts.draft) {
+pub(super) async fn preview(visitor: Visitor, PostedForm(texts): PostedForm<Texts>) -> Response {
+    let draft = match stored_draft(&visitor, &texts.draft) {
         Ok(draft) => draft,
         Err(failure) => return respond(&visitor, Err(failure)),
     };
@@ -153,19 +157,19 @@ pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> R
         }
         (preview.diffs, preview.editor, preview.again) =
             (diffs, editor, draft.subject.link("edit"));
-        action.keep(&visitor)
+        action.store_in_session(&visitor)
     });
-    redirect(&visitor, address.map_err(Failure::no_retry))
+    redirect(&visitor, address.map_err(PageFailure::no_retry))
 }
 
 async fn action(
     visitor: &Visitor,
-    subject: Subject,
+    subject: ActionSubject,
     edit: MessageEdit,
     texts: &Texts,
-) -> Result<Action, Failure> {
+) -> Result<PreparedAction, PageFailure> {
     let key = texts.key.trim().as_bytes().to_vec();
-    if matches!(subject.state, State::Delivered) {
+    if matches!(subject.state, SubjectState::Delivered) {
         let target = Target {
             interface: subject.interface,
             instance: subject.instance,
@@ -173,10 +177,10 @@ async fn action(
             destination: subject.destination,
             ..Target::default()
         };
-        return resend::one(
+        return resend::prepare_one(
             visitor,
             &target,
-            Repair {
+            RepairOptions {
                 edit: Some(edit),
                 key,
                 repeat_later: texts.repeat_later,
@@ -185,47 +189,49 @@ async fn action(
         )
         .await;
     }
-    let admin = masked(visitor).for_instance(&subject.interface, &subject.instance);
+    let admin = admin_without_contents(visitor).for_instance(&subject.interface, &subject.instance);
     let mut preview = retry_preview(&admin, &subject, "Edit and retry").await?;
     let effect = "The original contents stay in its history, and its idempotency key changes.";
     preview.effects.push(effect.to_owned());
-    retrying(visitor, preview, subject, Some(edit), key).await
+    prepare_retry(visitor, preview, subject, Some(edit), key).await
 }
 
-impl Payload {
-    fn of(payload: Bytes, subject: &Subject) -> Result<Self, Failure> {
+impl DraftPayload {
+    fn of(payload: Bytes, subject: &ActionSubject) -> Result<Self, PageFailure> {
         if items_of(&payload).is_some() {
             return Ok(Self::Order(payload));
         }
-        Editable::new(&payload).map(Self::Text).map_err(|text| {
-            let text = match command(subject) {
-                command if command.is_empty() => text,
-                command => format!("{text} The command is: {command}"),
-            };
-            Failure::new(StatusCode::CONFLICT, text)
-                .titled("This message is too large to edit here")
-        })
+        EditablePayload::new(&payload)
+            .map(Self::Text)
+            .map_err(|text| {
+                let text = match command(subject) {
+                    command if command.is_empty() => text,
+                    command => format!("{text} The command is: {command}"),
+                };
+                PageFailure::new(StatusCode::CONFLICT, text)
+                    .titled("This message is too large to edit here")
+            })
     }
 }
 
 /// Returns the CLI command that replaces the message's payload with a file, or an empty string if there is no such
 /// command.
-fn command(subject: &Subject) -> String {
+fn command(subject: &ActionSubject) -> String {
     subject.command("edit --payload FILE", Some("edit --payload FILE"))
 }
 
 type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
 
-impl Draft {
+impl EditDraft {
     /// Converts the editor's fields into a message edit and its diffs. Returns an error message for the user if the
     /// input is invalid or changes nothing.
     fn apply(&self, texts: &Texts) -> Result<(MessageEdit, Diffs), String> {
         let (payload, text) = match &self.payload {
-            Payload::Text(editable) => (
+            DraftPayload::Text(editable) => (
                 editable.payload(&texts.payload)?.into(),
                 editable::with_line_feeds(&texts.payload),
             ),
-            Payload::Order(order) => (order.clone(), String::new()),
+            DraftPayload::Order(order) => (order.clone(), String::new()),
         };
         let edit = MessageEdit {
             payload,
@@ -250,13 +256,13 @@ impl Draft {
     }
 }
 
-async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
-    let mut subject = Subject::find(visitor, target).await?;
-    require(visitor, Role::Reader, &subject.interface)?;
-    if matches!(subject.state, State::Delivered) {
+async fn find(visitor: &Visitor, target: &Target) -> Result<ActionSubject, PageFailure> {
+    let mut subject = ActionSubject::find(visitor, target).await?;
+    require_role(visitor, Role::Reader, &subject.interface)?;
+    if matches!(subject.state, SubjectState::Delivered) {
         let destinations = std::slice::from_ref(&subject.destination);
         subject.sequence = newest_version(
-            &masked(visitor),
+            &admin_without_contents(visitor),
             &subject.interface,
             subject.sequence,
             destinations,
@@ -264,7 +270,7 @@ async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
         .await?
         .unwrap_or(subject.sequence);
     }
-    if matches!(subject.state, State::Unreleased(_)) && !subject.has_failed_in_place() {
+    if matches!(subject.state, SubjectState::Unreleased(_)) && !subject.has_failed_in_place() {
         let text = format!("{} has not failed, so it cannot be edited.", subject.name());
         return Err(nothing_to_do(text));
     }
@@ -280,9 +286,11 @@ async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
     Ok(subject)
 }
 
-fn kept(visitor: &Visitor, id: &str) -> Result<Arc<Draft>, Failure> {
-    let draft = visitor.kept::<Draft>(id).ok_or_else(|| expired("edit"))?;
-    require(visitor, Role::Reader, &draft.subject.interface)?;
+fn stored_draft(visitor: &Visitor, id: &str) -> Result<Arc<EditDraft>, PageFailure> {
+    let draft = visitor
+        .get_stored::<EditDraft>(id)
+        .ok_or_else(|| expired_error("edit"))?;
+    require_role(visitor, Role::Reader, &draft.subject.interface)?;
     Ok(draft)
 }
 
@@ -292,15 +300,19 @@ fn editor_link(id: &str) -> String {
 
 /// Builds the editor page from `draft`, which is (draft id, payload, form fields). With `None`, the page instead asks
 /// whether to reveal the contents.
-fn page(subject: &Subject, draft: Option<(&str, &Payload, &Texts)>, error: &str) -> Page {
+fn page(
+    subject: &ActionSubject,
+    draft: Option<(&str, &DraftPayload, &Texts)>,
+    error: &str,
+) -> Page {
     let values = json!({
         "preview": subject.preview("Edit"),
         "address": subject.link("edit"),
-        "is_delivered": matches!(subject.state, State::Delivered),
-        "may_set_key": !matches!(subject.state, State::Head(..)),
+        "is_delivered": matches!(subject.state, SubjectState::Delivered),
+        "may_set_key": !matches!(subject.state, SubjectState::Head(..)),
         "draft": draft.map(|(id, ..)| id),
         "texts": draft.map(|(.., texts)| texts),
-        "is_order": matches!(draft, Some((_, Payload::Order(_), _))),
+        "is_order": matches!(draft, Some((_, DraftPayload::Order(_), _))),
         "item_command": command(subject).replacen("--payload", "--item KEY --payload", 1),
         "error": error,
     });
@@ -315,13 +327,13 @@ mod tests {
     use super::*;
     use crate::console::testing::{MARKUP, render};
 
-    fn subject() -> Subject {
-        Subject {
+    fn subject() -> ActionSubject {
+        ActionSubject {
             interface: MARKUP.to_owned(),
             instance: MARKUP.to_owned(),
             sequence: 17,
             destination: MARKUP.to_owned(),
-            state: State::DeadLetter(DeadLetter {
+            state: SubjectState::DeadLetter(DeadLetter {
                 reason: MARKUP.to_owned(),
                 ..DeadLetter::default()
             }),
@@ -340,9 +352,9 @@ mod tests {
 
     #[test]
     fn the_line_ends_of_a_browser_are_no_edit() {
-        let draft = Draft {
+        let draft = EditDraft {
             subject: subject(),
-            payload: Payload::Text(Editable::new(b"MSH|1\rPID|2\r").unwrap()),
+            payload: DraftPayload::Text(EditablePayload::new(b"MSH|1\rPID|2\r").unwrap()),
             original: texts("MSH|1\nPID|2\n", "a=1\nb=2"),
             edited: Mutex::default(),
         };
@@ -365,7 +377,7 @@ mod tests {
     fn the_editor_appears_only_with_a_draft_and_keeps_markup_as_text() {
         assert!(!render(page(&subject(), None, "")).contains("<textarea"));
         let texts = texts(&format!("</textarea>{MARKUP}"), MARKUP);
-        let payload = Payload::Text(Editable::new(b"").unwrap());
+        let payload = DraftPayload::Text(EditablePayload::new(b"").unwrap());
         let html = render(page(&subject(), Some(("id", &payload, &texts)), MARKUP));
         assert_eq!(html.matches("</textarea>").count(), 2);
     }
@@ -373,10 +385,10 @@ mod tests {
     #[test]
     fn the_editor_of_a_multipart_order_changes_only_its_headers() {
         let order = Bytes::from_static(b"\n\x09\n\x01a\x12\x04soup");
-        let Ok(payload) = Payload::of(order.clone(), &subject()) else {
+        let Ok(payload) = DraftPayload::of(order.clone(), &subject()) else {
             panic!("the order was refused");
         };
-        let draft = Draft {
+        let draft = EditDraft {
             subject: subject(),
             payload,
             original: texts("", ""),

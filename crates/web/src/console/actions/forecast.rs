@@ -67,7 +67,7 @@ pub(super) async fn of(
 }
 
 /// Returns warnings about the stages that redriving `dead_letters` would need and that no worker serves.
-pub(super) async fn unserved(
+pub(super) async fn unserved_stage_warnings(
     admin: &Admin,
     dead_letters: &[DeadLetter],
     from_original: bool,

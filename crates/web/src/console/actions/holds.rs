@@ -9,10 +9,10 @@ use ordo_operations::command::option;
 use ordo_operations::holds::{HoldAction, HoldOutcome, HoldPlan};
 use ordo_operations::resume::PlanError;
 
-use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do};
 use crate::console::EXACT_REASONS_MAX;
 use crate::console::holds::Query;
-use crate::console::{Failure, number, parse_query};
+use crate::console::{PageFailure, number, parse_query};
 use crate::places;
 use crate::session::Visitor;
 
@@ -20,17 +20,17 @@ pub(super) async fn prepare(
     visitor: &Visitor,
     action: HoldAction,
     uri: &Uri,
-) -> Result<Action, Failure> {
+) -> Result<PreparedAction, PageFailure> {
     let selection = parse_query::<Query>(uri)?.selection();
     if selection.problem_id.is_empty() {
-        return Err(Failure::invalid("The address names no problem."));
+        return Err(PageFailure::invalid("The address names no problem."));
     }
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let mut holds = match selection.decidable(&visitor.admin(), action).await {
         Ok(holds) => holds,
         Err(PlanError::Call(error)) => return Err(error.into()),
         Err(PlanError::NotFound(_)) => return Err(nothing_to_do("These holds have ended.")),
-        Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+        Err(PlanError::WrongKind(text)) => return Err(PageFailure::invalid(text)),
     };
     let selected = holds.held.len();
     holds
@@ -38,7 +38,7 @@ pub(super) async fn prepare(
         .retain(|held| visitor.may(Role::Operator, &held.interface));
     if holds.held.is_empty() {
         let text = "This needs the role operator on the interfaces of this problem.";
-        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        return Err(PageFailure::new(StatusCode::FORBIDDEN, text));
     }
     let mut plan = HoldPlan::prepare(&visitor.admin(), holds, action).await?;
     let mut preview = preview_of(&plan);
@@ -57,11 +57,11 @@ pub(super) async fn prepare(
     }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), plan.holds.len() as u64);
-    let action = Action::new(preview, move |admin| async move {
+    let action = PreparedAction::new(preview, move |admin| async move {
         let count = || _ = done.fetch_add(1, Ordering::Relaxed);
         outcome(plan.run(&admin, &count).await)
     });
-    Ok(Action { progress, ..action })
+    Ok(PreparedAction { progress, ..action })
 }
 
 fn preview_of(plan: &HoldPlan) -> Preview {
@@ -152,7 +152,7 @@ fn outcome(decided: HoldOutcome) -> Outcome {
 #[cfg(test)]
 mod tests {
     use ordo_client::proto::Held;
-    use ordo_operations::holds::Holds;
+    use ordo_operations::holds::SelectedHolds;
 
     use super::*;
 
@@ -163,9 +163,9 @@ mod tests {
             reason: if generation == 1 { "locked" } else { "unknown" }.to_owned(),
             ..Held::default()
         };
-        let holds = Holds {
+        let holds = SelectedHolds {
             held: (1..=1_500).map(key).collect(),
-            ..Holds::default()
+            ..SelectedHolds::default()
         };
         let preview = preview_of(&HoldPlan::new(holds, HoldAction::Skip));
         assert_eq!(preview.title, "Skip 1,500 held keys");

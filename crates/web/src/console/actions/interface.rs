@@ -5,8 +5,8 @@ use ordo_operations::command::about;
 use ordo_operations::instance;
 
 use super::subject::Target;
-use super::{Action, Outcome, Preview, nothing_to_do, operator_holds};
-use crate::console::{Failure, link, number};
+use super::{Outcome, PreparedAction, Preview, nothing_to_do, operator_holds};
+use crate::console::{PageFailure, link, number};
 use crate::session::Visitor;
 
 /// Prepares to pause the interface if `pause` is true, and otherwise to resume it. Both actions also clear the
@@ -15,7 +15,7 @@ pub(super) async fn prepare(
     visitor: &Visitor,
     target: &Target,
     pause: bool,
-) -> Result<Action, Failure> {
+) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
     let instance = instance::of(&interface);
     if interface.forwarding && !pause {
@@ -64,7 +64,7 @@ pub(super) async fn prepare(
             interface
                 .destinations
                 .iter()
-                .filter_map(operator_holds::remains),
+                .filter_map(operator_holds::remaining_hold_warning),
         );
     }
     let preview = Preview {
@@ -99,7 +99,7 @@ pub(super) async fn prepare(
         config: Some(config),
         ..Default::default()
     };
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = admin.update_interface_from(&before, request).await;
         Outcome::of(result.map(|_| format!("{name} is {new_state}.")))
     }))

@@ -9,10 +9,10 @@ use ordo_operations::destination::OperatorHold;
 use ordo_operations::resume::PlanError;
 use ordo_operations::{instance, time};
 
-use super::delivery::Query;
+use super::delivery::ProblemScopeQuery;
 use super::subject::Target;
-use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, out_of_date};
-use crate::console::{Failure, link, number, parse_query};
+use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do, out_of_date};
+use crate::console::{PageFailure, link, number, parse_query};
 use crate::places;
 use crate::session::Visitor;
 
@@ -20,7 +20,7 @@ const OTHERS_REMAIN: &str = "Any other hold or suspension remains.";
 
 /// Returns a warning that the destination's operator hold stays in place, for the previews of actions that do not end
 /// such holds. Returns `None` if the destination has no operator hold.
-pub(super) fn remains(state: &DestinationState) -> Option<String> {
+pub(super) fn remaining_hold_warning(state: &DestinationState) -> Option<String> {
     state.operator_hold.as_ref().map(|_| {
         format!(
             "{} has an operator hold, which this does not end. Nothing is sent to it until an operator ends that hold.",
@@ -37,9 +37,12 @@ pub(super) const fn when_sent(state: &DestinationState) -> &'static str {
     }
 }
 
-pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+pub(super) async fn hold(
+    visitor: &Visitor,
+    target: &Target,
+) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
-    let state = named(&interface, target)?;
+    let state = required_destination(&interface, target)?;
     let name = interface.name.clone();
     let destination = state.name.clone();
     let already = format!(
@@ -56,22 +59,28 @@ pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, F
         effects: effects.map(str::to_owned).into(),
         ..preview_at(&interface, state, "delivery hold", "")
     };
-    preview.warnings.extend(others(&OperatorHold::all(state)));
-    Ok(Action::with_reason(preview, |admin, reason| async move {
-        match admin.hold_delivery(&name, &destination, &reason).await {
-            Ok(held) if held.destinations.is_empty() => {
-                Outcome::of_many(already, false, Vec::new())
+    preview
+        .warnings
+        .extend(other_hold_warnings(&OperatorHold::all(state)));
+    Ok(PreparedAction::with_reason(
+        preview,
+        |admin, reason| async move {
+            match admin.hold_delivery(&name, &destination, &reason).await {
+                Ok(held) if held.destinations.is_empty() => {
+                    Outcome::of_many(already, false, Vec::new())
+                }
+                result => Outcome::of(
+                    result
+                        .map(|_| format!("The delivery from {name} to {destination} is on hold.")),
+                ),
             }
-            result => Outcome::of(
-                result.map(|_| format!("The delivery from {name} to {destination} is on hold.")),
-            ),
-        }
-    }))
+        },
+    ))
 }
 
-pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
-    let state = named(&interface, target)?;
+    let state = required_destination(&interface, target)?;
     let name = interface.name.clone();
     let destination = state.name.clone();
     let turn = state.turn;
@@ -101,14 +110,14 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
         effects: [effect, OTHERS_REMAIN].map(str::to_owned).into(),
         ..preview_at(&interface, state, "delivery resume", &options)
     };
-    preview.warnings.extend(others(&holds));
+    preview.warnings.extend(other_hold_warnings(&holds));
     preview.facts.extend([
         ("On hold since", time(hold.since_ms)),
         ("Reason", hold.reason.clone()),
         ("Turn", turn.to_string()),
     ]);
     preview.facts.retain(|(_, value)| !value.is_empty());
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = admin
             .end_delivery_hold_for(&name, &destination, Some(turn), &hold.reason)
             .await;
@@ -128,15 +137,18 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
 }
 
 /// Returns one warning for each of `holds`, saying that the hold stays in place after the action.
-fn others(holds: &[OperatorHold]) -> impl Iterator<Item = String> {
+fn other_hold_warnings(holds: &[OperatorHold]) -> impl Iterator<Item = String> {
     holds
         .iter()
         .map(|hold| format!("The hold {} remains.", controls::with_reason(&hold.reason)))
 }
 
-fn named<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
+fn required_destination<'a>(
+    interface: &'a Interface,
+    target: &Target,
+) -> Result<&'a DestinationState, PageFailure> {
     let state = target.destination_in(interface)?;
-    state.ok_or_else(|| Failure::invalid("The address names no destination."))
+    state.ok_or_else(|| PageFailure::invalid("The address names no destination."))
 }
 
 /// Builds the common part of the preview for an action on one destination. `command` and `options` form the equivalent
@@ -164,12 +176,12 @@ fn preview_at(
     }
 }
 
-pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Failure> {
-    let Query { problem, prefix } = parse_query(uri)?;
+pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<PreparedAction, PageFailure> {
+    let ProblemScopeQuery { problem, prefix } = parse_query(uri)?;
     if problem.is_empty() {
-        return Err(Failure::invalid("The address names no problem."));
+        return Err(PageFailure::invalid("The address names no problem."));
     }
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let options = option("problem", &problem) + &option("prefix", &prefix);
     let selection = ControlSelection {
         prefix,
@@ -188,14 +200,14 @@ pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Fail
             return Err(nothing_to_do("These holds have ended."));
         }
         Err(PlanError::Call(error)) => return Err(error.into()),
-        Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+        Err(PlanError::WrongKind(text)) => return Err(PageFailure::invalid(text)),
     };
     let selected = plan.interfaces.len();
     plan.interfaces
         .retain(|planned| visitor.may(Role::Operator, &planned.interface));
     if plan.interfaces.is_empty() {
         let text = "This needs the role operator on the interfaces of this problem.";
-        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        return Err(PageFailure::new(StatusCode::FORBIDDEN, text));
     }
     let mut preview = preview_of(&plan);
     if plan.held_otherwise > 0 {
@@ -214,7 +226,7 @@ pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Fail
             counted(denied as u64, "interface")
         )),
     }
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         outcome(plan.run(&admin).await)
     }))
 }

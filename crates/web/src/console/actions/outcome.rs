@@ -41,12 +41,16 @@ impl Outcome {
             Err(error) => error,
         };
         let (tone, title, text) = match &error {
-            CallError::Refused(refusal) if ordo_operations::instance::is_another(refusal) => (
-                "warning",
-                "Nothing was changed",
-                "The preview is out of date: the interface has since been deleted and created again, or restored from a \
+            CallError::Refused(refusal)
+                if ordo_operations::instance::is_instance_mismatch(refusal) =>
+            {
+                (
+                    "warning",
+                    "Nothing was changed",
+                    "The preview is out of date: the interface has since been deleted and created again, or restored from a \
                  backup. Its sequences may now be those of other messages.",
-            ),
+                )
+            }
             CallError::Refused(refusal) if is_stale(refusal.reason) => (
                 "warning",
                 "Nothing was changed",

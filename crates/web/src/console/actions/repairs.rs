@@ -10,17 +10,17 @@ use ordo_operations::resume::PlanError;
 use serde::Deserialize;
 
 use super::{
-    Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, operator_holds, resend,
+    Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do, operator_holds, resend,
 };
 use crate::console::repairs::Scope;
-use crate::console::{Failure, parse_query};
-use crate::console::{masked, require};
+use crate::console::{PageFailure, parse_query};
+use crate::console::{admin_without_contents, require_role};
 use crate::places;
 use crate::session::Visitor;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Query {
+struct RepairActionQuery {
     /// The reason of the operator hold that was placed for the repair.
     hold: String,
     /// The id of the repair to abandon.
@@ -28,14 +28,18 @@ struct Query {
     from: String,
 }
 
-pub(super) async fn prepare(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Failure> {
+pub(super) async fn prepare(
+    visitor: &Visitor,
+    name: &str,
+    uri: &Uri,
+) -> Result<PreparedAction, PageFailure> {
     let scope: Scope = parse_query(uri)?;
-    let query: Query = parse_query(uri)?;
-    let admin = masked(visitor);
+    let query: RepairActionQuery = parse_query(uri)?;
+    let admin = admin_without_contents(visitor);
     let filter = scope.filter();
     let mut action = match name {
         "hold-for-repair" | "reprocess-for-repair" | "resume-after-repair" if scope.is_empty() => {
-            return Err(Failure::invalid(
+            return Err(PageFailure::invalid(
                 "The address has to name an interface or a prefix.",
             ));
         }
@@ -60,30 +64,31 @@ pub(super) async fn prepare(visitor: &Visitor, name: &str, uri: &Uri) -> Result<
             .await?
         }
         "reprocess-for-repair" if query.from.trim().is_empty() => {
-            return Err(Failure::invalid(
+            return Err(PageFailure::invalid(
                 "From is empty. Go back and say when the fault began.",
             ));
         }
         "reprocess-for-repair" => {
             let form: Vec<(String, String)> = parse_query(uri)?;
-            resend::matching(
+            resend::prepare_matching(
                 visitor,
                 uri,
                 &form,
                 RepairKind::Reprocess,
-                resend::Start::Processing,
+                resend::TimeRangeBasis::Processing,
             )
             .await?
         }
         "finish-repair" => {
-            let _place = places::take()?;
+            let _place = places::try_acquire()?;
             resend::action(RepairPlan::unfinished(&admin, &filter).await?, scope.link())?
         }
         "repair-again" => {
-            let _place = places::take()?;
+            let _place = places::try_acquire()?;
             let open = OpenRepairs::read(&admin, &filter).await?;
             resend::action(
-                open.again(&admin, &filter, Vec::new(), None).await?,
+                open.plan_reprocessing(&admin, &filter, Vec::new(), None)
+                    .await?,
                 scope.link(),
             )?
         }
@@ -97,15 +102,19 @@ pub(super) async fn prepare(visitor: &Visitor, name: &str, uri: &Uri) -> Result<
             .await?,
             query.id,
         ),
-        _ => return Err(Failure::not_found("There is no such action.")),
+        _ => return Err(PageFailure::not_found("There is no such action.")),
     };
     action.preview.back = scope.link();
     action.preview.reason = query.hold;
     Ok(action)
 }
 
-async fn control(visitor: &Visitor, scope: &Scope, control: Control) -> Result<Action, Failure> {
-    let _place = places::take()?;
+async fn control(
+    visitor: &Visitor,
+    scope: &Scope,
+    control: Control,
+) -> Result<PreparedAction, PageFailure> {
+    let _place = places::try_acquire()?;
     let holds = matches!(control, Control::Hold { .. });
     let selection = ControlSelection {
         interface: Some(scope.interface.clone()).filter(|name| !name.is_empty()),
@@ -123,7 +132,7 @@ async fn control(visitor: &Visitor, scope: &Scope, control: Control) -> Result<A
         }
     };
     for planned in &plan.interfaces {
-        require(visitor, Role::Operator, &planned.interface)?;
+        require_role(visitor, Role::Operator, &planned.interface)?;
     }
     let (verb, effect) = if holds {
         (
@@ -164,7 +173,7 @@ async fn control(visitor: &Visitor, scope: &Scope, control: Control) -> Result<A
         omitted: plan.interfaces.len().saturating_sub(ROWS_MAX),
         ..Preview::default()
     };
-    Ok(Action::with_reason(
+    Ok(PreparedAction::with_reason(
         preview,
         move |admin, reason| async move {
             if holds {
@@ -179,8 +188,8 @@ async fn open_repairs(
     visitor: &Visitor,
     scope: &Scope,
     is_meant: impl Fn(&OpenRepair) -> bool,
-) -> Result<OpenRepairs, Failure> {
-    let _place = places::take()?;
+) -> Result<OpenRepairs, PageFailure> {
+    let _place = places::try_acquire()?;
     let mut open = OpenRepairs::read(&visitor.admin(), &scope.filter()).await?;
     open.interfaces.retain(is_meant);
     if open.interfaces.is_empty() {
@@ -189,12 +198,12 @@ async fn open_repairs(
         );
     }
     for repair in &open.interfaces {
-        require(visitor, Role::Operator, &repair.interface)?;
+        require_role(visitor, Role::Operator, &repair.interface)?;
     }
     Ok(open)
 }
 
-fn accept(open: OpenRepairs) -> Action {
+fn accept(open: OpenRepairs) -> PreparedAction {
     let differences = counted(open.difference_count(), "difference");
     let rows = open
         .differences()
@@ -219,12 +228,12 @@ fn accept(open: OpenRepairs) -> Action {
         omitted: (open.difference_count() as usize).saturating_sub(ROWS_MAX),
         ..Preview::default()
     };
-    Action::new(preview, move |admin| async move {
+    PreparedAction::new(preview, move |admin| async move {
         outcome(open.accept(&admin).await, format!("Accepted {differences}"))
     })
 }
 
-fn abandon(open: OpenRepairs, id: String) -> Action {
+fn abandon(open: OpenRepairs, id: String) -> PreparedAction {
     let preview = Preview {
         title: "Abandon the repair".to_owned(),
         verb: "Abandon the repair".to_owned(),
@@ -237,7 +246,7 @@ fn abandon(open: OpenRepairs, id: String) -> Action {
         warnings: vec![ABANDONED.to_owned()],
         ..Preview::default()
     };
-    Action::new(preview, move |admin| async move {
+    PreparedAction::new(preview, move |admin| async move {
         outcome(
             open.abandon(&admin, &id).await,
             "Abandoned the repair".to_owned(),

@@ -7,35 +7,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use axum::http::{StatusCode, Uri};
 use ordo_client::CallError;
 use ordo_client::proto::{RepairKind, RepairReason, Role};
-use ordo_operations::resend::{Repair, RepairPlan, Selected, Step, has_checked_repairs};
+use ordo_operations::resend::{
+    RepairOptions, RepairPlan, SelectedSequences, Step, has_checked_repairs,
+};
 
 use super::subject::Target;
-use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do};
 use crate::console::browse::{Query, filter_of};
-use crate::console::selection::Selection;
-use crate::console::{Failure, number, parse_query};
-use crate::console::{masked, message_link, require};
+use crate::console::selection::BrowserSelection;
+use crate::console::{PageFailure, number, parse_query};
+use crate::console::{admin_without_contents, message_link, require_role};
 use crate::places;
 use crate::session::Visitor;
 
 /// Maximum number of calls to the cluster that one preview makes to find the matching messages.
 const CALLS_MAX: usize = 400;
 
-type Form = [(String, String)];
+type FormFields = [(String, String)];
 
 /// Prepares a resend, reprocessing or edit of one message. If `target` names no destination, the message goes to all
 /// destinations.
-pub(super) async fn one(
+pub(super) async fn prepare_one(
     visitor: &Visitor,
     target: &Target,
-    mut repair: Repair,
-) -> Result<Action, Failure> {
+    mut repair: RepairOptions,
+) -> Result<PreparedAction, PageFailure> {
     let interface = target.read_interface(visitor).await?;
     let destination = target.destination_in(&interface)?;
     let sequence = target
         .sequence
-        .ok_or_else(|| Failure::invalid("The address has to name a sequence."))?;
-    let admin = masked(visitor);
+        .ok_or_else(|| PageFailure::invalid("The address has to name a sequence."))?;
+    let admin = admin_without_contents(visitor);
     let kind = repair.kind;
     repair
         .destinations
@@ -43,7 +45,7 @@ pub(super) async fn one(
     repair.repeat_later |= kind == RepairKind::Reprocess && admin.has_repairs().await?;
     let mut plan = RepairPlan::named(
         &admin,
-        vec![Selected::of(&interface, vec![sequence])],
+        vec![SelectedSequences::of(&interface, vec![sequence])],
         repair,
     )
     .await?;
@@ -56,20 +58,21 @@ pub(super) async fn one(
 }
 
 /// Prepares a resend or reprocessing of the messages selected in `form`. The URL carries the message browser's filter.
-pub(super) async fn ticked(
+pub(super) async fn prepare_selected(
     visitor: &Visitor,
     uri: &Uri,
-    form: &Form,
+    form: &FormFields,
     kind: RepairKind,
-) -> Result<Action, Failure> {
+) -> Result<PreparedAction, PageFailure> {
     let query: Query = parse_query(uri)?;
-    let selection = Selection::parse(form).map_err(Failure::invalid)?;
+    let selection = BrowserSelection::parse(form).map_err(PageFailure::invalid)?;
     let ticked = selection.read(visitor, Role::Operator).await?;
     let ticked = ticked
         .into_iter()
-        .map(|(interface, sequences)| Selected::of(&interface, sequences));
+        .map(|(interface, sequences)| SelectedSequences::of(&interface, sequences));
     let repair = repair_of(visitor, &query, form, kind).await?;
-    let plan = RepairPlan::named(&masked(visitor), ticked.collect(), repair).await?;
+    let plan =
+        RepairPlan::named(&admin_without_contents(visitor), ticked.collect(), repair).await?;
     action_of_form(visitor, plan, &query, form).await
 }
 
@@ -77,51 +80,52 @@ async fn action_of_form(
     visitor: &Visitor,
     mut plan: RepairPlan,
     query: &Query,
-    form: &Form,
-) -> Result<Action, Failure> {
+    form: &FormFields,
+) -> Result<PreparedAction, PageFailure> {
     if repeats_later(form) {
-        plan.keep_order_of_keys(&masked(visitor)).await?;
+        plan.keep_order_of_keys(&admin_without_contents(visitor))
+            .await?;
     }
     action(plan, query.link("/messages"))
 }
 
-fn repeats_later(form: &Form) -> bool {
+fn repeats_later(form: &FormFields) -> bool {
     form.iter().any(|(field, _)| field == "repeat_later")
 }
 
 /// Prepares a resend or reprocessing of all messages that match the message browser's filter in the URL.
-pub(super) async fn matching(
+pub(super) async fn prepare_matching(
     visitor: &Visitor,
     uri: &Uri,
-    form: &Form,
+    form: &FormFields,
     kind: RepairKind,
-    start: Start,
-) -> Result<Action, Failure> {
+    start: TimeRangeBasis,
+) -> Result<PreparedAction, PageFailure> {
     if !visitor.may_somewhere(Role::Operator) {
-        return Err(Failure::new(
+        return Err(PageFailure::new(
             StatusCode::FORBIDDEN,
             "This needs the role operator.",
         ));
     }
     let query: Query = parse_query(uri)?;
     let mut filter = filter_of(visitor, &query)?;
-    if start == Start::Processing
+    if start == TimeRangeBasis::Processing
         && ordo_operations::resend::has_processing_time_filters(&visitor.admin()).await?
     {
         filter.processed_from_ms = std::mem::take(&mut filter.accepted_from_ms);
     }
     let repair = repair_of(visitor, &query, form, kind).await?;
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let plan = RepairPlan::matching(&visitor.admin(), filter, repair, CALLS_MAX).await?;
     for part in &plan.parts {
-        require(visitor, Role::Operator, &part.request.interface)?;
+        require_role(visitor, Role::Operator, &part.request.interface)?;
     }
     action_of_form(visitor, plan, &query, form).await
 }
 
 /// Which timestamp of a message is compared with the start of a filter's time range.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Start {
+pub(super) enum TimeRangeBasis {
     Acceptance,
     /// The time at which the message was processed. Below feature level 8, the time of acceptance is used instead.
     Processing,
@@ -132,10 +136,10 @@ pub(super) enum Start {
 async fn repair_of(
     visitor: &Visitor,
     query: &Query,
-    form: &Form,
+    form: &FormFields,
     kind: RepairKind,
-) -> Result<Repair, Failure> {
-    let mut repair = Repair::from(kind);
+) -> Result<RepairOptions, PageFailure> {
+    let mut repair = RepairOptions::from(kind);
     if kind == RepairKind::Resend {
         repair
             .destinations
@@ -148,7 +152,7 @@ async fn repair_of(
             .map(|(_, name)| name.clone()),
     );
     if repair.destinations.is_empty() {
-        return Err(Failure::invalid(
+        return Err(PageFailure::invalid(
             "No destination is selected. Go back and tick at least one.",
         ));
     }
@@ -161,14 +165,14 @@ async fn repair_of(
 /// below 7.
 pub(super) async fn redrive_plan(
     visitor: &Visitor,
-    dead_letters: Vec<Selected>,
-    repair: Repair,
-) -> Result<Option<RepairPlan>, Failure> {
-    let admin = masked(visitor);
+    dead_letters: Vec<SelectedSequences>,
+    repair: RepairOptions,
+) -> Result<Option<RepairPlan>, PageFailure> {
+    let admin = admin_without_contents(visitor);
     if repair.key.is_empty() && !has_checked_repairs(&admin).await? {
         return Ok(None);
     }
-    let repair = Repair {
+    let repair = RepairOptions {
         kind: RepairKind::Redrive,
         repeat_later: true,
         ..repair
@@ -181,7 +185,7 @@ pub(super) async fn redrive_plan(
 
 /// Builds an action that executes the repair `plan` instead of a plain redrive. The preview is `plain`, the preview of
 /// the plain redrive, with the effects and order warnings of the repair.
-pub(super) fn redrive(plan: RepairPlan, mut plain: Preview) -> Result<Action, Failure> {
+pub(super) fn redrive(plan: RepairPlan, mut plain: Preview) -> Result<PreparedAction, PageFailure> {
     let mut action = action(plan, String::new())?;
     plain.effects = action.preview.effects;
     plain.order_warnings = action.preview.warnings;
@@ -190,7 +194,7 @@ pub(super) fn redrive(plan: RepairPlan, mut plain: Preview) -> Result<Action, Fa
     Ok(action)
 }
 
-pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<Action, Failure> {
+pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<PreparedAction, PageFailure> {
     if plan.interfaces_left() == 0 {
         return Err(nothing_to_do(format!(
             "No message can be sent again. {}",
@@ -199,7 +203,7 @@ pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<Action, Failu
     }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), plan.interfaces_left() as u64);
-    let action = Action::new(preview(&plan, back), move |admin| async move {
+    let action = PreparedAction::new(preview(&plan, back), move |admin| async move {
         let count = || {
             done.fetch_add(1, Ordering::Relaxed);
             true
@@ -215,7 +219,7 @@ pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<Action, Failu
             _ => outcome(&plan),
         }
     });
-    Ok(Action { progress, ..action })
+    Ok(PreparedAction { progress, ..action })
 }
 
 /// Returns the wording of the preview for a kind of repair, as (verb, description of the effect).

@@ -3,18 +3,18 @@
 use axum::http::Uri;
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{InterfaceChange, StageConfig, UpdateInterfaceRequest};
-use ordo_operations::settings::Part;
+use ordo_operations::settings::InterfacePartConfig;
 use ordo_operations::{instance, stages};
 use ordo_wire::phrases::LIVE_OPTION;
 use serde::Deserialize;
 
 use super::subject::Target;
-use super::{Action, Outcome, Preview, nothing_to_do};
-use crate::console::{Failure, link, parse_query};
+use super::{Outcome, PreparedAction, Preview, nothing_to_do};
+use crate::console::{PageFailure, link, parse_query};
 use crate::session::Visitor;
 
 #[derive(Deserialize)]
-struct Form {
+struct StagesForm {
     #[serde(default)]
     stages: String,
     #[serde(default)]
@@ -25,8 +25,8 @@ pub(super) async fn prepare(
     visitor: &Visitor,
     target: &Target,
     uri: &Uri,
-) -> Result<Action, Failure> {
-    let form: Form = parse_query(uri)?;
+) -> Result<PreparedAction, PageFailure> {
+    let form: StagesForm = parse_query(uri)?;
     let interface = target.read_interface(visitor).await?;
     let before = interface.config.clone().unwrap_or_default();
     let mut config = before.clone();
@@ -83,11 +83,11 @@ pub(super) async fn prepare(
         .await?
         .pop()
     {
-        return Err(Failure::invalid(
+        return Err(PageFailure::invalid(
             refusal.text.replace(LIVE_OPTION, "“Live”"),
         ));
     }
-    Ok(Action::new(preview, move |admin| async move {
+    Ok(PreparedAction::new(preview, move |admin| async move {
         let result = admin.update_interface_from(&before, request).await;
         Outcome::of(result.map(|interface| format!("{} has the new stages.", interface.name)))
     }))

@@ -5,12 +5,12 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError, MessageSelector};
 use ordo_operations::command::{about, option};
-use ordo_operations::{instance, is_of_key, time, word};
+use ordo_operations::{instance, is_key_hold, time, word};
 use serde::{Deserialize, Serialize};
 
 use super::{Preview, nothing_to_do, operator_holds, require_instance};
-use crate::console::{Failure, link, number};
-use crate::console::{dead_letters_of, masked, message_link, require};
+use crate::console::{PageFailure, link, number};
+use crate::console::{admin_without_contents, dead_letters_of, message_link, require_role};
 use crate::session::Visitor;
 
 /// Maximum number of pages, of 1,000 holds each, that are searched for a message's key hold when the URL gives no
@@ -43,19 +43,19 @@ pub(super) struct Target {
 
 /// The message that an action applies to, in the state that it had when the action was prepared.
 #[derive(Clone, Debug)]
-pub(super) struct Subject {
+pub(super) struct ActionSubject {
     pub(super) interface: String,
     pub(super) instance: String,
     pub(super) sequence: u64,
     /// The destination that the action concerns; empty if the message failed in a stage.
     pub(super) destination: String,
-    pub(super) state: State,
+    pub(super) state: SubjectState,
 }
 
 /// The state of the message that an action applies to. The state determines which call executes the operator's
 /// decision.
 #[derive(Clone, Debug)]
-pub(super) enum State {
+pub(super) enum SubjectState {
     /// The message failed and caused a key hold.
     Key(Held),
     /// The message has a dead letter, and is not the cause of a key hold.
@@ -71,11 +71,11 @@ pub(super) enum State {
 impl Target {
     /// Reads the target's interface. Fails if the user is not an operator of the interface, or if the instance has
     /// changed since the linking page was shown.
-    pub(super) async fn read_interface(&self, visitor: &Visitor) -> Result<Interface, Failure> {
+    pub(super) async fn read_interface(&self, visitor: &Visitor) -> Result<Interface, PageFailure> {
         if self.interface.is_empty() {
-            return Err(Failure::invalid("The address names no interface."));
+            return Err(PageFailure::invalid("The address names no interface."));
         }
-        require(visitor, Role::Operator, &self.interface)?;
+        require_role(visitor, Role::Operator, &self.interface)?;
         let interface = visitor.admin().get_interface(&self.interface).await?;
         require_instance(&self.instance, &interface)?;
         Ok(interface)
@@ -86,10 +86,10 @@ impl Target {
     pub(super) fn destination_in<'a>(
         &self,
         interface: &'a Interface,
-    ) -> Result<Option<&'a DestinationState>, Failure> {
+    ) -> Result<Option<&'a DestinationState>, PageFailure> {
         let mut all = interface.destinations.iter();
         match all.find(|state| state.name == self.destination) {
-            None if !self.destination.is_empty() => Err(Failure::not_found(format!(
+            None if !self.destination.is_empty() => Err(PageFailure::not_found(format!(
                 "Interface {} has no destination {}.",
                 self.interface, self.destination
             ))),
@@ -98,9 +98,9 @@ impl Target {
     }
 }
 
-impl Subject {
-    pub(super) async fn find(visitor: &Visitor, target: &Target) -> Result<Self, Failure> {
-        let admin = masked(visitor);
+impl ActionSubject {
+    pub(super) async fn find(visitor: &Visitor, target: &Target) -> Result<Self, PageFailure> {
+        let admin = admin_without_contents(visitor);
         let interface = target.read_interface(visitor).await?;
         let destination = target.destination_in(&interface)?;
         let head = destination.map_or(interface.watermark, |state| state.checkpoint) + 1;
@@ -113,7 +113,7 @@ impl Subject {
             state,
         };
         if target.delivered && destination.is_some() && sequence < head {
-            return Ok(subject(&target.destination, State::Delivered));
+            return Ok(subject(&target.destination, SubjectState::Delivered));
         }
         let mut dead_letters = dead_letters_of(&admin, &interface.name, sequence).await?;
         if dead_letters.len() > 1 || destination.is_some() {
@@ -122,8 +122,8 @@ impl Subject {
         if let Some(dead_letter) = dead_letters.pop() {
             let destination = dead_letter.destination.clone();
             let state = match key_hold(&admin, &interface, &dead_letter, target.generation).await? {
-                Some(hold) => State::Key(hold),
-                None => State::DeadLetter(dead_letter),
+                Some(hold) => SubjectState::Key(hold),
+                None => SubjectState::DeadLetter(dead_letter),
             };
             return Ok(subject(&destination, state));
         }
@@ -131,14 +131,14 @@ impl Subject {
             && sequence == head
             && head <= interface.watermark
         {
-            let state = State::Head(destination.clone(), interface.watermark - head);
+            let state = SubjectState::Head(destination.clone(), interface.watermark - head);
             return Ok(subject(&destination.name, state));
         }
         if destination.is_none()
             && (interface.watermark + 1..=interface.last_sequence).contains(&sequence)
         {
             let message = admin.get_message(&interface.name, MessageSelector::Sequence(sequence));
-            return Ok(subject("", State::Unreleased(message.await?)));
+            return Ok(subject("", SubjectState::Unreleased(message.await?)));
         }
         Err(nothing_to_do(match target.sequence {
             Some(_) => format!(
@@ -160,29 +160,33 @@ impl Subject {
     /// Returns the turn that a decision about the message is conditional on, or 0 for no condition.
     pub(super) fn turn(&self) -> u32 {
         match &self.state {
-            State::Key(_) | State::Delivered => 0,
-            State::DeadLetter(dead_letter) => dead_letter.turn,
+            SubjectState::Key(_) | SubjectState::Delivered => 0,
+            SubjectState::DeadLetter(dead_letter) => dead_letter.turn,
             // Do not check the turn while the delivery is being retried. Each automatic retry raises the turn, which
             // would make the preview stale within seconds.
-            State::Head(destination, _) if !destination.held && !destination.tries.is_empty() => 0,
-            State::Head(destination, _) => destination.turn,
-            State::Unreleased(message) => message.turn,
+            SubjectState::Head(destination, _)
+                if !destination.held && !destination.tries.is_empty() =>
+            {
+                0
+            }
+            SubjectState::Head(destination, _) => destination.turn,
+            SubjectState::Unreleased(message) => message.turn,
         }
     }
 
     /// Returns true if the message failed in a stage and is not released yet, so that a retry keeps its sequence.
     pub(super) fn has_failed_in_place(&self) -> bool {
         match &self.state {
-            State::DeadLetter(dead_letter) => dead_letter.turn != 0,
-            State::Unreleased(message) => message.status() == MessageStatus::Failed,
-            State::Key(_) | State::Head(..) | State::Delivered => false,
+            SubjectState::DeadLetter(dead_letter) => dead_letter.turn != 0,
+            SubjectState::Unreleased(message) => message.status() == MessageStatus::Failed,
+            SubjectState::Key(_) | SubjectState::Head(..) | SubjectState::Delivered => false,
         }
     }
 
     /// Returns the URL that prepares `action` for this message.
     pub(super) fn link(&self, action: &str) -> String {
         let generation = match &self.state {
-            State::Key(hold) => hold.generation.to_string(),
+            SubjectState::Key(hold) => hold.generation.to_string(),
             _ => String::new(),
         };
         let sequence = self.sequence.to_string();
@@ -193,7 +197,7 @@ impl Subject {
             ("generation", &generation),
             (
                 "delivered",
-                if matches!(self.state, State::Delivered) {
+                if matches!(self.state, SubjectState::Delivered) {
                     "true"
                 } else {
                     ""
@@ -219,20 +223,20 @@ impl Subject {
         let instance = instance::option(&self.instance);
         options += &instance;
         match (&self.state, dlq) {
-            (State::DeadLetter(_), Some(dlq)) => about(
+            (SubjectState::DeadLetter(_), Some(dlq)) => about(
                 &format!("dlq {dlq}"),
                 interface,
                 &format!(" {sequence}"),
                 &options,
             ),
-            (State::Delivered, _) => about(
+            (SubjectState::Delivered, _) => about(
                 "resend --payload FILE --repeat-later",
                 interface,
                 &format!(" {sequence}"),
                 &options,
             ),
             _ if interface.starts_with('-') => String::new(),
-            (State::Key(hold), _) => {
+            (SubjectState::Key(hold), _) => {
                 let generation = hold.generation;
                 format!("ordo resolve {interface} {resolve} --generation {generation}{instance}")
             }
@@ -244,13 +248,13 @@ impl Subject {
     pub(super) fn preview(&self, verb: &str) -> Preview {
         let mut facts = vec![("Destination", self.destination.clone())];
         match &self.state {
-            State::Key(hold) => facts.extend([
+            SubjectState::Key(hold) => facts.extend([
                 ("Key held since", time(hold.since_ms)),
                 ("Reason", hold.reason.clone()),
                 ("Parked behind it", number(hold.behind)),
                 ("Generation", hold.generation.to_string()),
             ]),
-            State::DeadLetter(dead_letter) => {
+            SubjectState::DeadLetter(dead_letter) => {
                 let cause = word(dead_letter.cause().as_str_name(), "DEAD_LETTER_CAUSE_");
                 facts.extend([
                     ("Stage", dead_letter.stage.clone()),
@@ -259,14 +263,14 @@ impl Subject {
                     ("Reason", dead_letter.reason.clone()),
                 ]);
             }
-            State::Head(destination, behind) => facts.extend([
+            SubjectState::Head(destination, behind) => facts.extend([
                 ("Reason", destination.reason.clone()),
                 ("Waiting behind it", number(*behind)),
             ]),
-            State::Delivered => facts.push(("State", "sent".to_owned())),
-            State::Unreleased(message) => {
+            SubjectState::Delivered => facts.push(("State", "sent".to_owned())),
+            SubjectState::Unreleased(message) => {
                 let message = ordo_operations::Message::from(message.clone());
-                facts.push(("State", message.standing()));
+                facts.push(("State", message.status_text()));
             }
         }
         if self.turn() != 0 {
@@ -274,7 +278,9 @@ impl Subject {
         }
         facts.retain(|(_, value)| !value.is_empty());
         let warning = match &self.state {
-            State::Head(destination, _) => operator_holds::remains(destination),
+            SubjectState::Head(destination, _) => {
+                operator_holds::remaining_hold_warning(destination)
+            }
             _ => None,
         };
         Preview {
@@ -317,7 +323,7 @@ async fn key_hold(
         let mut page = admin.list_held(request.clone()).await?;
         let listed = page.held.len();
         page.held
-            .retain(|hold| hold.interface == interface.name && is_of_key(hold));
+            .retain(|hold| hold.interface == interface.name && is_key_hold(hold));
         let is_last = !page.more || page.held.len() < listed;
         request.after_generation = page.held.last().map_or(0, |hold| hold.generation);
         let is_its = |hold: &Held| {
@@ -338,7 +344,7 @@ mod tests {
 
     #[test]
     fn a_preview_and_its_command_name_the_turn_or_the_generation_that_was_read() {
-        let subject = |destination: &str, state| Subject {
+        let subject = |destination: &str, state| ActionSubject {
             interface: "rad".to_owned(),
             instance: String::new(),
             sequence: 17,
@@ -346,7 +352,7 @@ mod tests {
             state,
         };
         let dead_letter = |turn| {
-            State::DeadLetter(DeadLetter {
+            SubjectState::DeadLetter(DeadLetter {
                 turn,
                 ..DeadLetter::default()
             })
@@ -366,12 +372,12 @@ mod tests {
                 ("Turn", "4"),
             ),
             (
-                subject("lab", State::Head(head, 2)),
+                subject("lab", SubjectState::Head(head, 2)),
                 "ordo resolve rad 17 retry --destination lab --turn 9",
                 ("Turn", "9"),
             ),
             (
-                subject("lab", State::Key(hold)),
+                subject("lab", SubjectState::Key(hold)),
                 "ordo resolve rad retry --generation 3",
                 ("Generation", "3"),
             ),

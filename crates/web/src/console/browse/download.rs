@@ -7,17 +7,17 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ordo_client::Reason;
 use ordo_client::proto::{MessagePart, ReadMessageRequest, Role};
-use ordo_operations::spreadsheet::Sheet;
+use ordo_operations::spreadsheet::CsvExportWriter;
 use zip::ZipWriter;
 use zip::result::ZipResult;
 use zip::write::SimpleFileOptions;
 
 use super::Query;
 use crate::console::download::file_name;
-use crate::console::selection::Selection;
-use crate::console::{Failure, parse_query, respond};
+use crate::console::selection::BrowserSelection;
+use crate::console::{PageFailure, parse_query, respond};
 use crate::places;
-use crate::session::{Posted, Visitor};
+use crate::session::{PostedForm, Visitor};
 
 /// Maximum total size of the payloads in one archive.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -26,7 +26,7 @@ const IN_MEMORY: &str = "the archive is small and in memory, and its names diffe
 pub(super) async fn download(
     visitor: Visitor,
     uri: Uri,
-    Posted(form): Posted<Vec<(String, String)>>,
+    PostedForm(form): PostedForm<Vec<(String, String)>>,
 ) -> Response {
     let archive = archive(&visitor, &uri, &form).await;
     archive.unwrap_or_else(|failure| respond(&visitor, Err(failure.no_retry())))
@@ -36,9 +36,9 @@ async fn archive(
     visitor: &Visitor,
     uri: &Uri,
     form: &[(String, String)],
-) -> Result<Response, Failure> {
+) -> Result<Response, PageFailure> {
     let query: Query = parse_query(uri)?;
-    let selection = Selection::parse(form).map_err(Failure::invalid)?;
+    let selection = BrowserSelection::parse(form).map_err(PageFailure::invalid)?;
     let is_original = form
         .iter()
         .any(|(field, value)| field == "action" && value == "originals");
@@ -47,10 +47,10 @@ async fn archive(
     } else {
         MessagePart::Unspecified
     };
-    let _place = places::take()?;
+    let _place = places::try_acquire()?;
     let admin = visitor.admin_because("download in the console");
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
-    let mut index = Sheet::new(&["interface", "sequence", "file", "missing"]);
+    let mut index = CsvExportWriter::new(&["interface", "sequence", "file", "missing"]);
     let mut selected = 0;
     let mut files = 0;
     let mut bytes = 0;
@@ -84,7 +84,7 @@ async fn archive(
             };
             (files, bytes) = (files + 1, bytes + payload.len());
             if bytes > BYTES_MAX {
-                return Err(Failure::invalid(format!(
+                return Err(PageFailure::invalid(format!(
                     "The first {selected} selected messages have {bytes} bytes; at most {BYTES_MAX} are allowed in one \
                      download. Go back and select fewer."
                 )));
@@ -99,7 +99,7 @@ async fn archive(
     }
     if files == 0 {
         let text = format!("None of the selected messages has a payload any more: {missing}.");
-        return Err(Failure::new(StatusCode::GONE, text));
+        return Err(PageFailure::new(StatusCode::GONE, text));
     }
     add(&mut zip, "index.csv", &index.into_bytes()).expect(IN_MEMORY);
     let name = if is_original { "originals" } else { "messages" };

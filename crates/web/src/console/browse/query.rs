@@ -3,10 +3,10 @@
 
 use ordo_client::proto::Header;
 use ordo_format::values;
-use ordo_operations::browse::{self, Filter};
+use ordo_operations::browse::{self, MessageListFilter};
 use serde::{Deserialize, Serialize};
 
-use crate::console::{Failure, link, typed_time};
+use crate::console::{PageFailure, link, typed_time};
 
 /// Maximum size of any form field. This is a coarse bound; `ordo_model` and the nodes enforce the exact limits.
 const FIELD_BYTES_MAX: usize = 2_048;
@@ -44,7 +44,7 @@ pub(super) struct Contents {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Form {
+pub(super) struct BrowseForm {
     #[serde(flatten)]
     query: Query,
     #[serde(flatten)]
@@ -54,10 +54,10 @@ pub(super) struct Form {
     last: String,
 }
 
-impl Form {
-    pub(super) fn parse(self, now_ms: u64) -> Result<(Query, Contents), Failure> {
+impl BrowseForm {
+    pub(super) fn parse(self, now_ms: u64) -> Result<(Query, Contents), PageFailure> {
         let field = |name: &str, text: String| match text.trim() {
-            text if text.len() > FIELD_BYTES_MAX => Err(Failure::invalid(format!(
+            text if text.len() > FIELD_BYTES_MAX => Err(PageFailure::invalid(format!(
                 "The field {name} has {} bytes; at most {FIELD_BYTES_MAX} are allowed.",
                 text.len()
             ))),
@@ -74,7 +74,7 @@ impl Form {
         };
         if !self.last.is_empty() {
             let wrong =
-                |_| Failure::invalid("The field last is not a number of hours below 65,536.");
+                |_| PageFailure::invalid("The field last is not a number of hours below 65,536.");
             let from_ms = match self.last.parse::<u16>().map_err(wrong)? {
                 0 => 0,
                 hours => (now_ms / MINUTE_MS).saturating_sub(u64::from(hours) * 60) * MINUTE_MS,
@@ -140,18 +140,19 @@ impl Query {
         filters.iter().any(|filter| !filter.is_empty())
     }
 
-    pub(super) fn filter(&self, contents: &Contents) -> Result<Filter, Failure> {
-        let invalid = |label: &str, error: String| Failure::invalid(format!("{label}: {error}."));
-        let mut filter = Filter {
+    pub(super) fn filter(&self, contents: &Contents) -> Result<MessageListFilter, PageFailure> {
+        let invalid =
+            |label: &str, error: String| PageFailure::invalid(format!("{label}: {error}."));
+        let mut filter = MessageListFilter {
             interface: self.interface.clone(),
             prefix: self.prefix.clone(),
             accepted_from_ms: typed_time("From", &self.from)?,
             accepted_before_ms: typed_time("Before", &self.before)?,
             destination: self.destination.clone(),
-            ..Filter::default()
+            ..MessageListFilter::default()
         };
         if (1..=filter.accepted_from_ms).contains(&filter.accepted_before_ms) {
-            return Err(Failure::invalid(format!(
+            return Err(PageFailure::invalid(format!(
                 "Before is {}, which has to be later than From, {}.",
                 self.before, self.from
             )));
@@ -166,7 +167,7 @@ impl Query {
         if !contents.value.is_empty() {
             if contents.header.is_empty() {
                 let text = "A header's value needs the name of the header, such as MSH-10.";
-                return Err(Failure::invalid(text));
+                return Err(PageFailure::invalid(text));
             }
             filter.header = Some(Header {
                 name: contents.header.clone(),
@@ -188,8 +189,8 @@ mod tests {
 
     use super::*;
 
-    fn parsed(form: &str) -> Result<(Query, Contents), Failure> {
-        let form: Form = serde_urlencoded::from_str(form).unwrap();
+    fn parsed(form: &str) -> Result<(Query, Contents), PageFailure> {
+        let form: BrowseForm = serde_urlencoded::from_str(form).unwrap();
         form.parse(1_767_600_012_345)
     }
 

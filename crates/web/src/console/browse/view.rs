@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 
 use ordo_client::proto::Interface;
-use ordo_operations::browse::{self, COLUMN_BEGINS, Column, EXPORT_ROWS_MAX, Listing, OUTCOMES};
+use ordo_operations::browse::{
+    self, COLUMN_BEGINS, Column, EXPORT_ROWS_MAX, OUTCOMES, PageFetcher,
+};
 use serde_json::{Value, json};
 
 use super::query::{Contents, Query};
 use super::{PATH, is_finished};
-use crate::console::{Failure, Page};
+use crate::console::{Page, PageFailure};
 
 /// The default header of the filter form: the HL7 message control id.
 const CONTROL_ID: &str = "MSH-10";
 
 /// Everything that the message browser's page needs apart from the list of messages.
-pub(super) struct View {
+pub(super) struct BrowseView {
     pub(super) query: Query,
     pub(super) contents: Contents,
     /// The interface being browsed; `None` when browsing by prefix.
@@ -23,15 +25,15 @@ pub(super) struct View {
     pub(super) may_operate: bool,
 }
 
-impl View {
-    pub(super) fn refusal(&self, failure: &Failure) -> Page {
+impl BrowseView {
+    pub(super) fn refusal(&self, failure: &PageFailure) -> Page {
         let page = self.with(Value::Null, failure.detail());
         page.status(failure.status())
     }
 
     /// Builds the page with the messages in `listing`. `scanned_ms` is the Unix time at which a stored search began, or
     /// 0 if the list was read for this request.
-    pub(super) fn page(&self, listing: &Listing, scanned_ms: u64) -> Page {
+    pub(super) fn page(&self, listing: &PageFetcher, scanned_ms: u64) -> Page {
         let query = &self.query;
         let empty = browse::Page::default();
         let list = listing.page().unwrap_or(&empty);
@@ -143,14 +145,14 @@ mod tests {
     use ordo_client::proto::{
         BrowseMessagesResponse, Header, Message, MessageEvent, MessageEventKind, SearchGap,
     };
-    use ordo_operations::browse::{Filter, Paging};
+    use ordo_operations::browse::{MessageListFilter, MessagePaging};
 
     use super::*;
     use crate::console::testing::{MARKUP, render};
 
-    fn view(may_act: bool) -> View {
+    fn view(may_act: bool) -> BrowseView {
         let text = || MARKUP.to_owned();
-        View {
+        BrowseView {
             query: Query {
                 interface: text(),
                 from: text(),
@@ -170,7 +172,7 @@ mod tests {
         }
     }
 
-    fn listing(rows: usize, older_cursor: &str) -> Listing {
+    fn listing(rows: usize, older_cursor: &str) -> PageFetcher {
         let text = || MARKUP.to_owned();
         let message = Message {
             interface: text(),
@@ -195,11 +197,11 @@ mod tests {
             }],
             ..Message::default()
         };
-        let paging = Paging {
+        let paging = MessagePaging {
             limit: 2,
-            ..Paging::default()
+            ..MessagePaging::default()
         };
-        let mut listing = Listing::new(&Filter::default(), &paging).unwrap();
+        let mut listing = PageFetcher::new(&MessageListFilter::default(), &paging).unwrap();
         listing.add(BrowseMessagesResponse {
             messages: vec![message; rows],
             columns: vec![text(), CONTROL_ID.to_owned()],
@@ -231,7 +233,7 @@ mod tests {
         let finished = render(view(true).page(&listing(0, ""), 1));
         assert!(finished.contains("No message found") && !finished.contains("more=true"));
         assert!(finished.contains("could not be searched"));
-        let refused = render(view(true).refusal(&Failure::invalid(MARKUP)));
+        let refused = render(view(true).refusal(&PageFailure::invalid(MARKUP)));
         assert!(refused.contains("name=\"payload\"") && !refused.contains("No message"));
     }
 }

@@ -23,10 +23,10 @@ const UNFOLDED_BYTES_MAX: usize = 16 * 1024;
 const ALL_UNFOLDED_BYTES_MAX: usize = 256 * 1024;
 
 /// An HL7 message split up for display, within the limits on the size of a page.
-pub(super) struct Message {
+pub(super) struct Hl7View {
     pub(super) segments: Vec<Segment>,
     /// True if part of the message is omitted because of a size limit.
-    pub(super) cut: bool,
+    pub(super) is_truncated: bool,
     charset: Charset,
     component_separator: char,
     parts: usize,
@@ -64,20 +64,20 @@ struct Folded {
 }
 
 /// Truncates `text` to at most `bytes_max` bytes and escapes it. Appends an ellipsis if anything was cut off.
-fn beginning(text: &str, bytes_max: usize) -> String {
+fn truncate_and_escape(text: &str, bytes_max: usize) -> String {
     let head = &text[..text.floor_char_boundary(bytes_max)];
     let mark = if head.len() < text.len() { "…" } else { "" };
     format!("{}{mark}", escape::one_line(head))
 }
 
-impl Message {
+impl Hl7View {
     /// Splits up an HL7 message. Returns `None` if the payload does not begin with an MSH segment.
     pub(super) fn of(payload: &[u8]) -> Option<Self> {
-        let read = hl7::Message::read(payload).ok()?;
+        let read = hl7::Hl7Message::read(payload).ok()?;
         let header = read.msh();
         let mut message = Self {
             segments: Vec::new(),
-            cut: false,
+            is_truncated: false,
             charset: header.charset(),
             component_separator: header.encoding_characters().component.into(),
             parts: 0,
@@ -108,7 +108,7 @@ impl Message {
     /// Counts one more segment or field against `PARTS_MAX`, and returns false if the limit is exceeded.
     fn take_part(&mut self) -> bool {
         self.parts += 1;
-        self.cut |= self.parts > PARTS_MAX;
+        self.is_truncated |= self.parts > PARTS_MAX;
         self.parts <= PARTS_MAX
     }
 
@@ -117,14 +117,14 @@ impl Message {
         self.unfolded_bytes += room.min(text.len());
         Folded {
             bytes: raw.len(),
-            text: beginning(text, room),
+            text: truncate_and_escape(text, room),
             cut: text.len() > room,
         }
     }
 
-    fn segment(&mut self, segment: hl7::Segment<'_>) -> Segment {
-        self.cut |= segment.name().len() > VALUE_BYTES_MAX;
-        let id = beginning(&self.decode(segment.name()), VALUE_BYTES_MAX);
+    fn segment(&mut self, segment: hl7::Hl7Segment<'_>) -> Segment {
+        self.is_truncated |= segment.name().len() > VALUE_BYTES_MAX;
+        let id = truncate_and_escape(&self.decode(segment.name()), VALUE_BYTES_MAX);
         let (name, field_names) = hl7_names::of(&id);
         // In the MSH segment, field 1 is the field separator itself, so numbering starts at 2.
         let first = if id == "MSH" { 2 } else { 1 };
@@ -163,7 +163,7 @@ impl Message {
                     } else {
                         self.components(&text, bytes_max)
                     },
-                    value: beginning(&text, bytes_max),
+                    value: truncate_and_escape(&text, bytes_max),
                     folded,
                 });
             }
@@ -180,7 +180,7 @@ impl Message {
         }
         let numbered = (1..).zip(value.split(self.component_separator));
         let present = numbered.filter(|(_, text)| !text.is_empty());
-        let shown = present.map(|(n, text)| (n, beginning(text, bytes_max)));
+        let shown = present.map(|(n, text)| (n, truncate_and_escape(text, bytes_max)));
         let components: Vec<_> = shown.take(COMPONENTS_MAX).collect();
         self.parts += components.len();
         components
@@ -192,7 +192,7 @@ mod tests {
 
     use super::*;
 
-    fn field<'a>(message: &'a Message, id: &str) -> &'a Field {
+    fn field<'a>(message: &'a Hl7View, id: &str) -> &'a Field {
         let mut fields = message.segments.iter().flat_map(|segment| &segment.fields);
         fields.find(|field| field.id == id).unwrap()
     }
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn fields_have_their_numbers_names_repetitions_and_components() {
         let text = "MSH|^~\\&|HIS||||||ORM^O01|C17\rPID|1||77^^^MR~88||DOE^JANE\nZXY||z\r";
-        let message = Message::of(text.as_bytes()).unwrap();
+        let message = Hl7View::of(text.as_bytes()).unwrap();
         let shown = |id| {
             let field = field(&message, id);
             (field.name, field.value.as_str())
@@ -213,15 +213,15 @@ mod tests {
         let components = [(1, "77".to_owned()), (4, "MR".to_owned())];
         assert_eq!(field(&message, "PID-3[1]").components, components);
         assert!(field(&message, "MSH-2").components.is_empty());
-        assert!(!message.cut);
-        assert!(Message::of(b"PID|1").is_none());
+        assert!(!message.is_truncated);
+        assert!(Hl7View::of(b"PID|1").is_none());
     }
 
     #[test]
     fn text_is_read_in_the_declared_character_set() {
         let name = |charset: &str, name: &[u8]| {
             let header = format!("MSH|^~\\&{}{charset}\rPID|||||", "|".repeat(16));
-            let message = Message::of(&[header.as_bytes(), name].concat()).unwrap();
+            let message = Hl7View::of(&[header.as_bytes(), name].concat()).unwrap();
             field(&message, "PID-5").value.clone()
         };
         assert_eq!(name("8859/2", b"\xa3uk"), "Łuk");
@@ -236,7 +236,7 @@ mod tests {
         let document = "é".repeat(600_000);
         let report = "r".repeat(2 * VALUE_BYTES_MAX);
         let text = format!("MSH|^~\\&\rOBX|||||^pdf^{document}^end|F\rNTE|||{report}");
-        let message = Message::of(text.as_bytes()).unwrap();
+        let message = Hl7View::of(text.as_bytes()).unwrap();
         let long = field(&message, "OBX-5");
         assert!(long.value.ends_with("é…") && long.components[1].1.len() < 2 * FOLDED_BYTES_MAX);
         assert_eq!(long.components[2], (4, "end".to_owned()));
@@ -246,14 +246,14 @@ mod tests {
         assert_eq!(field(&message, "OBX-6").value, "F");
         let whole = field(&message, "NTE-3").folded.as_ref().unwrap();
         assert_eq!((&whole.text, whole.cut), (&report, false));
-        assert!(!message.cut);
+        assert!(!message.is_truncated);
     }
 
     #[test]
     fn a_message_with_many_segments_is_cut() {
         let many = format!("MSH|^~\\&{}", "\rNTE|1".repeat(PARTS_MAX));
-        let message = Message::of(many.as_bytes()).unwrap();
-        assert!(message.cut);
+        let message = Hl7View::of(many.as_bytes()).unwrap();
+        assert!(message.is_truncated);
         assert_eq!(message.segments.len(), PARTS_MAX / 2);
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use ordo_client::Cluster;
 use ordo_client::proto::ReleaseInterfacesRequest;
 use ordo_oracle::Digest;
-use ordo_oracle::disaster::{self, Event, InterfaceEvent};
+use ordo_oracle::disaster::{self, DrillEvent, InterfaceEvent};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -26,7 +26,7 @@ const TEMPTATION: Duration = Duration::from_secs(2);
 /// The events of the drill, and the receivers' stored positions. Clones share them.
 #[derive(Clone, Default)]
 struct Journal {
-    events: Rc<RefCell<Vec<Event>>>,
+    events: Rc<RefCell<Vec<DrillEvent>>>,
     positions: Rc<RefCell<HashMap<String, Position>>>,
 }
 
@@ -202,7 +202,10 @@ impl Drill<'_> {
             "restore", "--config", &config, "--from", &from, "-o", "json",
         ];
         let loss = serde_json::from_slice(&self.ordo(&arguments).await?)?;
-        self.journal.events.borrow_mut().push(Event::Restored(loss));
+        self.journal
+            .events
+            .borrow_mut()
+            .push(DrillEvent::Restored(loss));
         let mut nodes = self.case.site.nodes.lock().await;
         nodes.nodes[MEMBERS].start()?;
         nodes.leader().await;
@@ -268,7 +271,7 @@ impl Drill<'_> {
 
 impl Journal {
     fn record(&self, interface: &str, event: InterfaceEvent) {
-        let event = Event::On(interface.into(), event);
+        let event = DrillEvent::On(interface.into(), event);
         self.events.borrow_mut().push(event);
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use ordo_client::MessageSelector;
 use ordo_client::proto::{DeadLetter, Message, MessageStatus, NoteDeliveryRequest};
-use ordo_oracle::repairs::{Journal, play};
+use ordo_oracle::repairs::{RepairJournal, play};
 use ordo_tests::PATIENCE;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -50,7 +50,7 @@ async fn receivers_get_exactly_what_the_previews_of_repairs_announce() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_books_are_right_whenever_the_status_is_although_records_expire() {
     struct Printed(u64);
-    impl Journal for Printed {
+    impl RepairJournal for Printed {
         fn line(&self, line: String) {
             println!("seed {}: {line}", self.0);
         }

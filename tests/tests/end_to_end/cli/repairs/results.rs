@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use ordo_client::proto::{NoteDeliveryRequest, RepairKind, RepairMessagesRequest};
 use ordo_client::{Admin, Outcome, Reason, Worker};
-use ordo_operations::browse::Filter;
-use ordo_operations::resend::{Repair, RepairPlan};
+use ordo_operations::browse::MessageListFilter;
+use ordo_operations::resend::{RepairOptions, RepairPlan};
 use ordo_tests::{PATIENCE, eventually};
 
 use super::procedure::{commands, until_all};
@@ -681,11 +681,11 @@ async fn an_interface_whose_messages_change_during_a_repair_of_many_stays_in_the
     let incident = Incident::new("lab/a", "", RIGHT).await;
     let shell = &incident.shell;
     shell.ok("ordo interface create lab/b --keep-payload 1d && echo x | ordo produce lab/b && ordo consume lab/b --count 1").await;
-    let filter = Filter {
+    let filter = MessageListFilter {
         prefix: "lab/".into(),
-        ..Filter::default()
+        ..MessageListFilter::default()
     };
-    let repair = Repair {
+    let repair = RepairOptions {
         repeat_later: true,
         ..RepairKind::Resend.into()
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ordo_client::proto::Interface;
 use ordo_client::{Admin, Cluster, Consumer, Message, Outcome, Producer, SubscribeTo, Worker};
-use ordo_operations::browse::Filter;
+use ordo_operations::browse::MessageListFilter;
 use ordo_operations::repairs::OpenRepairs;
 use ordo_tests::PATIENCE;
 use serde_json::Value;
@@ -214,9 +214,9 @@ impl<'a> Ward<'a> {
 
     /// The ledger follows what becomes of the copies by itself. Returns true if no repair was open.
     async fn accept_differences(&self) -> bool {
-        let scope = Filter {
+        let scope = MessageListFilter {
             interface: self.name.clone(),
-            ..Filter::default()
+            ..MessageListFilter::default()
         };
         let open = OpenRepairs::read(&self.admin, &scope).await.unwrap();
         // They may have changed, and are then read again.

@@ -1,7 +1,7 @@
 //! The inputs of `mllp_cases`, sent as they are.
 
 use super::*;
-use crate::config::{FieldName, Identity};
+use crate::config::{FieldName, MessageIdentity};
 use ordo_test_support::mllp_cases::case;
 
 async fn is_accepted(name: &str, ids: &[&str]) -> Exchange {
@@ -101,19 +101,23 @@ async fn a_repetition_is_what_the_listener_says_it_is() {
     };
     // The same id with another digest is a conflict, which the cluster finds.
     assert_eq!(
-        known_alike(reading(Identity::ControlId, &[])).await,
+        known_alike(reading(MessageIdentity::ControlId, &[])).await,
         (true, false)
     );
     assert_eq!(
-        known_alike(reading(Identity::ControlId, &["MSH-7"])).await,
+        known_alike(reading(MessageIdentity::ControlId, &["MSH-7"])).await,
         (true, true)
     );
-    let timed = known_alike(reading(Identity::ControlIdAndTime, &[])).await;
+    let timed = known_alike(reading(MessageIdentity::ControlIdAndTime, &[])).await;
     assert!(!timed.0);
-    assert!(!known_alike(reading(Identity::Content, &[])).await.0);
+    assert!(!known_alike(reading(MessageIdentity::Content, &[])).await.0);
     assert_eq!(
-        known_alike(reading(Identity::Content, &["MSH-7"])).await,
+        known_alike(reading(MessageIdentity::Content, &["MSH-7"])).await,
         (true, true)
     );
-    assert!(!known_alike(reading(Identity::None, &["MSH-7"])).await.0);
+    assert!(
+        !known_alike(reading(MessageIdentity::None, &["MSH-7"]))
+            .await
+            .0
+    );
 }

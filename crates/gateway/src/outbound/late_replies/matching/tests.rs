@@ -1,6 +1,6 @@
 use super::*;
-use crate::outbound::late_replies::Origin;
-use crate::outbound::reply::{Reply, party_hash};
+use crate::outbound::late_replies::ReplySource;
+use crate::outbound::reply::{MllpReply, party_hash};
 
 /// Reads a message such as `A1`: its ward and its sequence. The laboratory has committed it, named the ward, and owes a
 /// reply. After a colon, `u` says that the commit named no ward, `w` that the message was withdrawn, `o` that its reply is
@@ -11,7 +11,7 @@ fn message(text: &str) -> AwaitingMessage {
     let awaited = AwaitedReply {
         sender_hash: party_hash(b"HIS", &text.as_bytes()[..1]),
         replier_hash: if has('w') {
-            WITHDRAWN
+            WITHDRAWN_REPLIER
         } else {
             party_hash(b"LIS", b"LAB")
         },
@@ -38,18 +38,18 @@ fn messages(text: &str) -> Vec<AwaitingMessage> {
 }
 
 /// A rejection that names this ward. With evidence, it came on the connection of ward A's message 1.
-fn rejection(ward: &str, evidence: Option<Evidence>) -> LateReply {
+fn rejection(ward: &str, evidence: Option<MatchEvidence>) -> LateReply {
     let frame = format!("MSH|^~\\&|LIS|LAB|HIS|{ward}|1||ACK|1|P|2.5\rMSA|AR|1\r");
-    let mut late = LateReply::new(Reply::read(frame.as_bytes(), None).unwrap());
-    late.hint = evidence.map(|evidence| Hint {
+    let mut late = LateReply::new(MllpReply::read(frame.as_bytes(), None).unwrap());
+    late.hint = evidence.map(|evidence| MatchHint {
         message: message("A1"),
         addressee: (ward == "A").then_some(late.reply.addressee),
         evidence,
-        is_news: true,
+        adds_to_history: true,
         was_committed: true,
         is_withdrawn: false,
     });
-    late.origin = evidence.map(|_| Origin {
+    late.source = evidence.map(|_| ReplySource {
         to: Default::default(),
         interface: "A".into(),
     });
@@ -73,9 +73,9 @@ fn decide(late: &mut LateReply, found: &str, lookups: u32) -> String {
             message.sequence
         )
     };
-    match late.meaning(found, lookups, false) {
-        Meaning::One(message) => name(&message),
-        Meaning::Several(messages) => format!(
+    match late.resolve_match(found, lookups, false) {
+        MatchResult::One(message) => name(&message),
+        MatchResult::Several(messages) => format!(
             "one of {}",
             messages.iter().map(name).collect::<Vec<_>>().join(" ")
         ),
@@ -85,7 +85,7 @@ fn decide(late: &mut LateReply, found: &str, lookups: u32) -> String {
 
 #[test]
 fn the_best_evidence_decides_what_a_reply_means() {
-    use Evidence::{Likely, Twinned, Unbroken};
+    use MatchEvidence::{Ambiguous, Likely, Unbroken};
     let settled = LOOKUPS_SETTLED;
     // The ward that the reply names, its connection's evidence, what the cluster has found, and at which lookup.
     for (ward, evidence, found, lookups, expected) in [
@@ -96,7 +96,7 @@ fn the_best_evidence_decides_what_a_reply_means() {
         ("A", None, "A1", 1, "Open"),
         ("A", None, "A1", settled, "A1"),
         ("A", Some(Likely), "A1", 1, "A1"),
-        ("A", Some(Twinned), "A1", 1, "Open"),
+        ("A", Some(Ambiguous), "A1", 1, "Open"),
         ("X", Some(Unbroken), "B1:u A1:u", 1, "A1"),
         ("X", Some(Unbroken), "B1:ud A1:u", settled, "one of A1 B1"),
         ("X", Some(Unbroken), "B1:udo A1:u", 1, "A1"),
@@ -113,7 +113,7 @@ fn the_best_evidence_decides_what_a_reply_means() {
     }
     let mut repeated = rejection("A", Some(Unbroken));
     let hint = repeated.hint.as_mut().unwrap();
-    hint.is_news = false;
+    hint.adds_to_history = false;
     hint.message.awaited = None;
     assert_eq!(decide(&mut repeated, "", 1), "Repetition");
 }
@@ -130,7 +130,7 @@ fn a_reply_without_a_ward_leaves_a_later_message_to_that_ones_own_reply() {
 
 #[test]
 fn owed_replies_that_look_alike_end_their_waits_together() {
-    use Counted::{Closed, Doubtful, Unchanged};
+    use WaitChange::{Closed, Doubtful, Unchanged};
     for (found, expected) in [
         ("A1 B1 C1", [Doubtful, Unchanged, Unchanged]),
         ("A1:d B1 C1", [Unchanged, Doubtful, Unchanged]),
@@ -138,6 +138,6 @@ fn owed_replies_that_look_alike_end_their_waits_together() {
         ("A1:n B1 C1:nd", [Doubtful, Closed, Unchanged]),
         ("A1:n B1:n C1:n", [Closed, Doubtful, Doubtful]),
     ] {
-        assert_eq!(count(&messages(found)), expected, "{found}");
+        assert_eq!(count_reply(&messages(found)), expected, "{found}");
     }
 }

@@ -4,7 +4,8 @@ use super::*;
 
 impl Script {
     fn close_newest(&mut self) -> String {
-        self.machine.ended(self.dialed, End::Closed, None);
+        self.machine
+            .on_connection_ended(self.dialed, SocketEnd::Closed, None);
         self.outputs()
     }
 

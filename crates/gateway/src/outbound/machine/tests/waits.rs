@@ -175,7 +175,7 @@ fn silence_counts_only_once_tcp_has_acknowledged_the_message() {
         script.is_network_up = false;
         script.deliver(0, 1, modes);
         assert_eq!(script.wait(20), "");
-        script.machine.transmitted(script.connections[0]);
+        script.machine.on_transmitted(script.connections[0]);
         assert_eq!([script.outputs(), script.wait(1)], ["", "accept"]);
         script.deliver(0, 2, modes);
         assert_eq!(script.wait(300), "repeat");
@@ -191,9 +191,11 @@ fn a_repeat_takes_no_connection_that_has_not_been_answered_since_the_timeout() {
         script.wait(20);
         script.reply(1, "AA|11");
         script.wait(10);
-        script
-            .machine
-            .ended(script.connections[0], End::Dead(String::new()), None);
+        script.machine.on_connection_ended(
+            script.connections[0],
+            SocketEnd::Dead(String::new()),
+            None,
+        );
         assert_eq!([script.outputs(), script.wait(1)], ["repeat", ""]);
         if is_answered_since {
             script.deliver(1, 12, "");
@@ -221,7 +223,7 @@ fn a_repeat_waits_for_its_copy_only_if_the_receiver_had_earlier_messages_to_file
         assert_eq!(script.hang_up(0), "repeat");
         // Only the copy is left to wait for.
         script.update(0, RelayUpdate::default());
-        let repeat = Job {
+        let repeat = DeliveryJob {
             repeats: 1,
             ..script.job(0, 2, "AL|AL")
         };
@@ -260,7 +262,7 @@ fn a_resend_does_not_stop_a_shared_connection() {
         let header = script.job(0, 1, "").header;
         script.machine.deliver(
             0,
-            Job {
+            DeliveryJob {
                 header,
                 ..script.job(0, 2, "")
             },

@@ -1,7 +1,7 @@
 //! Creates, updates, deletes and holds many interfaces in one call.
 
-use super::Operator;
-use super::update::{Current, Update};
+use super::OperatorActions;
+use super::update::{CurrentInterfaceConfig, PreparedInterfaceUpdate};
 use crate::calls::arguments::{check_level, unknown_destination, unknown_interface};
 use crate::leader::LeaderView;
 use futures_util::future::join_all;
@@ -23,16 +23,16 @@ use std::collections::BTreeMap;
 const EXAMINED_AT_ONCE: usize = 250;
 
 /// A validated change to one interface, ready to be proposed.
-enum Prepared {
+enum PreparedInterfaceChange {
     Create(CreateInterface),
-    Update(Update),
+    Update(PreparedInterfaceUpdate),
     Delete(DeleteInterface),
     Hold(HoldDelivery),
     EndHold(EndDeliveryHold),
     Resume(v1::ResumeDeliveryRequest),
 }
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn change_interfaces(
         &self,
         request: v1::ChangeInterfacesRequest,
@@ -50,7 +50,7 @@ impl Operator {
             let look = move |view: LeaderView<'_>| {
                 let found = names.iter().map(|name| view.state.interface_named(name));
                 found
-                    .map(|interface| interface.map(Current::of))
+                    .map(|interface| interface.map(CurrentInterfaceConfig::of))
                     .collect::<Vec<_>>()
             };
             currents.extend(self.reader.read(true, look).await?);
@@ -119,59 +119,77 @@ impl Operator {
     fn prepare(
         &self,
         change: Change,
-        current: Option<Current>,
+        current: Option<CurrentInterfaceConfig>,
         level: FeatureLevel,
-    ) -> Result<Prepared, Failure> {
+    ) -> Result<PreparedInterfaceChange, Failure> {
         match (change, current) {
-            (Change::Create(request), _) => self.creation(request, level).map(Prepared::Create),
+            (Change::Create(request), _) => self
+                .prepare_create(request, level)
+                .map(PreparedInterfaceChange::Create),
             (Change::Update(request), Some(current)) => {
-                Update::of(request, &current, level).map(Prepared::Update)
+                PreparedInterfaceUpdate::of(request, &current, level)
+                    .map(PreparedInterfaceChange::Update)
             }
-            (Change::Delete(request), Some(current)) => Ok(Prepared::Delete(DeleteInterface {
-                interface: current.id,
-                discard: request.discard,
-            })),
-            (Change::Hold(request), Some(current)) => Ok(Prepared::Hold(HoldDelivery {
-                interface: current.id,
-                destination: held_destination(
-                    &request.interface,
-                    &request.destination,
-                    &current,
-                    level,
-                )?,
-                reason: hold_reason_of(request.reason)?,
-            })),
-            (Change::EndHold(request), Some(current)) => Ok(Prepared::EndHold(EndDeliveryHold {
-                interface: current.id,
-                destination: held_destination(
-                    &request.interface,
-                    &request.destination,
-                    &current,
-                    level,
-                )?,
-                turn: hold_turn_of(&request)?,
-                reason: request.reason.map(hold_reason_of).transpose()?,
-            })),
+            (Change::Delete(request), Some(current)) => {
+                Ok(PreparedInterfaceChange::Delete(DeleteInterface {
+                    interface: current.id,
+                    discard: request.discard,
+                }))
+            }
+            (Change::Hold(request), Some(current)) => {
+                Ok(PreparedInterfaceChange::Hold(HoldDelivery {
+                    interface: current.id,
+                    destination: held_destination(
+                        &request.interface,
+                        &request.destination,
+                        &current,
+                        level,
+                    )?,
+                    reason: hold_reason_of(request.reason)?,
+                }))
+            }
+            (Change::EndHold(request), Some(current)) => {
+                Ok(PreparedInterfaceChange::EndHold(EndDeliveryHold {
+                    interface: current.id,
+                    destination: held_destination(
+                        &request.interface,
+                        &request.destination,
+                        &current,
+                        level,
+                    )?,
+                    turn: hold_turn_of(&request)?,
+                    reason: request.reason.map(hold_reason_of).transpose()?,
+                }))
+            }
             (Change::Resume(request), Some(_)) => {
                 check_level(level, FeatureLevel::BATCHED_HOLDS, "resuming in batches")?;
-                Ok(Prepared::Resume(request))
+                Ok(PreparedInterfaceChange::Resume(request))
             }
             (change, None) => Err(unknown_interface(name_of(&change))),
         }
     }
 
     /// Proposes one change. Returns the interface's new configuration version, or 0 for a change that has none.
-    async fn execute(&self, prepared: Result<Prepared, Failure>) -> Result<u64, Failure> {
+    async fn execute(
+        &self,
+        prepared: Result<PreparedInterfaceChange, Failure>,
+    ) -> Result<u64, Failure> {
         let reply = match prepared? {
-            Prepared::Create(create) => {
+            PreparedInterfaceChange::Create(create) => {
                 self.change(Command::CreateInterface(Box::new(create)))
                     .await?
             }
-            Prepared::Update(update) => self.propose_update(update).await?,
-            Prepared::Hold(hold) => self.change(Command::HoldDelivery(hold)).await?,
-            Prepared::EndHold(end) => self.change(Command::EndDeliveryHold(end)).await?,
-            Prepared::Resume(request) => return Box::pin(self.resume(request)).await.map(|_| 0),
-            Prepared::Delete(delete) => self.change(Command::DeleteInterface(delete)).await?,
+            PreparedInterfaceChange::Update(update) => self.propose_update(update).await?,
+            PreparedInterfaceChange::Hold(hold) => self.change(Command::HoldDelivery(hold)).await?,
+            PreparedInterfaceChange::EndHold(end) => {
+                self.change(Command::EndDeliveryHold(end)).await?
+            }
+            PreparedInterfaceChange::Resume(request) => {
+                return Box::pin(self.resume(request)).await.map(|_| 0);
+            }
+            PreparedInterfaceChange::Delete(delete) => {
+                self.change(Command::DeleteInterface(delete)).await?
+            }
         };
         Ok(match reply {
             Reply::Configured { config_version, .. } => config_version,
@@ -182,7 +200,7 @@ impl Operator {
     /// Performs a dry run: checks each change against the current state, without proposing it.
     async fn predict(
         &self,
-        prepared: Vec<Result<Prepared, Failure>>,
+        prepared: Vec<Result<PreparedInterfaceChange, Failure>>,
     ) -> Result<Vec<Result<u64, Failure>>, Failure> {
         let mut results = Vec::with_capacity(prepared.len());
         let mut left = prepared.into_iter();
@@ -200,7 +218,7 @@ impl Operator {
     }
 }
 
-impl Prepared {
+impl PreparedInterfaceChange {
     /// Fails if apply would refuse the change now.
     fn check(&self, view: &LeaderView<'_>) -> Result<(), Failure> {
         let state = view.state;
@@ -210,9 +228,10 @@ impl Prepared {
                 Some(_) => Err(Refusal::InterfaceExists(create.name.clone())),
                 None => Ok(()),
             },
-            Self::Update(Update { command, .. }) => find(command.interface).and_then(|interface| {
-                interface.check_update(command, state.level(), view.cluster_time())
-            }),
+            Self::Update(PreparedInterfaceUpdate { command, .. }) => find(command.interface)
+                .and_then(|interface| {
+                    interface.check_update(command, state.level(), view.cluster_time())
+                }),
             Self::Hold(_) | Self::EndHold(_) | Self::Resume(_) => {
                 return Err(Failure::field(
                     "dry_run",
@@ -234,7 +253,7 @@ impl Prepared {
 fn held_destination(
     interface: &str,
     name: &str,
-    current: &Current,
+    current: &CurrentInterfaceConfig,
     level: FeatureLevel,
 ) -> Result<Option<DestinationNumber>, Failure> {
     check_level(level, FeatureLevel::BATCHED_HOLDS, "a batch of holds")?;

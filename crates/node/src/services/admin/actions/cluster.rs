@@ -1,17 +1,17 @@
 //! Operator actions on the cluster itself: changing the members, the leader and the feature level.
 
-use super::Operator;
-use crate::calls::leadership::{lead, not_leader};
+use super::OperatorActions;
+use crate::calls::leadership::{not_leader, require_leadership};
 use crate::config::PeerConfig;
 use ordo_core::{Command, FeatureLevel, RaiseLevel};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn raise_level(&self) -> Result<v1::RaiseFeatureLevelResponse, Failure> {
         let context = &self.reader.context;
         // A leader that is open to clients has applied any earlier raise of the level.
-        lead(context).await?;
+        require_leadership(context).await?;
         let raise = |level| self.change(Command::RaiseLevel(RaiseLevel { level }));
         let previous = context.cluster.raise_level(raise).await?;
         Ok(v1::RaiseFeatureLevelResponse {
@@ -135,7 +135,7 @@ impl Operator {
         } else {
             // Forward the request instead of redirecting. The caller may want the transfer precisely because the leader
             // is unreachable.
-            let audit = self.actor.records("transfer", "", detail);
+            let audit = self.actor.audit_command("transfer", "", detail);
             let forwarded = context.forwarder().hand_over(audit, request.node_id).await;
             forwarded.map_err(|status| match Failure::from_status(&status) {
                 failure if failure.reason == v1::Reason::Unspecified => not_leader(context),

@@ -4,7 +4,7 @@ use super::check_level;
 use crate::calls::arguments::sequence_of;
 use crate::calls::change::propose;
 use crate::calls::convert::results::is_rejection_code;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX, REPLIES_AT_ONCE};
 use ordo_core::{
     Command, CountUnmatched, DestinationNumber, Epoch, EventKind, FeatureLevel, InterfaceId,
@@ -22,18 +22,18 @@ use tokio::sync::Mutex;
 const LOCKS: usize = 256;
 
 /// Serves the unary calls with which consumers record their receivers' replies.
-pub(crate) struct Consumer {
-    reader: Reader,
+pub(crate) struct ConsumerActions {
+    reader: StateReader,
     /// Striped locks, chosen by interface and sequence. A lock is held from counting a message's notes until the new
     /// note is applied, so that concurrent calls cannot exceed the limit or add a duplicate.
-    noting: Box<[Mutex<()>]>,
+    note_locks: Box<[Mutex<()>]>,
 }
 
-impl Consumer {
-    pub(crate) fn new(reader: Reader) -> Self {
+impl ConsumerActions {
+    pub(crate) fn new(reader: StateReader) -> Self {
         Self {
             reader,
-            noting: (0..LOCKS).map(|_| Mutex::default()).collect(),
+            note_locks: (0..LOCKS).map(|_| Mutex::default()).collect(),
         }
     }
 
@@ -63,10 +63,10 @@ impl Consumer {
             .transpose()?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self
-            .place(&request.interface, &request.interface_id, name)
+            .find_destination(&request.interface, &request.interface_id, name)
             .await?;
         let lock = (interface.0.as_u64_pair().1 ^ sequence.0) as usize % LOCKS;
-        let _one = self.noting[lock].lock().await;
+        let _one = self.note_locks[lock].lock().await;
         let said = note_text(&request.code, &request.text);
         let read = move |store: &StateStore| store.events(interface, sequence);
         let rows = self.reader.read_store(read).await?;
@@ -130,7 +130,7 @@ impl Consumer {
         check_level(level, FeatureLevel::AWAITED_REPLIES, "tracking replies")?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self
-            .place(&request.interface, &request.interface_id, name)
+            .find_destination(&request.interface, &request.interface_id, name)
             .await?;
         let command = Command::TrackReplies(Box::new(TrackReplies {
             interface,
@@ -145,13 +145,13 @@ impl Consumer {
 
     /// Resolves an interface name and a destination name to their ids. If `id` is not empty, the interface must have
     /// that id, which detects an interface that was deleted and created again.
-    async fn place(
+    async fn find_destination(
         &self,
         name: &str,
         id: &[u8],
         destination: &str,
     ) -> Result<(InterfaceId, DestinationNumber), Failure> {
-        let (interface, destination) = self.reader.place(name, destination).await?;
+        let (interface, destination) = self.reader.resolve_destination(name, destination).await?;
         if !id.is_empty() && id != interface.0.as_bytes() {
             let text = format!("interface {name:?} was deleted and created again");
             return Err(Failure::new(Reason::UnknownInterface, text));
@@ -178,7 +178,7 @@ impl Consumer {
         )?;
         let (interface, destination) = self
             .reader
-            .place(&request.interface, &request.destination)
+            .resolve_destination(&request.interface, &request.destination)
             .await?;
         let command = Command::CountUnmatched(CountUnmatched {
             interface,

@@ -1,14 +1,14 @@
 //! Redrives and discards dead letters, either one by its sequence or all that match a filter.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::{LIST_MAX, bounded, turn_of};
 use crate::calls::change::unexpected;
 use crate::calls::convert::dead_letters::dead_letter_to_proto;
 use crate::calls::convert::interfaces::stage_names;
 use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
-use crate::queries::overtaken::{Again, overtaken_within};
-use crate::search::dead_letters::{Convert, Selection};
+use crate::queries::overtaken::{ReenteringMessage, overtaken_within};
+use crate::search::dead_letters::{Convert, DeadLetterSelection};
 use crate::services::admin::disclosure::Disclosure;
 use ordo_core::{
     Command, DeadLetter, DeadLetterKey, DiscardDeadLetter, DiscardDeadLetters, FeatureLevel,
@@ -20,17 +20,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A dead letter that was selected for a redrive, with the redrive's effect on the order of messages.
 #[derive(Clone, Debug)]
-struct Found {
+struct PlannedRedrive {
     at: DeadLetterKey,
-    again: Option<Again>,
+    again: Option<ReenteringMessage>,
     redrive: v1::Redrive,
     stages: Vec<String>,
 }
 
 /// A dead letter that was selected to be discarded, as (key, entry for the response).
-type Discarded = (DeadLetterKey, v1::DeadLetter);
+type PlannedDiscard = (DeadLetterKey, v1::DeadLetter);
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn discard(
         &self,
         request: v1::DiscardDeadLetterRequest,
@@ -70,7 +70,7 @@ impl Operator {
         // Read the dead letter before the redrive, because afterward it may be resolved and disappear at any moment.
         let look = move |_: &Interface, view: &LeaderView<'_>| {
             view.dead_letter(interface, key)
-                .and_then(|dead_letter| Again::of_dead_letter(&dead_letter))
+                .and_then(|dead_letter| ReenteringMessage::of_dead_letter(&dead_letter))
         };
         let again = self
             .reader
@@ -106,7 +106,7 @@ impl Operator {
         let filter = request.filter;
         let search = disclosure.dead_letter_search(filter.as_ref())?;
         let (interface, selected) = self
-            .idle(name, filter, (request.limit, true), found)
+            .select_changeable(name, filter, (request.limit, true), plan_redrive)
             .await?;
         if let Some(parameters) = search {
             disclosure.record_search(parameters).await?;
@@ -138,7 +138,7 @@ impl Operator {
             found.sort_by_key(|found| found.at);
         }
         if let Some((watermark, first)) = applied {
-            settle(&mut found, watermark, first);
+            assign_new_sequences(&mut found, watermark, first);
         }
         discount_own_block(&mut found);
         let at_the_tail = found.iter_mut().filter(|found| !found.redrive.in_place);
@@ -176,17 +176,17 @@ impl Operator {
         request: v1::DiscardDeadLettersRequest,
         disclosure: &Disclosure,
     ) -> Result<v1::DiscardDeadLettersResponse, Failure> {
-        let discarded: Convert<Discarded> =
+        let discarded: Convert<PlannedDiscard> =
             |interface, at, dead_letter| (at, dead_letter_to_proto(interface, at, dead_letter));
         let name = &request.interface;
         let filter = request.filter;
         let search = disclosure.dead_letter_search(filter.as_ref())?;
         let (interface, mut selected) = self
-            .idle(name, filter, (request.limit, false), discarded)
+            .select_changeable(name, filter, (request.limit, false), discarded)
             .await?;
         // Discard only as many dead letters as the response can list.
-        let fits =
-            ResponseSize::page().count(selected.found.iter().map(|(_, dead_letter)| dead_letter));
+        let fits = ResponseSize::page()
+            .add_while_fits(selected.found.iter().map(|(_, dead_letter)| dead_letter));
         selected.more |= fits < selected.found.len();
         selected.found.truncate(fits);
         let (keys, dead_letters): (Vec<_>, Vec<_>) = selected.found.into_iter().unzip();
@@ -211,15 +211,16 @@ impl Operator {
 
     /// Selects up to `limit` dead letters that match the filter and can be changed now. They are ordered by origin if
     /// `by_origin` is set, and otherwise by sequence.
-    async fn idle<T: Send + 'static>(
+    async fn select_changeable<T: Send + 'static>(
         &self,
         name: &str,
         filter: Option<v1::DeadLetterFilter>,
         (limit, by_origin): (u32, bool),
         convert: Convert<T>,
-    ) -> Result<(InterfaceId, Selection<T>), Failure> {
+    ) -> Result<(InterfaceId, DeadLetterSelection<T>), Failure> {
         let (interface, filter) = self.reader.dead_letter_filter(name, filter).await?;
-        let mut selection = Selection::new(filter, bounded(limit, LIST_MAX, LIST_MAX), convert);
+        let mut selection =
+            DeadLetterSelection::new(filter, bounded(limit, LIST_MAX, LIST_MAX), convert);
         (selection.idle_only, selection.by_origin) = (true, by_origin);
         let selected = self
             .reader
@@ -228,11 +229,15 @@ impl Operator {
     }
 }
 
-fn found(interface: &Interface, at: DeadLetterKey, dead_letter: &DeadLetter) -> Found {
+fn plan_redrive(
+    interface: &Interface,
+    at: DeadLetterKey,
+    dead_letter: &DeadLetter,
+) -> PlannedRedrive {
     let destination = at.destination.map(|at| interface.destination_name(at));
-    let mut found = Found {
+    let mut found = PlannedRedrive {
         at,
-        again: Again::of_dead_letter(dead_letter),
+        again: ReenteringMessage::of_dead_letter(dead_letter),
         stages: stage_names(&interface.config, interface.stages_left_of(dead_letter)),
         redrive: v1::Redrive {
             sequence: at.sequence.0,
@@ -240,16 +245,16 @@ fn found(interface: &Interface, at: DeadLetterKey, dead_letter: &DeadLetter) -> 
             ..v1::Redrive::default()
         },
     };
-    found.place(interface.watermark);
+    found.update_placement(interface.watermark);
     found
 }
 
 /// Updates the planned redrives with the outcome of apply, because the watermark may have moved since they were
 /// planned. Those that were not redriven in place got consecutive sequences from `first` on, in the order of `found`.
-fn settle(found: &mut [Found], watermark: Sequence, first: Sequence) {
+fn assign_new_sequences(found: &mut [PlannedRedrive], watermark: Sequence, first: Sequence) {
     let mut next = first;
     for found in found {
-        found.place(watermark);
+        found.update_placement(watermark);
         if !found.redrive.in_place {
             found.redrive.redriven_as = next.0;
             next = next.next();
@@ -259,7 +264,7 @@ fn settle(found: &mut [Found], watermark: Sequence, first: Sequence) {
 
 /// Corrects `overtaken_by` for messages that are redriven together. A later sequence has not overtaken a message if it
 /// is redriven behind that message for the same destinations.
-fn discount_own_block(found: &mut [Found]) {
+fn discount_own_block(found: &mut [PlannedRedrive]) {
     // The sequences redriven behind the current one, in descending order, by destination (`None` for failures in a
     // stage).
     let mut behind: BTreeMap<_, Vec<Sequence>> = BTreeMap::new();
@@ -286,10 +291,10 @@ fn discount_own_block(found: &mut [Found]) {
     }
 }
 
-impl Found {
+impl PlannedRedrive {
     /// Sets whether the redrive is in place or at the tail, and how many sequences have overtaken the message, given
     /// `watermark`.
-    fn place(&mut self, watermark: Sequence) {
+    fn update_placement(&mut self, watermark: Sequence) {
         let redrive = &mut self.redrive;
         redrive.in_place = self.at.is_in_place(watermark);
         redrive.redriven_as = if redrive.in_place {
@@ -308,7 +313,7 @@ mod tests {
 
     #[test]
     fn new_sequences_follow_the_watermark_at_which_the_redrive_was_applied() {
-        let dead_letter = |sequence, destination: Option<u8>| Found {
+        let dead_letter = |sequence, destination: Option<u8>| PlannedRedrive {
             at: DeadLetterKey {
                 sequence: Sequence(sequence),
                 destination: destination.map(DestinationNumber),
@@ -327,12 +332,12 @@ mod tests {
             dead_letter(6, None),
         ];
         for found in &mut found {
-            found.place(Sequence(4));
+            found.update_placement(Sequence(4));
         }
         let placed = found.each_ref().map(|found| found.redrive.in_place);
         assert_eq!(placed, [false, false, true, true]);
         // The fifth was released before the redrive was applied.
-        settle(&mut found, Sequence(5), Sequence(10));
+        assign_new_sequences(&mut found, Sequence(5), Sequence(10));
         let settled = found.each_ref().map(|found| {
             let redrive = &found.redrive;
             (redrive.in_place, redrive.redriven_as, redrive.overtaken_by)

@@ -1,6 +1,6 @@
 //! Operator decisions about failed messages and held keys: resolving and cancelling.
 
-use super::{Operator, check_level};
+use super::{OperatorActions, check_level};
 use crate::calls::arguments::{sequence_of, turn_of};
 use crate::calls::change::unexpected;
 use crate::leader::{DestinationKey, LeaderView};
@@ -16,7 +16,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn resolve(
         &self,
         request: v1::ResolveMessageRequest,
@@ -24,7 +24,7 @@ impl Operator {
         let sequence = sequence_of("sequence", request.sequence)?;
         let (interface, destination) = self
             .reader
-            .find(&request.interface, &request.destination)
+            .resolve_names(&request.interface, &request.destination)
             .await?;
         let at = DeadLetterKey {
             sequence,
@@ -96,7 +96,7 @@ impl Operator {
         }
         let (interface, destination) = self
             .reader
-            .find(&request.interface, &request.destination)
+            .resolve_names(&request.interface, &request.destination)
             .await?;
         if destination.is_some() {
             self.require_level(
@@ -252,7 +252,7 @@ impl Operator {
     ) -> Result<v1::CancelMessageResponse, Failure> {
         let (interface, destination) = self
             .reader
-            .find(&request.interface, &request.destination)
+            .resolve_names(&request.interface, &request.destination)
             .await?;
         let sequence = self
             .reader

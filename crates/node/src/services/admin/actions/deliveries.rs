@@ -1,7 +1,7 @@
 //! Operator decisions about the message at a destination's head: skipping it, resuming delivery, and marking messages
 //! as received.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::{sequence_of, turn_of};
 use crate::calls::convert::interfaces::{ahead_text, destination_to_proto};
 use crate::leader::LeaderView;
@@ -15,7 +15,7 @@ use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn skip(
         &self,
         request: v1::SkipDeliveryRequest,
@@ -23,7 +23,7 @@ impl Operator {
         let sequence = sequence_of("sequence", request.sequence)?;
         let (interface, destination) = self
             .reader
-            .place(&request.interface, &request.destination)
+            .resolve_destination(&request.interface, &request.destination)
             .await?;
         let turn = self
             .decide(Command::SkipDelivery(SkipDelivery {
@@ -43,16 +43,16 @@ impl Operator {
         &self,
         request: v1::ResumeDeliveryRequest,
     ) -> Result<v1::ResumeDeliveryResponse, Failure> {
-        if !self.caller.has(Role::Operator, &request.interface, "") {
+        if !self.caller.has_role(Role::Operator, &request.interface, "") {
             let name = destination_or_default(&request.destination);
             self.caller
                 .require(Role::Consumer, &request.interface, name)?;
         }
         let (interface, destination) = self
             .reader
-            .place(&request.interface, &request.destination)
+            .resolve_destination(&request.interface, &request.destination)
             .await?;
-        self.check_in_step(&request, destination).await?;
+        self.check_position_hold(&request, destination).await?;
         let turn = self
             .decide(Command::ResumeDelivery(ResumeDelivery {
                 interface,
@@ -66,7 +66,7 @@ impl Operator {
     /// Refuses to resume a destination that is held because its receiver is ahead or behind, unless an operator sets
     /// `even_if_ahead`. Consumers also resume destinations automatically, and a consumer of version 0.1 may intend to
     /// end a hold from before the restore.
-    async fn check_in_step(
+    async fn check_position_hold(
         &self,
         request: &v1::ResumeDeliveryRequest,
         number: DestinationNumber,
@@ -102,7 +102,10 @@ impl Operator {
     ) -> Result<v1::MarkReceivedResponse, Failure> {
         let name = &request.interface;
         let through = Sequence(request.through_sequence);
-        let (interface, destination) = self.reader.place(name, &request.destination).await?;
+        let (interface, destination) = self
+            .reader
+            .resolve_destination(name, &request.destination)
+            .await?;
         self.require_level(FeatureLevel::MARK_RECEIVED, "marking messages as received")
             .await?;
         let may_skip = move |interface: &Interface, _: &LeaderView<'_>| {

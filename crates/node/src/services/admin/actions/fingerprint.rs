@@ -11,7 +11,7 @@ use ordo_wire::convert::{TRACE_HEADERS, digest};
 const SHA_BYTES: usize = 32;
 
 /// The parts of a begin, add or finish call that are compared with a finished order's fingerprint.
-pub(super) enum Call {
+pub(super) enum OrderCall {
     Begin(Option<MessageKey>),
     /// An `AddItems` call, with each item's key and the digest of its payload.
     Add(Vec<(String, Digest)>),
@@ -37,7 +37,7 @@ pub(super) fn of<'a>(
     bytes.into()
 }
 
-impl Call {
+impl OrderCall {
     /// Describes how this call differs from the finished order with this fingerprint; `None` if the call is a repeat.
     pub(super) fn difference(&self, fingerprint: &[u8]) -> Option<String> {
         let (sha256, hashes) = fingerprint.split_at_checked(SHA_BYTES).unwrap_or_default();
@@ -114,9 +114,10 @@ mod tests {
             key.as_ref(),
             [("a", one), ("b", two)].into_iter(),
         );
-        let add =
-            |key: &str, payload| Call::Add(vec![("b".to_owned(), two), (key.to_owned(), payload)]);
-        let finish = |items, sha256: &[u8], headers: &[Header]| Call::Finish {
+        let add = |key: &str, payload| {
+            OrderCall::Add(vec![("b".to_owned(), two), (key.to_owned(), payload)])
+        };
+        let finish = |items, sha256: &[u8], headers: &[Header]| OrderCall::Finish {
             items,
             sha256: Bytes::copy_from_slice(sha256),
             headers: headers.to_vec(),
@@ -126,8 +127,8 @@ mod tests {
             value: "ward".to_owned(),
         };
         let calls = [
-            (Call::Begin(key), None),
-            (Call::Begin(None), Some("it has another key")),
+            (OrderCall::Begin(key), None),
+            (OrderCall::Begin(None), Some("it has another key")),
             (add("a", one), None),
             (
                 add("a", two),
@@ -162,7 +163,7 @@ mod tests {
             })
         };
         let repeats = |finished: &[Header], given: &[Header]| {
-            let call = Call::Finish {
+            let call = OrderCall::Finish {
                 items: 0,
                 sha256: Bytes::new(),
                 headers: given.to_vec(),

@@ -1,6 +1,6 @@
 //! Creates, deletes and repairs an interface, and sets the last sequence of a producer that does its own numbering.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::check_level;
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{
@@ -13,14 +13,14 @@ use ordo_wire::request::name_of;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn create(
         &self,
         request: v1::CreateInterfaceRequest,
     ) -> Result<v1::CreateInterfaceResponse, Failure> {
         let name = request.name.clone();
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        let create = self.creation(request, level)?;
+        let create = self.prepare_create(request, level)?;
         self.change(Command::CreateInterface(Box::new(create)))
             .await?;
         let interface = Some(self.reader.get(&name, true).await?);
@@ -28,7 +28,7 @@ impl Operator {
     }
 
     /// Validates a request to create an interface in a cluster at feature level `level`, and builds the command.
-    pub(super) fn creation(
+    pub(super) fn prepare_create(
         &self,
         request: v1::CreateInterfaceRequest,
         level: FeatureLevel,
@@ -54,7 +54,7 @@ impl Operator {
         &self,
         name: &str,
     ) -> Result<v1::RepairInterfaceResponse, Failure> {
-        let (interface, _) = self.reader.find(name, "").await?;
+        let (interface, _) = self.reader.resolve_names(name, "").await?;
         tracing::warn!(interface = name, "an operator requested a repair");
         self.change(Command::LiftQuarantine(LiftQuarantine { interface }))
             .await?;
@@ -66,7 +66,7 @@ impl Operator {
         &self,
         request: v1::DeleteInterfaceRequest,
     ) -> Result<v1::DeleteInterfaceResponse, Failure> {
-        let (interface, _) = self.reader.find(&request.name, "").await?;
+        let (interface, _) = self.reader.resolve_names(&request.name, "").await?;
         let discard = request.discard;
         let delete = DeleteInterface { interface, discard };
         self.change(Command::DeleteInterface(delete)).await?;
@@ -91,7 +91,7 @@ impl Operator {
             let text = format!("to is {to}; at most {PRODUCER_SEQUENCE_MAX} is allowed");
             return Err(Failure::field("to", text));
         }
-        let (interface, _) = self.reader.find(&interface, "").await?;
+        let (interface, _) = self.reader.resolve_names(&interface, "").await?;
         self.change(Command::SetProducerSequence(SetProducerSequence {
             interface,
             producer,

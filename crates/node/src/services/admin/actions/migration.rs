@@ -1,7 +1,7 @@
 //! Operator actions for migrating an interface from or to another system: operator holds, the first sequence, and
 //! switching back or over.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::change::unexpected;
 use ordo_core::{
     Command, EndDeliveryHold, FeatureLevel, HoldDelivery, Reply, SetFirstSequence, SetForwarding,
@@ -10,14 +10,17 @@ use ordo_wire::migration::{first_sequence_of, hold_reason_of, hold_turn_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn hold(
         &self,
         request: v1::HoldDeliveryRequest,
     ) -> Result<v1::HoldDeliveryResponse, Failure> {
         let name = &request.interface;
         let reason = hold_reason_of(request.reason)?;
-        let (interface, destination) = self.reader.find(name, &request.destination).await?;
+        let (interface, destination) = self
+            .reader
+            .resolve_names(name, &request.destination)
+            .await?;
         let hold = HoldDelivery {
             interface,
             destination,
@@ -36,7 +39,10 @@ impl Operator {
     ) -> Result<v1::EndDeliveryHoldResponse, Failure> {
         let name = &request.interface;
         let turn = hold_turn_of(&request)?;
-        let (interface, destination) = self.reader.find(name, &request.destination).await?;
+        let (interface, destination) = self
+            .reader
+            .resolve_names(name, &request.destination)
+            .await?;
         let reason = request.reason.clone().map(hold_reason_of).transpose()?;
         if reason.is_some() {
             self.require_level(FeatureLevel::HOLD_REASONS, "ending a hold by its reason")
@@ -67,7 +73,7 @@ impl Operator {
         request: v1::SetFirstSequenceRequest,
     ) -> Result<v1::SetFirstSequenceResponse, Failure> {
         let first_sequence = first_sequence_of(request.first_sequence)?;
-        let (interface, _) = self.reader.find(&request.interface, "").await?;
+        let (interface, _) = self.reader.resolve_names(&request.interface, "").await?;
         let set = Command::SetFirstSequence(SetFirstSequence {
             interface,
             first_sequence,
@@ -83,7 +89,7 @@ impl Operator {
         &self,
         request: v1::SetForwardingRequest,
     ) -> Result<v1::SetForwardingResponse, Failure> {
-        let (interface, _) = self.reader.find(&request.interface, "").await?;
+        let (interface, _) = self.reader.resolve_names(&request.interface, "").await?;
         let set = Command::SetForwarding(SetForwarding {
             interface,
             forwarding: request.forwarding,

@@ -5,9 +5,9 @@
 //! versions, although the whole order repeats neither. From feature level 7 on, `begin` therefore reopens such an
 //! order, and `finish` compares the order as a whole.
 
-use super::fingerprint::Call;
+use super::fingerprint::OrderCall;
 use crate::leader::LeaderView;
-use crate::queries::Reader;
+use crate::queries::StateReader;
 use bytes::Bytes;
 use ordo_core::{FeatureLevel, Interface, Lookup, MessageId, Refusal, Sequence};
 use ordo_storage::StateStore;
@@ -16,7 +16,7 @@ use ordo_wire::v1::Reason;
 use std::collections::BTreeSet;
 
 /// The finished versions of one multipart order id that are still known, in memory or in the store.
-pub(super) struct Versions {
+pub(super) struct OrderVersions {
     order: MessageId,
     pub(super) level: FeatureLevel,
     stores_ids: bool,
@@ -30,9 +30,9 @@ pub(super) struct Versions {
     pub(super) newest_stored: Option<Sequence>,
 }
 
-impl Versions {
+impl OrderVersions {
     pub(super) async fn read(
-        reader: &Reader,
+        reader: &StateReader,
         name: &str,
         order: MessageId,
     ) -> Result<Self, Failure> {
@@ -82,7 +82,7 @@ impl Versions {
 
     /// Returns the sequence of the finished version that `call` repeats, when the order is not open. Fails if the order
     /// is unknown or the call conflicts with it.
-    pub(super) fn repeated_by(&self, call: &Call) -> Result<u64, Failure> {
+    pub(super) fn repeated_by(&self, call: &OrderCall) -> Result<u64, Failure> {
         let order = self.order;
         let Some((Sequence(newest), fingerprint)) = self.fingerprints.first() else {
             return Err(Failure::from(&Refusal::UnknownOrder(order)));
@@ -93,7 +93,8 @@ impl Versions {
         }
         // A finish without a digest gives only the item count. That cannot distinguish a repeat from a new order with
         // other items, which were abandoned or lost in a restore.
-        let names_no_contents = matches!(call, Call::Finish { sha256, .. } if sha256.is_empty());
+        let names_no_contents =
+            matches!(call, OrderCall::Finish { sha256, .. } if sha256.is_empty());
         if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON
             && self.is_reusable
             && names_no_contents
@@ -120,7 +121,7 @@ impl Versions {
 
     /// Finds the stored version that all `calls` of an order repeat, for apply's duplicate check. The order's digest
     /// cannot be used for this, because it depends on the sequence in which the items arrived.
-    pub(super) fn look_up(&self, calls: &[Call]) -> Lookup {
+    pub(super) fn look_up(&self, calls: &[OrderCall]) -> Lookup {
         match self.find(calls) {
             Some(sequence) if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON => {
                 Lookup::Found(sequence)
@@ -131,7 +132,7 @@ impl Versions {
     }
 
     /// Returns the sequence of the newest version that all of `calls` repeat.
-    pub(super) fn find(&self, calls: &[Call]) -> Option<Sequence> {
+    pub(super) fn find(&self, calls: &[OrderCall]) -> Option<Sequence> {
         let (sequence, _) = self.fingerprints.iter().find(|(_, fingerprint)| {
             calls
                 .iter()

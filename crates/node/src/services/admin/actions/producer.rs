@@ -1,14 +1,14 @@
 //! The calls with which a producer begins, fills, finishes and abandons multipart orders.
 
-use super::fingerprint::{self, Call};
-use super::order_versions::Versions;
+use super::fingerprint::{self, OrderCall};
+use super::order_versions::OrderVersions;
 use crate::calls::arguments::{order_of, unknown_interface};
 use crate::calls::audit::Actor;
 use crate::calls::change::{propose, unexpected};
-use crate::calls::leadership::lead;
+use crate::calls::leadership::require_leadership;
 use crate::context::Context;
-use crate::queries::Reader;
-use crate::queries::orders::Found;
+use crate::queries::StateReader;
+use crate::queries::orders::OrderLookup;
 use crate::resources::admission::{AdmissionPermit, InterfaceView};
 use crate::resources::id_claims::IdClaim;
 use crate::services::views::view_named;
@@ -31,16 +31,16 @@ use tonic::Request;
 const REQUEST_BYTES: u64 = 1 << 10;
 
 /// Serves the calls of producers, and implements the Order service.
-pub(crate) struct Producer {
-    pub(crate) reader: Reader,
+pub(crate) struct ProducerActions {
+    pub(crate) reader: StateReader,
     /// The operator to audit, if this call finishes or abandons an expired order on the producer's behalf.
     actor: Option<Actor>,
 }
 
-impl Producer {
+impl ProducerActions {
     pub(crate) const fn new(context: Arc<Context>) -> Self {
         Self {
-            reader: Reader { context },
+            reader: StateReader { context },
             actor: None,
         }
     }
@@ -89,17 +89,17 @@ impl Producer {
             reopens: false,
         };
         let mut state = self
-            .take_in(&view, Command::BeginOrder(begin.clone()), 0, None)
+            .admit_and_propose(&view, Command::BeginOrder(begin.clone()), 0, None)
             .await?;
         if state.sequence != 0 {
             let versions = self.versions(&view, order).await?;
             begin.reopens = versions.are_compared_as_a_whole();
             if begin.reopens {
                 state = self
-                    .take_in(&view, Command::BeginOrder(begin), 0, None)
+                    .admit_and_propose(&view, Command::BeginOrder(begin), 0, None)
                     .await?;
             } else {
-                state.sequence = versions.repeated_by(&Call::Begin(begin.key))?;
+                state.sequence = versions.repeated_by(&OrderCall::Begin(begin.key))?;
             }
         }
         Ok(v1::BeginOrderResponse { state: Some(state) })
@@ -142,19 +142,21 @@ impl Producer {
             order,
             items: items.collect::<Result<_, Failure>>()?,
         };
-        let call = Call::Add(
+        let call = OrderCall::Add(
             add.items
                 .iter()
                 .map(|item| (item.key.clone(), item.digest))
                 .collect(),
         );
         let state = match self
-            .take_in(&view, Command::AddItems(add), bytes, None)
+            .admit_and_propose(&view, Command::AddItems(add), bytes, None)
             .await
         {
             Ok(state) if state.sequence == 0 => state,
             finished => v1::OrderState {
-                sequence: self.repeated(&view, order, call, finished.err()).await?,
+                sequence: self
+                    .find_repeated_order(&view, order, call, finished.err())
+                    .await?,
                 ..v1::OrderState::default()
             },
         };
@@ -167,7 +169,7 @@ impl Producer {
     ) -> Result<v1::FinishOrderResponse, Failure> {
         let order = order_of(&request.order_id)?;
         check_headers(&request.headers)?;
-        let call = Call::Finish {
+        let call = OrderCall::Finish {
             items: request.items,
             sha256: request.digest.clone(),
             headers: request
@@ -178,9 +180,12 @@ impl Producer {
                 .collect(),
         };
         let view = self.interface_of(&request.interface).await?;
-        let sequence = match self.give_sequence(&view, order, request).await {
+        let sequence = match self.assemble_and_propose(&view, order, request).await {
             Ok(Some(sequence)) => sequence,
-            finished => self.repeated(&view, order, call, finished.err()).await?,
+            finished => {
+                self.find_repeated_order(&view, order, call, finished.err())
+                    .await?
+            }
         };
         Ok(v1::FinishOrderResponse { sequence })
     }
@@ -194,7 +199,7 @@ impl Producer {
         let abandon = AbandonOrder {
             interface: view.id,
             order,
-            by_hand: request.expired,
+            by_operator: request.expired,
         };
         let reply = self
             .change(Command::AbandonOrder(abandon), Vec::new())
@@ -215,17 +220,21 @@ impl Producer {
         })
     }
 
-    async fn versions(&self, view: &InterfaceView, order: MessageId) -> Result<Versions, Failure> {
-        Versions::read(&self.reader, &view.name, order).await
+    async fn versions(
+        &self,
+        view: &InterfaceView,
+        order: MessageId,
+    ) -> Result<OrderVersions, Failure> {
+        OrderVersions::read(&self.reader, &view.name, order).await
     }
 
     /// Returns the sequence of the finished order that `call` repeats. `failure` is the refusal from the in-memory
     /// state, if any. That refusal is returned unless it is `UnknownOrder` and the store has a matching version.
-    async fn repeated(
+    async fn find_repeated_order(
         &self,
         view: &InterfaceView,
         order: MessageId,
-        call: Call,
+        call: OrderCall,
         failure: Option<Failure>,
     ) -> Result<u64, Failure> {
         match failure {
@@ -243,7 +252,7 @@ impl Producer {
     /// Assembles the order's items into one message and proposes it. Apply checks the item count again, because more
     /// items may arrive meanwhile. Returns the order's sequence, or `None` if the order was already finished before
     /// this call.
-    async fn give_sequence(
+    async fn assemble_and_propose(
         &self,
         view: &Arc<InterfaceView>,
         order: MessageId,
@@ -251,13 +260,13 @@ impl Producer {
     ) -> Result<Option<u64>, Failure> {
         let (interface, found) = self.reader.find_order(&request.interface, order).await?;
         let open = match found {
-            Found::Sequence(_) => return Ok(None),
-            Found::Open(open) => open,
-            Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
+            OrderLookup::Sequence(_) => return Ok(None),
+            OrderLookup::Open(open) => open,
+            OrderLookup::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
         let given = request.items;
         let items = open.items.len() as u64;
-        if !self.reader.context.rules.is_whole(given, items) {
+        if !self.reader.context.rules.is_order_complete(given, items) {
             let item_count = items;
             return Err(Failure::from(&Refusal::OrderItems { given, item_count }));
         }
@@ -268,8 +277,8 @@ impl Producer {
             Ok(payloads) => payloads,
             // The items may be gone because an earlier attempt of the same call has finished the order meanwhile.
             Err(failure) => match self.reader.find_order(&request.interface, order).await?.1 {
-                Found::Sequence(_) => return Ok(None),
-                Found::Open(_) | Found::Unknown => return Err(failure),
+                OrderLookup::Sequence(_) => return Ok(None),
+                OrderLookup::Open(_) | OrderLookup::Unknown => return Err(failure),
             },
         };
         for ((key, _), payload) in in_order.iter().zip(payloads) {
@@ -297,14 +306,14 @@ impl Producer {
         let bytes = payload.len() as u64;
         let digests = in_order.iter().map(|(key, item)| (*key, item.digest));
         let calls = [
-            Call::Begin(open.row.key.clone()),
-            Call::Add(
+            OrderCall::Begin(open.row.key.clone()),
+            OrderCall::Add(
                 digests
                     .clone()
                     .map(|(key, digest)| (key.to_owned(), digest))
                     .collect(),
             ),
-            Call::Finish {
+            OrderCall::Finish {
                 items,
                 sha256: request.digest,
                 headers: headers.clone(),
@@ -329,21 +338,21 @@ impl Producer {
             digest,
             payload,
             headers,
-            by_hand: request.expired,
+            by_operator: request.expired,
         };
-        let state = self.take_in(view, Command::FinishOrder(finish), bytes, Some(claim));
+        let state = self.admit_and_propose(view, Command::FinishOrder(finish), bytes, Some(claim));
         Ok(Some(state.await?.sequence))
     }
 
     async fn interface_of(&self, name: &str) -> Result<Arc<InterfaceView>, Failure> {
-        lead(&self.reader.context).await?;
+        require_leadership(&self.reader.context).await?;
         let view = view_named(&self.reader.context, name).await?;
         view.ok_or_else(|| unknown_interface(name))
     }
 
     /// Reserves capacity for `bytes` from admission control, and proposes the command. Fails with a retryable error if
     /// the interface or the node has no capacity.
-    async fn take_in(
+    async fn admit_and_propose(
         &self,
         view: &Arc<InterfaceView>,
         command: Command,

@@ -1,24 +1,24 @@
 //! Ends the restore holds of interfaces.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::unknown_interface;
-use crate::calls::scope::Scope;
+use crate::calls::scope::InterfaceScope;
 use crate::leader::LeaderView;
-use crate::queries::restore_holds::Batch;
+use crate::queries::restore_holds::ReleaseBatch;
 use ordo_core::Command;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn release(
         &self,
         request: v1::ReleaseInterfacesRequest,
     ) -> Result<v1::ReleaseInterfacesResponse, Failure> {
         check_release(&request)?;
-        let scope = Scope::seen_by(&self.caller, &request.prefix);
+        let scope = InterfaceScope::seen_by(&self.caller, &request.prefix);
         let dry_run = request.dry_run;
         let look = move |view: LeaderView<'_>| {
-            let mut batch = Batch::new(request.ingest, request.delivery);
+            let mut batch = ReleaseBatch::new(request.ingest, request.delivery);
             match request.name.as_str() {
                 "" => batch.add_after(view.state, &scope, &request.after),
                 name => {
@@ -28,7 +28,7 @@ impl Operator {
             }
             Ok::<_, Failure>(batch)
         };
-        let Batch { command, counts } = self.reader.read(false, look).await??;
+        let ReleaseBatch { command, counts } = self.reader.read(false, look).await??;
         if !dry_run && !command.interfaces.is_empty() {
             self.change(Command::ReleaseInterfaces(command)).await?;
         }

@@ -1,22 +1,22 @@
 //! The RPCs `RepairMessages` and `EndRepair`. The crate `ordo-repair` plans and runs the repairs.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::check_level;
 use crate::calls::change::unexpected;
 use ordo_core::access::Role;
 use ordo_core::{Command, FeatureLevel, RepairStep, Reply};
-use ordo_repair::{Proposer, manage};
+use ordo_repair::{RepairProposer, manage};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use ordo_wire::v1::end_repair_request::Decision;
 
-impl Proposer for Operator {
+impl RepairProposer for OperatorActions {
     fn change(&self, command: Command) -> impl Future<Output = Result<Reply, Failure>> + Send {
         Self::change(self, command)
     }
 }
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn repair_messages(
         &self,
         request: v1::RepairMessagesRequest,

@@ -1,18 +1,18 @@
 //! Reprocesses messages, by sending their originals through the stages again. Apply cannot read bodies, so the leader
 //! reads the originals and proposes them as edits.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::sequences_of;
 use crate::calls::change::unexpected;
 use crate::leader::LeaderView;
 use crate::queries::body::no_original;
-use crate::queries::overtaken::{Again, earliest_origins};
+use crate::queries::overtaken::{ReenteringMessage, earliest_origins};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     Command, DeadLetterKey, DestinationSet, Edit, FeatureLevel, Interface, InterfaceId, Refusal,
     Reply, Reprocess, ResendMessage, Sequence,
 };
-use ordo_repair::originals::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, bytes_of, edit_of_original};
+use ordo_repair::originals::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, bytes_of, edit_of_original};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
@@ -24,7 +24,7 @@ const BYTES_MAX: usize = 256 << 20;
 
 /// A summary of the requested sequences that share one origin. `last` is the highest of them.
 #[derive(Default)]
-struct Origin {
+struct RequestedOrigin {
     last: Sequence,
     /// True if an operator has cancelled the message, or the sender has sent a correction.
     is_withdrawn: bool,
@@ -34,7 +34,7 @@ struct Origin {
     delivered_to: Vec<String>,
 }
 
-impl Operator {
+impl OperatorActions {
     /// Reprocesses the requested messages. All of them are checked before the first is proposed, so the call stops
     /// halfway only if the state changes meanwhile.
     pub(crate) async fn reprocess(
@@ -56,13 +56,13 @@ impl Operator {
             .iter()
             .map(|name| destination_or_default(name))
             .collect();
-        let (id, _) = self.reader.find(name, "").await?;
+        let (id, _) = self.reader.resolve_names(name, "").await?;
         let mut destinations = DestinationSet::NONE;
         for destination in &names {
-            destinations.insert(self.reader.place(name, destination).await?.1);
+            destinations.insert(self.reader.resolve_destination(name, destination).await?.1);
         }
         let mut origins = BTreeMap::new();
-        for some in sequences.chunks(MESSAGES_AT_ONCE) {
+        for some in sequences.chunks(BATCH_MESSAGES_MAX) {
             self.add_origins((name, id), (&names, destinations), some, &mut origins)
                 .await?;
         }
@@ -90,14 +90,14 @@ impl Operator {
             }
         }
         response.messages = chosen.len() as u64;
-        let blocks = self.blocks(name, id, &chosen).await?;
+        let blocks = self.split_into_blocks(name, id, &chosen).await?;
         let keyed = blocks
             .iter()
             .flatten()
             .filter_map(|message| Some((message.key.as_ref()?, message.body.origin())));
         let again = earliest_origins(keyed)
             .into_iter()
-            .map(|(key, origin)| Again {
+            .map(|(key, origin)| ReenteringMessage {
                 key,
                 origin,
                 destinations,
@@ -142,7 +142,7 @@ impl Operator {
         (name, id): (&str, InterfaceId),
         (names, destinations): (&[&str], DestinationSet),
         sequences: &[Sequence],
-        origins: &mut BTreeMap<u64, Origin>,
+        origins: &mut BTreeMap<u64, RequestedOrigin>,
     ) -> Result<(), Failure> {
         let messages = self.reader.listed_messages(id, sequences.to_vec()).await?;
         // Maps each sequence to the copies that determine its outcome at the requested destinations.
@@ -215,7 +215,7 @@ impl Operator {
 
     /// Checks that the originals of these sequences are still retained, and splits the messages into blocks that each
     /// fit in one command.
-    async fn blocks(
+    async fn split_into_blocks(
         &self,
         name: &str,
         id: InterfaceId,
@@ -223,7 +223,7 @@ impl Operator {
     ) -> Result<Vec<Vec<ResendMessage>>, Failure> {
         let mut blocks = Vec::new();
         let mut total = 0;
-        for some in sequences.chunks(MESSAGES_AT_ONCE) {
+        for some in sequences.chunks(BATCH_MESSAGES_MAX) {
             let some = some.to_vec();
             let look = move |interface: &Interface, _: &LeaderView<'_>| {
                 let unfinished = |at| {
@@ -271,7 +271,7 @@ impl Operator {
                 .map_err(trimmed)?
             {
                 let size = size.ok_or_else(|| no_original(name, message.sequence))?;
-                if bytes + size > BYTES_AT_ONCE && !block.is_empty() {
+                if bytes + size > BATCH_BYTES_MAX && !block.is_empty() {
                     blocks.push(std::mem::take(&mut block));
                     bytes = 0;
                 }

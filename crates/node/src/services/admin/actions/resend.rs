@@ -1,11 +1,11 @@
 //! Resends delivered messages to a destination, and dismisses rejections and overdue replies.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::{LIST_MAX, sequence_of, sequences_of};
 use crate::calls::change::unexpected;
 use crate::calls::convert::messages::was_delivered_to;
 use crate::leader::LeaderView;
-use crate::queries::overtaken::{Again, earliest_origins};
+use crate::queries::overtaken::{ReenteringMessage, earliest_origins};
 use ordo_core::{
     Command, Destination, DestinationNumber, DestinationSet, DismissFinalRejections,
     DismissRejections, EventKind, EventRow, FeatureLevel, Interface, InterfaceId, Refusal, Reply,
@@ -16,7 +16,7 @@ use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 
-impl Operator {
+impl OperatorActions {
     /// Resends delivered messages to one destination, in a single command. Apply cannot read records, so the leader
     /// reads them and includes their data in the command.
     pub(crate) async fn resend(
@@ -27,7 +27,10 @@ impl Operator {
         let from = sequences[0];
         let through = sequences[sequences.len() - 1];
         let name = destination_or_default(&request.destination);
-        let (interface, destination) = self.reader.place(&request.interface, name).await?;
+        let (interface, destination) = self
+            .reader
+            .resolve_destination(&request.interface, name)
+            .await?;
         let named = sequences.clone();
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
             let state = interface
@@ -97,7 +100,7 @@ impl Operator {
         } else {
             DestinationSet::ALL
         };
-        let again = earliest.into_iter().map(|(key, origin)| Again {
+        let again = earliest.into_iter().map(|(key, origin)| ReenteringMessage {
             key,
             origin,
             destinations,
@@ -156,7 +159,7 @@ impl Operator {
         super::check_level(level, needed, "dismissing final rejections")?;
         let (interface, destination) = self
             .reader
-            .find(&request.interface, &request.destination)
+            .resolve_names(&request.interface, &request.destination)
             .await?;
         Ok(Command::DismissFinalRejections(DismissFinalRejections {
             interface,
@@ -172,7 +175,7 @@ impl Operator {
         let sequences = sequences_of(&request.sequences, 0)?;
         let (interface, destination) = self
             .reader
-            .place(&request.interface, &request.destination)
+            .resolve_destination(&request.interface, &request.destination)
             .await?;
         let command = if request.overdue {
             if request.unmatched > 0 || !sequences.is_empty() {

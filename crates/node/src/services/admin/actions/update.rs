@@ -1,7 +1,7 @@
 //! Updates an interface's configuration. With a field mask, only the named settings change. Without one, the settings
 //! that an older client does not know keep their values.
 
-use super::Operator;
+use super::OperatorActions;
 use crate::calls::arguments::check_level;
 use ordo_core::{
     Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
@@ -14,13 +14,13 @@ use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
 
 /// A snapshot of the interface's current configuration, on which an update is based.
-pub(super) struct Current {
+pub(super) struct CurrentInterfaceConfig {
     pub(super) id: InterfaceId,
     pub(super) config: Arc<InterfaceConfig>,
     config_version: u64,
 }
 
-impl Current {
+impl CurrentInterfaceConfig {
     pub(super) fn of(interface: &Interface) -> Self {
         Self {
             id: interface.id,
@@ -31,7 +31,7 @@ impl Current {
 }
 
 /// A validated update of an interface, ready to be proposed.
-pub(super) struct Update {
+pub(super) struct PreparedInterfaceUpdate {
     pub(super) command: UpdateInterface,
     removes_destinations: bool,
     changes_stages: bool,
@@ -40,10 +40,10 @@ pub(super) struct Update {
     renumbers: bool,
 }
 
-impl Update {
+impl PreparedInterfaceUpdate {
     pub(super) fn of(
         request: v1::UpdateInterfaceRequest,
-        current: &Current,
+        current: &CurrentInterfaceConfig,
         level: FeatureLevel,
     ) -> Result<Self, Failure> {
         // Apply refuses an older version, but a newer one could be current by the time of apply. If a request for
@@ -129,7 +129,7 @@ impl Update {
     }
 }
 
-impl Operator {
+impl OperatorActions {
     pub(crate) async fn update(
         &self,
         request: v1::UpdateInterfaceRequest,
@@ -138,16 +138,19 @@ impl Operator {
         let (current, level) = self
             .reader
             .read_interface(&name, false, |interface, view| {
-                (Current::of(interface), view.state.level())
+                (CurrentInterfaceConfig::of(interface), view.state.level())
             })
             .await?;
-        self.propose_update(Update::of(request, &current, level)?)
+        self.propose_update(PreparedInterfaceUpdate::of(request, &current, level)?)
             .await?;
         let interface = Some(self.reader.get(&name, true).await?);
         Ok(v1::UpdateInterfaceResponse { interface })
     }
 
-    pub(super) async fn propose_update(&self, update: Update) -> Result<Reply, Failure> {
+    pub(super) async fn propose_update(
+        &self,
+        update: PreparedInterfaceUpdate,
+    ) -> Result<Reply, Failure> {
         // Removing a destination discards its dead letters, a few thousand per command. Repeat the command until none
         // are left and the configuration changes.
         loop {
@@ -282,7 +285,7 @@ mod tests {
 
     #[test]
     fn an_update_is_not_merged_into_an_earlier_version_than_it_names() {
-        let read = Current {
+        let read = CurrentInterfaceConfig {
             id: InterfaceId(uuid::Uuid::nil()),
             config: Arc::default(),
             config_version: 7,
@@ -298,7 +301,7 @@ mod tests {
                 .get_or_insert_default()
                 .paths
                 .push("hold_key".to_owned());
-            let update = Update::of(request, &read, FeatureLevel::LATEST);
+            let update = PreparedInterfaceUpdate::of(request, &read, FeatureLevel::LATEST);
             assert_eq!(update.as_ref().err().map(|failure| failure.reason), refused);
             if let Ok(update) = update {
                 let overtaken = update.with_hint(Failure::new(Reason::ConfigVersion, "version 8"));
@@ -339,7 +342,7 @@ mod tests {
     #[test]
     fn the_safe_preset_needs_level_8_and_survives_an_older_client() {
         let safe = current().safe();
-        let before = Current {
+        let before = CurrentInterfaceConfig {
             config_version: 0,
             id: InterfaceId(uuid::Uuid::nil()),
             config: Arc::new(interface_config_from_proto(safe.clone()).unwrap()),
@@ -352,9 +355,9 @@ mod tests {
             }),
             ..v1::UpdateInterfaceRequest::default()
         };
-        let refusal = Update::of(request.clone(), &before, FeatureLevel::V7).err();
+        let refusal = PreparedInterfaceUpdate::of(request.clone(), &before, FeatureLevel::V7).err();
         assert!(refusal.is_some_and(|it| it.text.contains("breaker_failures")));
-        let update = Update::of(request, &before, FeatureLevel::V8);
+        let update = PreparedInterfaceUpdate::of(request, &before, FeatureLevel::V8);
         assert!(update.is_ok_and(|it| it.command.config == *before.config));
     }
 
@@ -403,7 +406,7 @@ mod tests {
 
     #[test]
     fn kept_headers_are_refused_below_level_4() {
-        let before = Current {
+        let before = CurrentInterfaceConfig {
             config_version: 0,
             id: InterfaceId(uuid::Uuid::nil()),
             config: Arc::default(),
@@ -412,9 +415,9 @@ mod tests {
             config: Some(current()),
             ..v1::UpdateInterfaceRequest::default()
         };
-        let refusal = Update::of(request.clone(), &before, FeatureLevel::V3).err();
+        let refusal = PreparedInterfaceUpdate::of(request.clone(), &before, FeatureLevel::V3).err();
         assert!(refusal.is_some_and(|it| it.text.contains("kept_headers")));
-        assert!(Update::of(request, &before, FeatureLevel::V4).is_ok());
+        assert!(PreparedInterfaceUpdate::of(request, &before, FeatureLevel::V4).is_ok());
     }
 
     #[test]
@@ -437,7 +440,7 @@ mod tests {
             chained: true,
             ..StageConfig::named("b")
         };
-        let before = Current {
+        let before = CurrentInterfaceConfig {
             config_version: 0,
             id: InterfaceId(uuid::Uuid::nil()),
             config: Arc::new(InterfaceConfig {
@@ -450,12 +453,13 @@ mod tests {
             (&[("a", None), ("b", Some(false))][..], [false, false]),
             (&[("b", None), ("a", None)][..], [false, false]),
         ] {
-            let update = Update::of(request(stages), &before, FeatureLevel::V4).ok();
+            let update =
+                PreparedInterfaceUpdate::of(request(stages), &before, FeatureLevel::V4).ok();
             let stages = update.into_iter().flat_map(|it| it.command.config.stages);
             assert_eq!(stages.map(|it| it.chained).collect::<Vec<_>>(), expected);
         }
         let given = request(&[("a", None), ("b", Some(true))]);
-        let refusal = Update::of(given, &before, FeatureLevel::V3).err();
+        let refusal = PreparedInterfaceUpdate::of(given, &before, FeatureLevel::V3).err();
         assert!(refusal.is_some_and(|it| it.text.contains("chained")));
     }
 

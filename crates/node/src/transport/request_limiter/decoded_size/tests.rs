@@ -17,7 +17,7 @@ fn ingest(messages: usize, headers: usize) -> Vec<u8> {
     .encode_to_vec()
 }
 
-fn reason(message: &[u8], shape: &Shape) -> Option<Reason> {
+fn reason(message: &[u8], shape: &MessageShape) -> Option<Reason> {
     check(message, shape).err().map(|failure| failure.reason)
 }
 
@@ -66,7 +66,7 @@ fn a_message_with_very_many_headers_is_cut_to_what_gets_it_refused_alone() {
     );
     let mut frame = one.encode_to_vec();
     assert_eq!(check(&frame, &INGEST).ok(), Some(true));
-    void_excess(&mut frame);
+    hide_excess_headers(&mut frame);
     assert_eq!(check(&frame, &INGEST).ok(), Some(false));
     let mut expected = one;
     expected.batches[0].messages[1].headers.truncate(65);

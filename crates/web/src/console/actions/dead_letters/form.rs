@@ -10,11 +10,11 @@ pub(super) const FROM_ORIGINAL: &str = "redrive-original";
 
 /// Identifies a selected dead letter as (interface, sequence, destination, instance). The instance is the one that the
 /// list showed, and may be empty.
-pub(super) type Name = (String, u64, String, String);
+pub(super) type DeadLetterRef = (String, u64, String, String);
 
 pub(super) fn parse(
     form: &[(String, String)],
-) -> Result<(DeadLetterAction, BTreeSet<Name>), String> {
+) -> Result<(DeadLetterAction, BTreeSet<DeadLetterRef>), String> {
     let mut action = None;
     let mut names = BTreeSet::new();
     for (field, value) in form {
@@ -38,7 +38,7 @@ pub(super) fn parse(
     }
 }
 
-fn name(value: &str) -> Option<Name> {
+fn name(value: &str) -> Option<DeadLetterRef> {
     let (interface, rest) = value.split_once(':')?;
     let (sequence, rest) = rest.split_once(':')?;
     let (destination, instance) = rest.split_once(':').unwrap_or((rest, ""));
@@ -55,7 +55,7 @@ mod tests {
 
     use super::*;
 
-    fn parsed(form: &str) -> Result<(DeadLetterAction, BTreeSet<Name>), String> {
+    fn parsed(form: &str) -> Result<(DeadLetterAction, BTreeSet<DeadLetterRef>), String> {
         parse(&serde_urlencoded::from_str::<Vec<_>>(form).unwrap())
     }
 
