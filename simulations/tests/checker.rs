@@ -1,4 +1,4 @@
-//! Tests that every check of [`Watch`] fails where it must, since most planted bugs are found by another one first.
+//! Tests that every check of [`ClusterChecker`] fails where it must, since most planted bugs are found by another one first.
 //! `replicas_agree` is missing here: planted bugs of the state are found by it.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 

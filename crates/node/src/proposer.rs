@@ -256,7 +256,7 @@ impl Proposer {
     }
 
     /// Proposes on behalf of the leader's loops; the result goes to them as
-    /// [`Event::Proposed`](crate::leader::Event::Proposed).
+    /// [`Event::ProposalResult`](crate::leader::Event::ProposalResult).
     pub(crate) fn propose_for_loops(&self, commands: Vec<Command>, tag: ProposalTag) {
         self.urgent(commands, Listener::Loops(tag));
     }

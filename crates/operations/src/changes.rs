@@ -76,7 +76,7 @@ pub struct ChangePlanOptions {
     /// Whether to reset the settings that a file omits to their defaults, even if that deletes stored data.
     pub reset_omitted: bool,
     /// True if the cluster is below feature level 3, where removing or reordering destinations deletes the retained
-    /// payloads. See [`Options::for_cluster`].
+    /// payloads. See [`ChangePlanOptions::for_cluster`].
     pub renumbering_deletes_payloads: bool,
 }
 

@@ -363,7 +363,7 @@ pub(crate) fn defaults() -> InterfaceConfig {
 }
 
 /// Returns the settings of a complete configuration that differ from their defaults, as `(key, text)` pairs that
-/// [`Key::set`] accepts.
+/// [`SettingKey::set`] accepts.
 pub(crate) fn non_defaults(config: &InterfaceConfig) -> Vec<(&'static str, String)> {
     static TEXTS: LazyLock<[String; SETTINGS.len()]> = LazyLock::new(|| texts(&defaults()));
     let all = keys().zip(texts(config)).zip(TEXTS.iter());

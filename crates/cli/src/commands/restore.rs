@@ -256,7 +256,7 @@ impl LossReportPublisher {
     }
 }
 
-/// Runs `work` with a `Watch`, which carries the progress and is stopped by SIGINT or SIGTERM. Draws the progress if
+/// Runs `work` with a `RestoreMonitor`, which carries the progress and is stopped by SIGINT or SIGTERM. Draws the progress if
 /// standard error is a terminal.
 pub async fn run_with_watch<T>(work: impl AsyncFnOnce(&RestoreMonitor) -> Result<T>) -> Result<T> {
     let watch = RestoreMonitor::default();

@@ -459,7 +459,7 @@ impl InterfaceContext<'_> {
         self.interface.change_and_reindex(sequence, |old| {
             old.past.change(|past| past.redrive_of = None)
         });
-        // `change_made` has removed the old message's entry from `redelivered`. Restore the entry until the copy has
+        // `change_and_reindex` has removed the old message's entry from `redelivered`. Restore the entry until the copy has
         // its own. If the destination had no entry, screening would restart at the watermark and miss the backlog.
         if let Some(entry) = &redelivered {
             self.interface

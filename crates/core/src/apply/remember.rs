@@ -98,7 +98,7 @@ impl InterfaceContext<'_> {
         self.forget_beyond(kept_max);
     }
 
-    /// Evicts the oldest remembered messages beyond `kept_max`. Evicts at most `FORGOTTEN_A_MESSAGE` per call, because
+    /// Evicts the oldest remembered messages beyond `kept_max`. Evicts at most `FORGOTTEN_PER_MESSAGE` per call, because
     /// a configuration change may have lowered the limit by a lot.
     fn forget_beyond(&mut self, kept_max: usize) {
         for _ in 0..FORGOTTEN_PER_MESSAGE {

@@ -181,7 +181,7 @@ impl InterfaceContext<'_> {
     ) {
         let is_alone = self.interface.destinations.len() == 1;
         // The common case stores no settlements: the receiver of the only destination has acknowledged, and all
-        // outcomes are reported now. `Unlisted::Acknowledged` in the message's record stands for that case.
+        // outcomes are reported now. `ImpliedSettlement::Acknowledged` in the message's record stands for that case.
         let by = by.filter(|by| !is_alone || *by != Decider::Receiver || through < checkpoint);
         let newest = by.map(|by| (checkpoint, by, self.clock.wall_time));
         let earlier = self.destination(number).extension.replies.unsettled.clone();

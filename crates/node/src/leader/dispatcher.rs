@@ -240,7 +240,7 @@ impl Dispatcher {
     }
 
     /// Prefetches the assignment records of these messages into the CPU cache, before the caller handles them one by
-    /// one. [`State::read_ahead`] does the same for interfaces.
+    /// one. [`State::prefetch`] does the same for interfaces.
     pub(crate) fn prefetch(&self, messages: impl Iterator<Item = MessageRef>) {
         let held = messages.filter_map(|message| self.assignments.get(&message));
         black_box(held.fold(0, |read, held| read ^ held.turn.0));

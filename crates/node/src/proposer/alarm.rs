@@ -21,7 +21,7 @@ pub(super) struct Alarm {
 }
 
 impl Alarm {
-    /// Creates the timer. With `Driver::Tasks`, as in simulations, the runtime's clock is used instead of a `timerfd`.
+    /// Creates the timer. With `WorkDriver::Tasks`, as in simulations, the runtime's clock is used instead of a `timerfd`.
     pub fn new(driver: WorkDriver) -> Self {
         let timer = match driver {
             // Failure is harmless: the fallback to Tokio's timer only fires a little later.

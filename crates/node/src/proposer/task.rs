@@ -32,7 +32,7 @@ const ENTRY_BYTES: usize = 32 * 1024;
 const ENTRY_COMMANDS: usize = 1_024;
 /// Maximum number of entries in flight, that is, submitted but not yet applied.
 const IN_FLIGHT: usize = 48;
-/// While fewer entries than this are in flight, queued commands are submitted as soon as [`Pace`] allows. Otherwise
+/// While fewer entries than this are in flight, queued commands are submitted as soon as [`EntryPacer`] allows. Otherwise
 /// they accumulate until they fill an entry.
 const IN_FLIGHT_EAGER: usize = 2;
 /// Maximum number of bytes in flight. A single entry may be larger.

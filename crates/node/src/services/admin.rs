@@ -1,6 +1,6 @@
 //! The Admin service. Submodules implement the Order, Search, Status and Backup services.
 //!
-//! A service first checks that the call's interface is in the caller's scope. A query then goes to the [`Reader`] of
+//! A service first checks that the call's interface is in the caller's scope. A query then goes to the [`StateReader`] of
 //! `crate::queries`, and a change to [`OperatorActions`], [`ProducerActions`] or [`ConsumerActions`] in `actions`.
 //! Message contents are returned only through a [`Disclosure`], which checks and audits the access.
 

@@ -50,7 +50,7 @@ impl CreationSettings {
         }
     }
 
-    /// Returns the values that differ from their defaults, as `(key, text)` pairs that [`Start::set`] accepts.
+    /// Returns the values that differ from their defaults, as `(key, text)` pairs that [`CreationSettings::set`] accepts.
     pub(crate) fn non_defaults(self) -> Vec<(&'static str, String)> {
         let held = self.held.then(|| ("held", true.to_string()));
         let first = match self.first_sequence {

@@ -149,7 +149,7 @@ impl SelectedSequences {
     }
 }
 
-/// Like [`Selected::dead_letters`], but also returns the time of the latest failure.
+/// Like [`SelectedSequences::dead_letters`], but also returns the time of the latest failure.
 pub(super) async fn dead_letters(
     admin: &Admin,
     selection: &dead_letters::DeadLetterCriteria,

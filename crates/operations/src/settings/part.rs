@@ -18,7 +18,7 @@ pub trait InterfacePartConfig: Clone + Default {
     fn named(name: String) -> Self;
     /// Returns the name of the stage or destination.
     fn name(&self) -> &str;
-    /// Returns all settings as `(key, text)` pairs that [`Part::set`] accepts.
+    /// Returns all settings as `(key, text)` pairs that [`InterfacePartConfig::set`] accepts.
     fn settings(&self) -> Vec<(&'static str, String)>;
     /// Changes one setting.
     ///

@@ -53,7 +53,7 @@ const DEAD_LETTER: AddedFieldDefaults = &[&[0, 0, 0]];
 const CONFIG_AS_PROTO: u8 = 3;
 /// The row version of a legacy interface configuration whose fields are followed by each stage's `work_ms_max`.
 const CONFIG_WITH_WORK: u8 = 2;
-/// The row version of a destination whose level 3 extension is followed by `Receiver`, which tracks the messages that
+/// The row version of a destination whose level 3 extension is followed by `ReceiverProgress`, which tracks the messages that
 /// the receiver has beyond the checkpoint.
 const DESTINATION_WITH_RECEIVER: u8 = 5;
 /// The row version of a destination that has one operator hold after the fields of `DESTINATION_WITH_RECEIVER`.
@@ -440,7 +440,7 @@ fn decode_counters(bytes: &[u8]) -> Result<CountersRow, RowError> {
     Ok(CountersRow { block, ..row })
 }
 
-/// The fields that feature level 5 added to the `Details` of a slot or a record.
+/// The fields that feature level 5 added to the `MessageDetails` of a slot or a record.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Level5Details {
     only_for: DestinationSet,

@@ -249,7 +249,7 @@ fn contents(contents: BodyRef, message: &model::Message, at: &str) {
     );
 }
 
-/// Compares the rarely used fields of a message, which are boxed in `Details`.
+/// Compares the rarely used fields of a message, which are boxed in `MessageDetails`.
 fn details(details: Option<&MessageDetails>, message: &model::Message, at: &str) {
     let none = MessageDetails::default();
     let details = details.unwrap_or(&none);

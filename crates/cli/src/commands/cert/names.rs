@@ -20,7 +20,7 @@ pub struct Leaf {
 
 impl Leaf {
     pub fn node(node_id: u64, hosts: &[impl AsRef<str>]) -> Result<Self, String> {
-        // `Subject::node` always adds the node's own name, so drop that name from the given hosts.
+        // `CertificateSubject::node` always adds the node's own name, so drop that name from the given hosts.
         let own = node_name(NODE_NAME_DEFAULT, node_id);
         let others = hosts.iter().map(AsRef::as_ref);
         let others: Vec<&str> = others

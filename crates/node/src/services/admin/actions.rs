@@ -1,4 +1,4 @@
-//! The calls that change the state. Each validates its request, reads the state through a [`Reader`], proposes a
+//! The calls that change the state. Each validates its request, reads the state through a [`StateReader`], proposes a
 //! command and waits for the reply.
 //!
 //! [`OperatorActions`] makes the changes that write an audit row, and most submodules add a group of related methods to

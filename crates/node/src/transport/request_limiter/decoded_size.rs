@@ -26,7 +26,7 @@ const LIMITS: DecodeLimits = DecodeLimits {
 
 /// Fails if a gRPC message is malformed or its estimated decoded size is too large. Returns true if the message has
 /// excess headers (beyond the limit per Ordo message), which the estimate leaves out and which therefore must not be
-/// decoded: see [`void_excess`].
+/// decoded: see [`hide_excess_headers`].
 pub(crate) fn check(message: &[u8], shape: &MessageShape) -> Result<bool, Failure> {
     match shape::check(message, shape, &LIMITS) {
         Ok(excess) => Ok(excess),
