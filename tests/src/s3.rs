@@ -44,8 +44,9 @@ impl S3Server {
     /// # Errors
     /// When it does not start.
     pub async fn new() -> Result<Self> {
-        let program = std::env::var_os("ORDO_TEST_WEED")
-            .context("ORDO_TEST_WEED must name the `weed` of SeaweedFS; `tests/run` installs it")?;
+        let program = std::env::var_os("ORDO_TEST_WEED").context(
+            "ORDO_TEST_WEED must name the `weed` of SeaweedFS; `tests/run all` installs it",
+        )?;
         let mut server = Self {
             program: std::fs::canonicalize(program).context("ORDO_TEST_WEED")?,
             addresses: free_addresses(2 * PARTS.len()),

@@ -5,6 +5,7 @@ use ordo_tests::clients::{create, message};
 use tokio::net::TcpStream;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn connections_leave_file_descriptors_for_the_disk() {
     let mut nodes = Nodes::configure(1, "").unwrap();
     let limited = ["sh", "-c", "ulimit -n 400 && exec \"$0\" \"$@\""];

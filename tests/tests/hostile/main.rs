@@ -76,6 +76,7 @@ type Attacking = std::pin::Pin<Box<dyn Future<Output = String>>>;
 type Attack = (&'static str, fn(Target, CancellationToken) -> Attacking);
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn whatever_hostile_clients_do_honest_ones_go_on_and_every_bound_holds() {
     let extra = format!("{LIMITS}{STABLE_LEADER}");
     let mut nodes = Nodes::running(3, &extra).await.unwrap();

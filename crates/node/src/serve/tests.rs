@@ -250,6 +250,7 @@ async fn a_node_that_is_away_is_not_called_all_the_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn a_node_that_missed_what_is_purged_gets_a_snapshot() {
     let mut cluster = Cluster::new(3).await;
     cluster.raft.snapshot_entries = 100;

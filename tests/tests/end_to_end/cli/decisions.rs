@@ -206,6 +206,7 @@ async fn reject(shell: &Shell, interface: &str, destination: &str, dead_letters:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_search_shows_what_became_of_a_message_through_its_copies() {
     let shell = Shell::new().await;
     let produce = |test: &str| {

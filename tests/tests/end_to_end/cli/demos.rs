@@ -1,5 +1,5 @@
 //! `ordo demo`, and `ordo demo shipping` with a mail server and a browser written by others: `aiosmtpd` from PyPI, and
-//! Chromium. `tests/run` installs them; the scripts that use them are in `tests/peers`.
+//! Chromium. `tests/run all` installs them; the scripts that use them are in `tests/peers`.
 
 use crate::support::own_nodes::{alone, in_directory, nothing_is_left, succeeds};
 use crate::support::python::{PEERS, python, start};

@@ -21,6 +21,7 @@ async fn rest(shell: &Shell) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
     let mut shell = Shell::new().await;
     let order = |call: &str, rest: &str| {
@@ -120,6 +121,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn other_input_under_a_used_name_is_not_sent_but_an_old_repeat_is_continued() {
     let shell = Shell::new().await;
     let daily =
@@ -207,6 +209,7 @@ async fn a_run_that_stops_says_where_to_continue() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_message_that_suspends_its_stage_lets_others_pass_and_can_be_set_aside() {
     let shell = Shell::new().await;
     shell

@@ -7,6 +7,7 @@ use ordo_client::proto::NoteDeliveryRequest;
 const ID: &str = "00000000-0000-4000-8000-00000000000";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn only_dead_letters_and_open_rejections_outlive_the_retention() {
     let mut shell = Shell::with_hour_ms(2).await;
     // Nothing finishes, and so nothing expires, before the archive has it.

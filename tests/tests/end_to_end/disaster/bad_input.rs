@@ -61,6 +61,7 @@ fn length(path: &Path) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_damaged_backup_a_wrong_key_and_a_used_directory_are_refused() {
     let mut shell = backed_up().await;
     let largest = |kind| copied(&shell, kind).into_iter().max_by_key(|it| length(it));

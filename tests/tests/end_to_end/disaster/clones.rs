@@ -6,6 +6,7 @@ use ordo_tests::file_damage::copy_directory;
 use ordo_tests::{Nodes, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn clones_neither_stop_the_original_nodes_nor_send_them_their_clients() {
     let mut production = Shell::configured(3, 3);
     production.start_cluster(3).await;

@@ -125,7 +125,7 @@ fn reached_every_case(findings: &DrillFindings, receivers_ahead: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs ORDO_TEST_WEED"]
+#[ignore = "slow; needs ORDO_TEST_WEED"]
 async fn a_cluster_that_is_destroyed_under_load_is_restored_from_s3() {
     let mut site = Site::start("").await;
     let mut drill = site.shell.start_drill(light_load()).await;

@@ -10,6 +10,7 @@ const LEARNER: usize = 3;
 const RECOVER: &str = "ordo cluster recover --config node4.toml";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_learner_in_another_site_is_recovered_and_clients_refuse_the_old_cluster() {
     let mut shell = Shell::configured(4, 3);
     shell.start_cluster(3).await;

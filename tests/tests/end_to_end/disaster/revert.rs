@@ -263,6 +263,7 @@ async fn after_the_revert_of_one_node_the_runbook_lists_and_delivers_what_only_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_one_up() {
     let mut shell = Shell::with_two_histories().await;
     // The newer log gets longer than the other, and is then replaced by snapshots.

@@ -323,6 +323,7 @@ async fn a_table_that_is_harmed_under_a_running_leader_stops_it_at_the_first_rea
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_snapshot_that_is_harmed_on_the_leader_reaches_nobody_and_stops_it() {
     let extra = SMALL_SNAPSHOTS.replace("[raft]\n", STABLE_LEADER);
     let mut nodes = Nodes::running(3, &extra).await.unwrap();

@@ -136,6 +136,7 @@ async fn a_frozen_worker_beside_a_healthy_one_costs_no_order_more_than_a_loss() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn work_that_never_ends_is_seen_and_goes_to_another_worker_when_its_time_is_up() {
     let nodes = node_with(proto::StageConfig {
         lease_ms: 3_000,

@@ -359,6 +359,7 @@ async fn survives_the_loss_of_any_site(rooms: [&[usize]; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn one_voter_in_each_room_and_a_tie_breaker_survive_the_loss_of_any_site() {
     survives_the_loss_of_any_site([&[1], &[2]]).await;
 }

@@ -120,6 +120,7 @@ async fn send_on(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn either_of_a_pair_may_be_killed_and_no_reply_is_lost_and_no_order_broken() {
     const SENDERS: usize = 6;
     let nodes = Nodes::three().await.unwrap();

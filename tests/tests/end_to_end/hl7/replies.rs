@@ -142,6 +142,7 @@ async fn silence_rejections_and_refused_frames_are_recorded_as_what_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn rejections_in_a_backlog_in_an_order_response_and_after_a_restart_all_reach_the_operator() {
     let mut shell = Shell::new().await;
     shell

@@ -1,5 +1,5 @@
 //! Clients and servers written by others, with real gateways and a real cluster: the packages `hl7`, `hl7apy` and
-//! `mllp-https` from PyPI. `tests/run` installs them; the laboratories built on them are in `tests/peers`.
+//! `mllp-https` from PyPI. `tests/run all` installs them; the laboratories built on them are in `tests/peers`.
 
 use crate::support::python::{PEERS, python, recorded_orders, start};
 use ordo_demo::orders::{Order, OrderGenerator};

@@ -14,6 +14,7 @@ fn plan(seed: u64, rounds: u32) -> TorturePlan {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_short_seed_passes() {
     let rounds = std::env::var("ORDO_OPERATE_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap());
     let passed = operate(&plan(2, rounds)).await;

@@ -91,7 +91,7 @@ async fn deliver(nodes: &Nodes, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
+#[ignore = "slow; needs root"]
 async fn space_comes_back_after_a_delivery_and_after_a_deletion_with_a_restart() {
     let (mut nodes, disks) = on_disks(&[DISK; 3], &[]).await;
     let sent = fill(&mut nodes, DISK).await;

@@ -257,6 +257,7 @@ async fn a_followed_export_has_every_row_once_across_restarts_of_the_node_and_of
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_secure_demo_ends_well_and_leaves_nothing_behind() {
     let _alone = alone().await;
     let directory = tempfile::tempdir().unwrap();

@@ -9,7 +9,9 @@ pub const PEERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/peers");
 /// Path of the Python that has the packages.
 pub fn python() -> PathBuf {
     let python = std::env::var_os("ORDO_TEST_PYTHON").map(PathBuf::from);
-    python.expect("ORDO_TEST_PYTHON must name a Python with the packages; `tests/run` installs it")
+    python.expect(
+        "ORDO_TEST_PYTHON must name a Python with the packages; `tests/run all` installs it",
+    )
 }
 
 /// Starts a program of the packages, or a script that uses them. Killed when dropped.

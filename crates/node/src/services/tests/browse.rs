@@ -431,6 +431,7 @@ async fn lab() -> (Lab, u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn paging_in_either_direction_lists_each_match_once() {
     let (mut lab, start_ms) = lab().await;
     let outcome = |outcome: OutcomeFilter| Request {
@@ -585,6 +586,7 @@ async fn pass(lab: &Lab, first: u64, last: u64) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn blocks_without_a_match_are_skipped_also_where_destinations_had_other_numbers() {
     let mut lab = Lab {
         node: fast_node().await,

@@ -23,6 +23,7 @@ const STEPS: usize = 60;
 const BOTH: &str = "--destination lis --destination archive";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn receivers_get_exactly_what_the_previews_of_repairs_announce() {
     let shell = Shell::new().await;
     for seed in seeds() {

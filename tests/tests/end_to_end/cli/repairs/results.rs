@@ -722,6 +722,7 @@ async fn an_interface_whose_messages_change_during_a_repair_of_many_stays_in_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_status_offers_the_originals_to_a_stage_that_follows_another() {
     for policy in ["", "--hold-key", "--on-failure halt"] {
         let shell = Shell::new().await;

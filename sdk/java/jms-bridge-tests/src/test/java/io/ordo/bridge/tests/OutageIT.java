@@ -134,6 +134,7 @@ class OutageIT {
         .isEqualTo(epoch);
   }
 
+  @Tag("long")
   @EachProvider(byDefault = Provider.CLASSIC)
   void aFailedLoginWaits(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {

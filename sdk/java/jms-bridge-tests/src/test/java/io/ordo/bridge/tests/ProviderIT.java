@@ -14,11 +14,13 @@ import io.ordo.bridge.tests.support.Spy.Point;
 import java.nio.file.Files;
 import java.util.List;
 import javax.jms.Message;
+import org.junit.jupiter.api.Tag;
 
 /** The fence, and the check of a provider. */
 class ProviderIT {
   private static final String[] CHECK = {"--check", "--connect", "--scratch-queue=scratch"};
 
+  @Tag("long")
   @EachProvider
   void aFenceKeepsTheOrderWhenClientIdsDiffer(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {

@@ -15,6 +15,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import org.junit.jupiter.api.Tag;
 
 /**
  * Transactions that straddle a switch, with the bridge killed at each step. Each step has a route
@@ -43,6 +44,7 @@ class SwitchIT {
           new Step("back-by-id", Point.BEFORE_COMMIT, "id_property = 'orderId'"),
           new Step("back-committed", Point.AFTER_COMMIT, ""));
 
+  @Tag("long")
   @EachProvider
   void noCrashAtASwitchLosesDoublesOrReorders(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {
