@@ -48,20 +48,30 @@ pub(super) fn decode(id: &str, bytes: &[u8]) -> Result<v1::RepairMessagesRequest
 /// # Errors
 /// If a field is invalid, or conflicts with another field.
 pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
-    let invalid = |field, text: String| Err(Failure::field(field, format!("{field} {text}")));
     check_bytes("id", &request.id, REPAIR_ID_BYTES_MAX)?;
     check_bytes("preview", &request.preview, REPAIR_ID_BYTES_MAX)?;
     message_key_of(&request.key)?;
-    let kind = request.kind();
-    let most = if has_contents(request) {
-        1
-    } else {
-        REPAIR_SEQUENCES_MAX
-    };
     if request.finish {
-        Ok(())
-    } else if kind == RepairKind::Unspecified || kind == RepairKind::HandBack && !request.dry_run {
-        invalid(
+        return Ok(());
+    }
+    check_purpose(request)?;
+    check_list_lengths(request)?;
+    check_options(request)?;
+    check_dead_letter_places(request)?;
+    request.destinations.iter().try_for_each(|name| {
+        check_bytes("destinations", name, ordo_core::limits::NAME_BYTES_MAX)
+    })?;
+    request
+        .sequences
+        .iter()
+        .try_for_each(|sequence| sequence_of("sequences", *sequence).map(drop))
+}
+
+/// Checks that a request has a permitted kind, a known selection that suits the kind, and an id unless it is a dry run.
+fn check_purpose(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
+    let kind = request.kind();
+    if kind == RepairKind::Unspecified || kind == RepairKind::HandBack && !request.dry_run {
+        refuse_field(
             "kind",
             format!(
                 "is {}; allowed: resend, reprocess, edit, redrive, and in a dry run hand-back",
@@ -69,24 +79,36 @@ pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
             ),
         )
     } else if RepairSelection::try_from(request.selection).is_err() {
-        invalid(
+        refuse_field(
             "selection",
             format!("is {}, which this node does not know", request.selection),
         )
     } else if request.selection() == RepairSelection::Missing
         && (kind != RepairKind::Resend || request.repeat_later || request.destinations.len() != 1)
     {
-        invalid(
+        refuse_field(
             "selection",
             "is missing, which needs a resend to one destination, without repeat_later".to_owned(),
         )
     } else if request.id.is_empty() && !request.dry_run {
-        invalid(
+        refuse_field(
             "id",
             format!("is empty; 1 to {REPAIR_ID_BYTES_MAX} bytes are allowed"),
         )
-    } else if request.sequences.len() > most {
-        invalid(
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks the numbers of sequences and destinations in a request. New contents are for one sequence at most.
+fn check_list_lengths(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
+    let most = if has_contents(request) {
+        1
+    } else {
+        REPAIR_SEQUENCES_MAX
+    };
+    if request.sequences.len() > most {
+        refuse_field(
             "sequences",
             format!(
                 "has {} values; at most {most} are allowed",
@@ -94,41 +116,57 @@ pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
             ),
         )
     } else if request.destinations.len() > DESTINATIONS_MAX {
-        invalid(
+        refuse_field(
             "destinations",
             format!(
                 "has {} names; at most {DESTINATIONS_MAX} are allowed",
                 request.destinations.len()
             ),
         )
-    } else if !(has_contents(request)
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that a request's new contents, `from_original` and `store` suit its kind and each other.
+fn check_options(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
+    let kind = request.kind();
+    if !(has_contents(request)
         || request.payload.is_empty() && request.headers.is_empty() && request.key.is_empty())
     {
-        invalid(
+        refuse_field(
             "payload",
             "and headers are only for an edit, and so is key".to_owned(),
         )
     } else if request.has_contents && !matches!(kind, RepairKind::Reprocess | RepairKind::Redrive) {
-        invalid(
+        refuse_field(
             "has_contents",
             "is only for reprocessing and redrives".to_owned(),
         )
     } else if request.from_original && (kind != RepairKind::Redrive || request.has_contents) {
-        invalid(
+        refuse_field(
             "from_original",
             "is only for a redrive without new contents".to_owned(),
         )
     } else if request.store && (request.dry_run || has_contents(request))
         || request.is_stored_in_part && !request.store
     {
-        invalid(
+        refuse_field(
             "store",
             "is not for a dry run or an edit, and is_stored_in_part needs it".to_owned(),
         )
-    } else if kind == RepairKind::Redrive
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks that a redrive has one dead letter place for each sequence, and that no place exceeds the number of
+/// destinations.
+fn check_dead_letter_places(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
+    if request.kind() == RepairKind::Redrive
         && request.dead_letter_places.len() != request.sequences.len()
     {
-        invalid(
+        refuse_field(
             "dead_letter_places",
             format!(
                 "has {} values; it needs {}, one for each sequence",
@@ -141,7 +179,7 @@ pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
         .iter()
         .find(|place| **place as usize > request.destinations.len())
     {
-        invalid(
+        refuse_field(
             "dead_letter_places",
             format!(
                 "has {place}; at most {} is allowed, the number of destinations",
@@ -149,14 +187,13 @@ pub fn check(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
             ),
         )
     } else {
-        request.destinations.iter().try_for_each(|name| {
-            check_bytes("destinations", name, ordo_core::limits::NAME_BYTES_MAX)
-        })?;
-        request
-            .sequences
-            .iter()
-            .try_for_each(|sequence| sequence_of("sequences", *sequence).map(drop))
+        Ok(())
     }
+}
+
+/// Fails with an error about `field`, whose message is the field's name followed by `text`.
+fn refuse_field(field: &str, text: String) -> Result<(), Failure> {
+    Err(Failure::field(field, format!("{field} {text}")))
 }
 
 #[cfg(test)]

@@ -96,12 +96,6 @@ impl<'a> DeliveryHistory<'a> {
             // an operator's edit, unless the member is a reprocessed copy.
             is_edited: first.message.body.edits() > 0 && !is_reprocessed(first),
         };
-        let applies = |event: &&EventRow| {
-            let config = &snapshot.config;
-            event.place == target.name
-                || config.destination_number(&event.place).is_none()
-                || config.stage_number(&event.place).is_some()
-        };
         let mut restarted = Vec::new();
         let mut edited_versions = Vec::new();
         for member in &family.members {
@@ -117,27 +111,14 @@ impl<'a> DeliveryHistory<'a> {
                 .waiting
                 .iter()
                 .find(|(_, awaiting)| awaiting.contains(target.number));
-            let meant_for = member.destinations.union(member.details.only_for);
-            let is_meant = target
-                .state
-                .number_at(sequence, target.number)
-                .is_some_and(|number| meant_for.contains(number));
-            // The redrive of a failed copy continues that copy's history at this destination, even if the stages have
-            // since routed the message elsewhere.
-            let is_redrive = standing.copies.last().is_some_and(|last| {
-                matches!(last.member.status, Status::Failed(_))
-                    && last.member.events.iter().any(|event| {
-                        event.kind == EventKind::Redriven && event.copy() == Some(sequence)
-                    })
-            });
-            if !is_meant
-                && !is_redrive
-                && waiting.is_none()
-                && sequence != member.message.body.origin()
-            {
+            if !standing.includes_member(member, waiting.is_some()) {
                 continue;
             }
-            let events: Vec<_> = member.events.iter().filter(applies).collect();
+            let events: Vec<_> = member
+                .events
+                .iter()
+                .filter(|event| concerns_destination(snapshot, target, event))
+                .collect();
             standing.waiting.extend(waiting);
             let is_resend = standing
                 .delivered
@@ -155,48 +136,89 @@ impl<'a> DeliveryHistory<'a> {
             let state = waiting
                 .map(|(copy, _)| VersionState::Waiting(copy.place))
                 .or_else(|| settled_state(member, target, &events));
-            let is_of_repair =
-                member.details.resend_of.is_some() && member.details.planned_as().is_some();
-            // Canceling a resend or a repair's copy gives up only that copy, not the message. So does discarding a
-            // resend, or discarding a repair's copy if the destination has received some version.
-            let is_only_copy = match state {
-                Some(VersionState::Cancelled) => is_resend || is_of_repair,
-                Some(VersionState::Discarded) => {
-                    is_resend || is_of_repair && standing.was_delivered()
-                }
-                _ => false,
-            };
-            let version = DestinationVersion {
+            standing.apply_version(DestinationVersion {
                 member,
                 state,
                 is_resend,
                 is_edited,
-            };
-            if is_only_copy {
-                standing.roll_back(version);
-            } else {
-                standing.is_edited = is_edited;
-                if let Some(state) = state {
-                    standing.add(member, state);
-                }
-            }
-            standing.copies.push(version);
-        }
-        let newest = standing.newest;
-        let events = family.members.iter().flat_map(|member| &member.events);
-        let has_lost_copy = events
-            .filter(applies)
-            .filter_map(EventRow::copy)
-            .any(|copy| {
-                (newest.message.sequence.next()..=snapshot.forgotten_through).contains(&copy)
-                    && family
-                        .members
-                        .iter()
-                        .all(|member| member.message.sequence != copy)
             });
+        }
+        let has_lost_copy = standing.has_lost_copy(snapshot);
         standing.has_expired =
             standing.copies.is_empty() || has_lost_copy && standing.waiting.is_empty();
-        standing.reprocessable_edit = newest.details.edit().filter(|edit| {
+        standing.reprocessable_edit = standing.find_reprocessable_edit(snapshot);
+        standing
+    }
+
+    /// Returns true if `member`, the next one in the replay, belongs in this history: it was meant for the destination,
+    /// redrives the previous version, is awaited by the destination, or is the origin.
+    fn includes_member(&self, member: &FamilyMember, is_awaited: bool) -> bool {
+        let target = self.target;
+        let sequence = member.message.sequence;
+        let meant_for = member.destinations.union(member.details.only_for);
+        let is_meant = target
+            .state
+            .number_at(sequence, target.number)
+            .is_some_and(|number| meant_for.contains(number));
+        // The redrive of a failed copy continues that copy's history at this destination, even if the stages have
+        // since routed the message elsewhere.
+        let is_redrive = self.copies.last().is_some_and(|last| {
+            matches!(last.member.status, Status::Failed(_))
+                && last.member.events.iter().any(|event| {
+                    event.kind == EventKind::Redriven && event.copy() == Some(sequence)
+                })
+        });
+        is_meant || is_redrive || is_awaited || sequence == member.message.body.origin()
+    }
+
+    /// Appends `version` to the history and puts it into effect, unless it is a copy that was given up on its own.
+    ///
+    /// Canceling a resend or a repair's copy gives up only that copy, not the message. So does discarding a resend, or
+    /// discarding a repair's copy if the destination has received some version.
+    fn apply_version(&mut self, version: DestinationVersion<'a>) {
+        let DestinationVersion {
+            member,
+            state,
+            is_resend,
+            is_edited,
+        } = version;
+        let is_of_repair =
+            member.details.resend_of.is_some() && member.details.planned_as().is_some();
+        let is_only_copy = match state {
+            Some(VersionState::Cancelled) => is_resend || is_of_repair,
+            Some(VersionState::Discarded) => is_resend || is_of_repair && self.was_delivered(),
+            _ => false,
+        };
+        if is_only_copy {
+            self.roll_back(version);
+        } else {
+            self.is_edited = is_edited;
+            if let Some(state) = state {
+                self.add(member, state);
+            }
+        }
+        self.copies.push(version);
+    }
+
+    /// Returns true if an event names a copy that is later than the version in effect, and whose record has expired.
+    fn has_lost_copy(&self, snapshot: &RepairSnapshot) -> bool {
+        let members = &self.family.members;
+        members
+            .iter()
+            .flat_map(|member| &member.events)
+            .filter(|event| concerns_destination(snapshot, self.target, event))
+            .filter_map(EventRow::copy)
+            .any(|copy| {
+                (self.newest.message.sequence.next()..=snapshot.forgotten_through).contains(&copy)
+                    && members.iter().all(|member| member.message.sequence != copy)
+            })
+    }
+
+    /// Returns the operator's edit in the version in effect, if the stage at which the edit starts still exists, its
+    /// contents are still stored, and the version was not edited again at this destination.
+    fn find_reprocessable_edit(&self, snapshot: &RepairSnapshot) -> Option<&'a OperatorEdit> {
+        let newest = self.newest;
+        newest.details.edit().filter(|edit| {
             let has_stage = match &edit.start {
                 EditStart::FirstStage => true,
                 EditStart::Stage { name, .. } => snapshot
@@ -207,10 +229,9 @@ impl<'a> DeliveryHistory<'a> {
                 EditStart::Delivery => false,
             };
             has_stage
-                && family.original_bytes.contains_key(&edit.number)
-                && !standing.has_event(newest, EventKind::Edited)
-        });
-        standing
+                && self.family.original_bytes.contains_key(&edit.number)
+                && !self.has_event(newest, EventKind::Edited)
+        })
     }
 
     /// Rolls the history back to the state before a copy that was canceled or discarded.
@@ -392,8 +413,41 @@ impl<'a> DeliveryHistory<'a> {
         if request.selection() == RepairSelection::Missing {
             return self.judge_missing();
         }
+        let replaced = self.check_selected_versions(request)?;
+        if let Some(approval) = self.judge_final_rejection(request) {
+            return approval;
+        }
+        let Approval { source, warning } = self.choose_source(request, replaced)?;
+        let sent_again = self
+            .newest
+            .details
+            .resend_of
+            .map(|_| RepairReason::SentAgain);
+        if !self.has_outcome(request.selection()) {
+            return Err(sent_again.unwrap_or(RepairReason::OtherOutcome));
+        }
+        self.check_contents(request)?;
+        let unusual = match self.reprocessable_edit.map(|edit| &edit.start) {
+            _ if self.state == VersionState::Owed => Some(RepairReason::CopyCancelled),
+            Some(EditStart::Stage { .. }) if !request.has_contents => {
+                Some(RepairReason::EditSkipsStages)
+            }
+            _ => sent_again,
+        };
+        Ok(Approval {
+            source,
+            warning: warning.or(unusual),
+        })
+    }
+
+    /// Compares the selected versions with the version in effect. Returns `Some(Replaced)` if they are all older and
+    /// have other contents, unless the request selects differing messages. Fails if a filter has selected no version
+    /// that was meant for this destination. A hand-back is exempt from both rules.
+    fn check_selected_versions(
+        &self,
+        request: &v1::RepairMessagesRequest,
+    ) -> Result<Option<RepairReason>, RepairReason> {
         let is_named = request.selection() == RepairSelection::Named;
-        let is_newest = |member: &FamilyMember| member.message.body == self.newest.message.body;
         let mut selected = self
             .members()
             .filter(|member| member.is_selected)
@@ -404,20 +458,33 @@ impl<'a> DeliveryHistory<'a> {
         let is_replaced = selected.peek().is_some()
             && request.selection() != RepairSelection::Differing
             && !selected.any(|member| {
-                is_newest(member) || member.message.sequence > self.newest.message.sequence
+                self.has_newest_contents(member)
+                    || member.message.sequence > self.newest.message.sequence
             })
             && request.kind() != RepairKind::HandBack;
-        let replaced = is_replaced.then_some(RepairReason::Replaced);
-        if let Some(approval) = self.judge_final_rejection(request) {
-            return approval;
-        }
+        Ok(is_replaced.then_some(RepairReason::Replaced))
+    }
+
+    /// Returns true if `member` has the same contents as the version in effect.
+    fn has_newest_contents(&self, member: &FamilyMember) -> bool {
+        member.message.body == self.newest.message.body
+    }
+
+    /// Chooses the version to copy by the rules for the request's kind, or returns the reason to leave the message out.
+    /// `replaced` is the result of `check_selected_versions`.
+    fn choose_source(
+        &self,
+        request: &v1::RepairMessagesRequest,
+        replaced: Option<RepairReason>,
+    ) -> Result<Approval<'a>, RepairReason> {
+        let is_named = request.selection() == RepairSelection::Named;
         let (source, warning) = match request.kind() {
             RepairKind::Resend if is_named => {
                 let named = self.last_selected_delivery()?;
                 (
                     self.kept(named)?,
                     self.withdrawal_reason()
-                        .or((!is_newest(named)).then_some(RepairReason::Replaced)),
+                        .or((!self.has_newest_contents(named)).then_some(RepairReason::Replaced)),
                 )
             }
             RepairKind::Resend => (self.repeatable()?, None),
@@ -431,27 +498,10 @@ impl<'a> DeliveryHistory<'a> {
                 return Err(RepairReason::SentAgain);
             }
             RepairKind::Edit => (self.processed(), self.withdrawal_reason().or(replaced)),
-            RepairKind::Reprocess if is_named => match self.prior_decision() {
-                Some(reason @ RepairReason::Cancelled)
-                    if self.is_corrected() || !self.was_delivered() && self.copies.len() == 1 =>
-                {
-                    return Err(reason);
-                }
-                // The request's new contents replace the input of the first stage, so they cannot include an earlier
-                // edit made at a later point. Warn that such an edit is undone.
-                None | Some(RepairReason::Edited) if request.has_contents => {
-                    let start = self.reprocessable_edit.map(|edit| &edit.start);
-                    let is_undone = self.is_edited && start != Some(&EditStart::FirstStage);
-                    (
-                        self.newest,
-                        replaced.or(is_undone.then_some(RepairReason::Edited)),
-                    )
-                }
-                Some(reason @ RepairReason::Edited) if !self.waiting.is_empty() => {
-                    return Err(reason);
-                }
-                decision => (self.newest, decision.or(replaced)),
-            },
+            RepairKind::Reprocess if is_named => (
+                self.newest,
+                self.check_named_reprocessing(request, replaced)?,
+            ),
             RepairKind::HandBack if self.was_delivered() || self.may_have_arrived_before() => {
                 return Err(RepairReason::Delivered);
             }
@@ -475,26 +525,33 @@ impl<'a> DeliveryHistory<'a> {
                 }
             }
         };
-        let sent_again = self
-            .newest
-            .details
-            .resend_of
-            .map(|_| RepairReason::SentAgain);
-        if !self.has_outcome(request.selection()) {
-            return Err(sent_again.unwrap_or(RepairReason::OtherOutcome));
-        }
-        self.check_contents(request)?;
-        let unusual = match self.reprocessable_edit.map(|edit| &edit.start) {
-            _ if self.state == VersionState::Owed => Some(RepairReason::CopyCancelled),
-            Some(EditStart::Stage { .. }) if !request.has_contents => {
-                Some(RepairReason::EditSkipsStages)
+        Ok(Approval { source, warning })
+    }
+
+    /// Returns the warning, if any, for reprocessing a message that the operator has named. An earlier decision is only
+    /// a warning, except in three cases, which fail: the sender has corrected the message; its only version was
+    /// canceled before delivery; or a copy is waiting, an edit would be lost, and the request has no new contents.
+    fn check_named_reprocessing(
+        &self,
+        request: &v1::RepairMessagesRequest,
+        replaced: Option<RepairReason>,
+    ) -> Result<Option<RepairReason>, RepairReason> {
+        match self.prior_decision() {
+            Some(reason @ RepairReason::Cancelled)
+                if self.is_corrected() || !self.was_delivered() && self.copies.len() == 1 =>
+            {
+                Err(reason)
             }
-            _ => sent_again,
-        };
-        Ok(Approval {
-            source,
-            warning: warning.or(unusual),
-        })
+            // The request's new contents replace the input of the first stage, so they cannot include an earlier
+            // edit made at a later point. Warn that such an edit is undone.
+            None | Some(RepairReason::Edited) if request.has_contents => {
+                let start = self.reprocessable_edit.map(|edit| &edit.start);
+                let is_undone = self.is_edited && start != Some(&EditStart::FirstStage);
+                Ok(replaced.or(is_undone.then_some(RepairReason::Edited)))
+            }
+            Some(reason @ RepairReason::Edited) if !self.waiting.is_empty() => Err(reason),
+            decision => Ok(decision.or(replaced)),
+        }
     }
 
     /// Decides about a finally rejected message, if the operator has selected it by sequence or as rejected. Otherwise
@@ -614,6 +671,19 @@ impl<'a> DeliveryHistory<'a> {
             }
         }
     }
+}
+
+/// Returns true if `event` is part of the history at `target`, which it is unless its place can only be another
+/// destination.
+fn concerns_destination(
+    snapshot: &RepairSnapshot,
+    target: &DestinationSnapshot,
+    event: &EventRow,
+) -> bool {
+    let config = &snapshot.config;
+    event.place == target.name
+        || config.destination_number(&event.place).is_none()
+        || config.stage_number(&event.place).is_some()
 }
 
 /// Returns the state of a version that the destination no longer awaits, or `None` if a later copy has taken its place.
