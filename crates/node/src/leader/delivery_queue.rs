@@ -367,31 +367,14 @@ impl DeliveryQueue {
         else {
             return;
         };
-        let allowed = interface
-            .config
-            .destinations
-            .get(usize::from(self.key.destination.0));
-        let allowed = allowed.map_or(1, |config| config.max_in_flight);
-        let mut capacity = if subscriber.credits == 0 {
-            allowed
-        } else {
-            allowed.min(subscriber.credits)
-        };
-        if active.probe.is_some() {
-            capacity = 1;
-        }
-        let capacity = capacity as usize;
+        let number = self.key.destination;
+        let capacity = active.compute_capacity(subscriber, interface, number);
         let bytes_max = match subscriber.credit_bytes {
             0 => u64::MAX,
             bytes => u64::from(bytes),
         };
         let free = capacity.saturating_sub(active.unacknowledged.len());
-        let number = self.key.destination;
-        let head = || interface.slot(destination.checkpoint.next());
-        if interface.has_work_left && head().is_some_and(|head| !head.destinations.contains(number))
-        {
-            // The checkpoint has yet to pass over messages for other destinations. A consumer can retry or reject only
-            // the head, so wait until the next message for this destination has become the head.
+        if is_head_for_others(interface, destination, number) {
             return;
         }
         let last = interface.sendable_through(number);
@@ -401,12 +384,7 @@ impl DeliveryQueue {
             && active.unacknowledged_bytes < bytes_max
             && active.sent < last
         {
-            // After an answer, apply is only certain to pass over `PASSED_AT_ONCE` (10,000) sequences that are for
-            // other destinations. If we sent further ahead, the consumer might retry or reject a message that is not
-            // yet the head. For example, if only 1 and 15,000 are for this destination, 15,000 is not sent while 1 is
-            // unacknowledged.
-            let ahead = active.sent.0.saturating_sub(destination.checkpoint.0);
-            if ahead >= PASSED_AT_ONCE + active.unacknowledged.len() as u64 {
+            if active.is_too_far_ahead(destination.checkpoint) {
                 break;
             }
             let sequence = active.sent.next();
@@ -475,6 +453,37 @@ impl EpochProgress {
         if self.probe.is_some_and(|probe| checkpoint > probe) {
             self.probe = None;
         }
+    }
+
+    /// Returns how many deliveries may be in flight: the destination's `max_in_flight`, limited by the subscriber's
+    /// credits if it has set any, or one during a probe.
+    fn compute_capacity(
+        &self,
+        subscriber: &Subscriber,
+        interface: &Interface,
+        number: DestinationNumber,
+    ) -> usize {
+        let allowed = interface.config.destinations.get(usize::from(number.0));
+        let allowed = allowed.map_or(1, |config| config.max_in_flight);
+        let mut capacity = if subscriber.credits == 0 {
+            allowed
+        } else {
+            allowed.min(subscriber.credits)
+        };
+        if self.probe.is_some() {
+            capacity = 1;
+        }
+        capacity as usize
+    }
+
+    /// Returns true if sending has run so far ahead of `checkpoint` that it must wait.
+    ///
+    /// After an answer, apply is only certain to pass over `PASSED_AT_ONCE` (10,000) sequences that are for other
+    /// destinations. If we sent further ahead, the consumer might retry or reject a message that is not yet the head.
+    /// For example, if only 1 and 15,000 are for this destination, 15,000 is not sent while 1 is unacknowledged.
+    fn is_too_far_ahead(&self, checkpoint: Sequence) -> bool {
+        let ahead = self.sent.0.saturating_sub(checkpoint.0);
+        ahead >= PASSED_AT_ONCE + self.unacknowledged.len() as u64
     }
 
     fn push(&self, deliveries: Vec<Delivery>) -> DeliverPush {
@@ -554,6 +563,17 @@ impl Subscriber {
 /// Identifies a destination's head and its current suspension. This is the value for [`DeliveryQueue::unanswered`].
 pub(super) fn head_of(destination: &Destination) -> (Sequence, ClusterTime) {
     (destination.checkpoint.next(), destination.suspended_until)
+}
+
+/// Returns true if the destination's checkpoint has yet to pass over messages for other destinations. A consumer can
+/// retry or reject only the head, so sending waits until the next message for this destination has become the head.
+fn is_head_for_others(
+    interface: &Interface,
+    destination: &Destination,
+    number: DestinationNumber,
+) -> bool {
+    let head = || interface.slot(destination.checkpoint.next());
+    interface.has_work_left && head().is_some_and(|head| !head.destinations.contains(number))
 }
 
 /// Identifies the latest unsuccessful try of the head, if there was one, as (checkpoint, number of tries, time of the

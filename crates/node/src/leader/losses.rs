@@ -13,7 +13,7 @@
 use super::dispatcher::{Dispatcher, PendingLoss, current_turn, locate_message};
 use super::frames::{HeldAssignment, WorkerId};
 use super::now::Now;
-use super::workers::AssignmentRecord;
+use super::workers::{AssignmentRecord, Worker};
 use crate::ids::{MessageRef, SessionId};
 use crate::log_throttle::LogThrottle;
 use ordo_core::{ClusterTime, FeatureLevel, StageNumber, State, Turn};
@@ -100,8 +100,7 @@ impl Dispatcher {
         let worker = self.workers.get(&held.session)?;
         let is_in_doubt = held.extensions == 0 && !worker.excused;
         let can_excuse = state.level() >= FeatureLevel::EXCUSED_LOSSES;
-        let is_last = locate_message(state, message)
-            .is_some_and(|(_, slot, stage)| u32::from(slot.losses) + 1 >= stage.max_losses);
+        let is_last = is_last_loss(state, message);
         let mut excused = worker.excused;
         let mut is_charged = !excused && !held.chain;
         if is_charged && can_excuse && is_in_doubt && now.cluster < worker.bad_link_until {
@@ -112,13 +111,7 @@ impl Dispatcher {
             reason += "; not counted, in place of an earlier assignment that never arrived";
             excused = true;
         } else if is_charged && is_in_doubt && is_last {
-            let mut wait_ms = LAST_LOSS_WAIT_MS;
-            if timed_out {
-                let age_ms = (now.instant - held.since).as_millis() as u64;
-                wait_ms = wait_ms.max(STALL_NOTICED_MS.saturating_sub(age_ms));
-            }
-            let until = now.cluster.after_ms(wait_ms);
-            let until = *held.loss_waits_until.get_or_insert(until);
+            let until = schedule_last_loss(held, timed_out, now);
             if now.cluster < until {
                 return Some(until);
             }
@@ -135,11 +128,7 @@ impl Dispatcher {
             timed_out,
             excused,
             chain: held.chain,
-            prefix_bytes: if state.level() >= FeatureLevel::CIRCUIT_BREAKER {
-                u8::try_from(worker.prefix.len()).unwrap_or(0)
-            } else {
-                0
-            },
+            prefix_bytes: measure_prefix(state, worker),
         });
         None
     }
@@ -183,5 +172,33 @@ impl Dispatcher {
             .into_iter()
             .filter_map(|(key, stage)| Some((key, stage?)));
         recent.refunds.extend(charged);
+    }
+}
+
+/// Returns true if one more counted loss would fail `message` in its current stage.
+fn is_last_loss(state: &State, message: MessageRef) -> bool {
+    locate_message(state, message)
+        .is_some_and(|(_, slot, stage)| u32::from(slot.losses) + 1 >= stage.max_losses)
+}
+
+/// Returns the time until which a loss that would fail the message waits for the worker to reconnect. The first call
+/// stores that time in `held`, so later calls do not prolong the wait.
+fn schedule_last_loss(held: &mut AssignmentRecord, timed_out: bool, now: Now) -> ClusterTime {
+    let mut wait_ms = LAST_LOSS_WAIT_MS;
+    if timed_out {
+        let age_ms = (now.instant - held.since).as_millis() as u64;
+        wait_ms = wait_ms.max(STALL_NOTICED_MS.saturating_sub(age_ms));
+    }
+    let until = now.cluster.after_ms(wait_ms);
+    *held.loss_waits_until.get_or_insert(until)
+}
+
+/// Returns the length of the worker's prefix, as recorded with a loss. The length is zero if it does not fit in a byte,
+/// or if the cluster's feature level has no circuit breaker.
+fn measure_prefix(state: &State, worker: &Worker) -> u8 {
+    if state.level() >= FeatureLevel::CIRCUIT_BREAKER {
+        u8::try_from(worker.prefix.len()).unwrap_or(0)
+    } else {
+        0
     }
 }

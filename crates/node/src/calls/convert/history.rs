@@ -74,20 +74,25 @@ pub(crate) fn history(
     stages: &[String],
     rows: Vec<EventRow>,
 ) -> Vec<v1::MessageEvent> {
-    let event =
-        |kind: MessageEventKind, at_ms: u64, place: String, reason: String| v1::MessageEvent {
-            kind: kind.into(),
-            at_ms,
-            place,
-            reason,
-            ..Default::default()
-        };
-    let stage = |number: usize| {
-        stages
-            .get(number)
-            .cloned()
-            .unwrap_or_else(|| format!("stage {}", number + 1))
-    };
+    let mut events = convert_rows(rows);
+    let from = insert_completions(&mut events, past, stages);
+    if let Some((at_ms, kind)) = past.finished {
+        insert_finish(&mut events, from, kind, at_ms);
+    }
+    events.insert(
+        0,
+        build_event(
+            MessageEventKind::Accepted,
+            past.accepted_at,
+            String::new(),
+            past.accepted_as.clone(),
+        ),
+    );
+    events
+}
+
+/// Converts event rows to events. The events keep the order of the log, except for `DeliveryUnavailable`.
+fn convert_rows(rows: Vec<EventRow>) -> Vec<v1::MessageEvent> {
     let mut events: Vec<v1::MessageEvent> = Vec::new();
     for row in rows {
         let related_sequence = row.copy().unwrap_or_default().0;
@@ -98,13 +103,13 @@ pub(crate) fn history(
             let text = std::mem::take(&mut reason);
             events.push(v1::MessageEvent {
                 code: code.clone(),
-                ..event(MessageEventKind::Noted, row.at.0, row.place.clone(), text)
+                ..build_event(MessageEventKind::Noted, row.at.0, row.place.clone(), text)
             });
         }
         let event = v1::MessageEvent {
             related_sequence,
             code,
-            ..event(kind_of(row.kind), row.at.0, row.place, reason)
+            ..build_event(kind_of(row.kind), row.at.0, row.place, reason)
         };
         // A `DeliveryUnavailable` row is written only when the destination is done with the message, so move the event
         // back before any that happened later.
@@ -117,6 +122,23 @@ pub(crate) fn history(
         let later = events.iter().rev().take_while(is_later).count();
         events.insert(events.len() - later, event);
     }
+    events
+}
+
+/// Inserts a `Completed` event for each stage that the message has passed: after that stage's events, and otherwise by
+/// time, but not past an event of a later stage or of delivery. Returns the first position at which the message can
+/// have finished.
+fn insert_completions(
+    events: &mut Vec<v1::MessageEvent>,
+    past: &MessageMilestones<'_>,
+    stages: &[String],
+) -> usize {
+    let stage = |number: usize| {
+        stages
+            .get(number)
+            .cloned()
+            .unwrap_or_else(|| format!("stage {}", number + 1))
+    };
     // An edit may have sent the message back to its first stage, so the stage completions go after the last such edit.
     let first_completed =
         past.accepted_at + u64::from(past.stage_times.first().copied().unwrap_or(0));
@@ -125,11 +147,11 @@ pub(crate) fn history(
             && !event.reason.is_empty()
             && event.at_ms <= first_completed
     };
-    let mut from = after_last(&events, edited);
+    let mut from = after_last(events, edited);
     for (number, after) in past.stage_times.iter().enumerate() {
         let at_ms = past.accepted_at + u64::from(*after);
         let name = stage(number);
-        from = from.max(after_last(&events, |event| {
+        from = from.max(after_last(events, |event| {
             is_of_stage(event.kind()) && event.place == name && !name.is_empty()
         }));
         let is_before = |event: &&v1::MessageEvent| {
@@ -143,30 +165,45 @@ pub(crate) fn history(
         from += events[from..].iter().take_while(is_before).count();
         events.insert(
             from,
-            event(MessageEventKind::Completed, at_ms, name, String::new()),
+            build_event(MessageEventKind::Completed, at_ms, name, String::new()),
         );
         from += 1;
     }
-    if let Some((at_ms, kind)) = past.finished {
-        let from = from.max(after_last(&events, |event| {
-            is_of_stage(event.kind()) || is_of_delivery(event.kind())
-        }));
-        let is_before = |event: &&v1::MessageEvent| {
-            event.at_ms < at_ms || event.at_ms == at_ms && !is_after_finish(event.kind())
-        };
-        let at = from + events[from..].iter().take_while(is_before).count();
-        events.insert(at, event(kind, at_ms, String::new(), String::new()));
+    from
+}
+
+/// Inserts the event that finishes a message, `Delivered` or `Skipped`: at `from` or later, after all events of stages
+/// and of delivery, and otherwise by time.
+fn insert_finish(
+    events: &mut Vec<v1::MessageEvent>,
+    from: usize,
+    kind: MessageEventKind,
+    at_ms: u64,
+) {
+    let from = from.max(after_last(events, |event| {
+        is_of_stage(event.kind()) || is_of_delivery(event.kind())
+    }));
+    let is_before = |event: &&v1::MessageEvent| {
+        event.at_ms < at_ms || event.at_ms == at_ms && !is_after_finish(event.kind())
+    };
+    let at = from + events[from..].iter().take_while(is_before).count();
+    events.insert(at, build_event(kind, at_ms, String::new(), String::new()));
+}
+
+/// Builds an event that has no code and no related sequence.
+fn build_event(
+    kind: MessageEventKind,
+    at_ms: u64,
+    place: String,
+    reason: String,
+) -> v1::MessageEvent {
+    v1::MessageEvent {
+        kind: kind.into(),
+        at_ms,
+        place,
+        reason,
+        ..Default::default()
     }
-    events.insert(
-        0,
-        event(
-            MessageEventKind::Accepted,
-            past.accepted_at,
-            String::new(),
-            past.accepted_as.clone(),
-        ),
-    );
-    events
 }
 
 fn after_last(events: &[v1::MessageEvent], fits: impl Fn(&v1::MessageEvent) -> bool) -> usize {
