@@ -49,6 +49,19 @@ fn is_same_destination(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
     one.interface_id == other.interface_id && one.destination == other.destination
 }
 
+/// Removes each candidate that was resent after its reply became overdue, so that only the copy remains a candidate.
+fn drop_resent_originals(messages: &mut Vec<AwaitingMessage>) {
+    let all = messages.clone();
+    messages.retain(|message| {
+        let is_copy = |other: &AwaitingMessage| {
+            is_same_destination(other, message)
+                && other.sequence > message.sequence
+                && awaited_reply_of(other).sender_hash == awaited_reply_of(message).sender_hash
+        };
+        !(message.is_overdue && all.iter().any(is_copy))
+    });
+}
+
 pub(super) fn covers(table: &SendConfig, message: &AwaitingMessage) -> bool {
     let has_interface = match table.prefix() {
         Some(prefix) => message.interface.starts_with(prefix),
@@ -104,27 +117,9 @@ impl LateReply {
             .last()
             .is_some_and(|last| !self.is_addressed_to_sender_of(last));
         messages.retain(|message| address_of(message).is_some());
-        let all = messages.clone();
-        // If a message was resent after its reply became overdue, only the copy remains a candidate.
-        messages.retain(|message| {
-            let is_copy = |other: &AwaitingMessage| {
-                is_same_destination(other, message)
-                    && other.sequence > message.sequence
-                    && awaited_reply_of(other).sender_hash == awaited_reply_of(message).sender_hash
-            };
-            !(message.is_overdue && all.iter().any(is_copy))
-        });
+        drop_resent_originals(messages);
         if self.source.is_none() {
-            let is_of_replier = |message: &AwaitingMessage| {
-                self.reply.replier != 0
-                    && awaited_reply_of(message).replier_hash == self.reply.replier
-            };
-            if messages.iter().any(is_of_replier) {
-                messages.retain(|message| is_of_replier(message) || is_withdrawn(message));
-            }
-            let owed = messages.iter().filter(|message| message.is_owed);
-            let owing: Vec<_> = owed.map(&address_of).collect();
-            messages.retain(|message| owing.is_empty() || owing.contains(&address_of(message)));
+            self.narrow_by_replier(messages, address_of);
         }
         // The addressee is evidence only if the receiver does not put the same one into all replies. A message whose
         // commit was addressed to somebody else shows that.
@@ -139,44 +134,76 @@ impl LateReply {
             .any(|message| self.is_addressed_to_sender_of(message));
         found.more &= !(has_all_named && has_named);
         messages.sort_by_key(is_withdrawn);
-        if let Some(hint) = &self.hint {
-            let is_hinted = |message: &AwaitingMessage| is_same(message, &hint.message);
-            let names_other = hint.addressee != Some(self.reply.addressee)
-                && messages.iter().any(|message| {
-                    !is_hinted(message)
-                        && self.is_addressed_to_sender_of(message)
-                        && hint.addressee.is_some() == awaited_reply_of(message).is_addressed
-                });
-            // Once an ambiguous reply was counted without being matched, the remaining replies of that group must be
-            // counted too, even with good evidence, so that the last one ends all their waits.
-            let is_counting = messages
-                .iter()
-                .any(|message| message.is_doubtful && message.is_owed && !message.is_overdue);
-            let is_unbroken = hint.evidence == MatchEvidence::Unbroken
-                && hint.adds_to_history
-                && !names_other
-                && !is_counting;
-            if hint.evidence == MatchEvidence::Certain
-                || is_unbroken
-                || !self.reply.is_of_application()
-            {
-                messages.retain(is_hinted);
-                found.more = false;
-            } else if names_other && !messages.iter().any(is_hinted) {
-                messages.retain(|message| self.is_addressed_to_sender_of(message));
-                self.hint = None;
-            } else {
-                messages.sort_by_key(|message| !is_hinted(message));
-            }
+        if self.hint.is_some() {
+            self.narrow_by_hint(found);
         } else if lookups > LOOKUPS_SETTLED && !has_named && !messages.is_empty() {
-            // Only the candidates that appeared first are kept. A message that appears only at the last lookup is no
-            // candidate, because its own reply has had no time to arrive.
-            if lookups >= LOOKUPS_MAX {
-                self.late_candidates.get_or_insert_default();
-            }
-            let latecomers = self.late_candidates.get_or_insert_with(|| messages.clone());
-            messages.retain(|message| latecomers.iter().any(|first| is_same(first, message)));
+            self.keep_first_candidates(messages, lookups);
         }
+    }
+
+    /// Narrows the candidates for a reply that arrived at a listener. If the reply's sender (MSH-3 and MSH-4) is the
+    /// replier of some candidates, only those and the withdrawn ones remain. Then, if some receivers owe a reply, only
+    /// their messages remain.
+    fn narrow_by_replier<'a>(
+        &self,
+        messages: &mut Vec<AwaitingMessage>,
+        address_of: impl Fn(&AwaitingMessage) -> Option<&'a str>,
+    ) {
+        let is_of_replier = |message: &AwaitingMessage| {
+            self.reply.replier != 0 && awaited_reply_of(message).replier_hash == self.reply.replier
+        };
+        if messages.iter().any(is_of_replier) {
+            messages.retain(|message| is_of_replier(message) || is_withdrawn(message));
+        }
+        let owed = messages.iter().filter(|message| message.is_owed);
+        let owing: Vec<_> = owed.map(&address_of).collect();
+        messages.retain(|message| owing.is_empty() || owing.contains(&address_of(message)));
+    }
+
+    /// Narrows the candidates by the hint from the reply's connection. A conclusive hint excludes all other candidates.
+    /// A weaker hint is dropped if its message is not listed and the reply's addressee points to another candidate, and
+    /// otherwise only puts its message first.
+    fn narrow_by_hint(&mut self, found: &mut AwaitingMessages) {
+        let Some(hint) = &self.hint else {
+            return;
+        };
+        let messages = &mut found.messages;
+        let is_hinted = |message: &AwaitingMessage| is_same(message, &hint.message);
+        let names_other = hint.addressee != Some(self.reply.addressee)
+            && messages.iter().any(|message| {
+                !is_hinted(message)
+                    && self.is_addressed_to_sender_of(message)
+                    && hint.addressee.is_some() == awaited_reply_of(message).is_addressed
+            });
+        // Once an ambiguous reply was counted without being matched, the remaining replies of that group must be
+        // counted too, even with good evidence, so that the last one ends all their waits.
+        let is_counting = messages
+            .iter()
+            .any(|message| message.is_doubtful && message.is_owed && !message.is_overdue);
+        let is_unbroken = hint.evidence == MatchEvidence::Unbroken
+            && hint.adds_to_history
+            && !names_other
+            && !is_counting;
+        if hint.evidence == MatchEvidence::Certain || is_unbroken || !self.reply.is_of_application()
+        {
+            messages.retain(is_hinted);
+            found.more = false;
+        } else if names_other && !messages.iter().any(is_hinted) {
+            messages.retain(|message| self.is_addressed_to_sender_of(message));
+            self.hint = None;
+        } else {
+            messages.sort_by_key(|message| !is_hinted(message));
+        }
+    }
+
+    /// Keeps only the candidates that appeared first, for a reply whose candidates appeared late. A message that
+    /// appears only at the last lookup is no candidate, because its own reply has had no time to arrive.
+    fn keep_first_candidates(&mut self, messages: &mut Vec<AwaitingMessage>, lookups: u32) {
+        if lookups >= LOOKUPS_MAX {
+            self.late_candidates.get_or_insert_default();
+        }
+        let latecomers = self.late_candidates.get_or_insert_with(|| messages.clone());
+        messages.retain(|message| latecomers.iter().any(|first| is_same(first, message)));
     }
 
     /// Decides to which of the [narrowed](Self::narrow) candidates the reply refers. `is_alone` is true if the receiver

@@ -222,49 +222,65 @@ impl Reporter {
         let Some(to) = table_of(first) else {
             return true;
         };
-        let is_withdrawn = late.is_for_withdrawn(first);
-        let mut is_stored = is_matched && is_withdrawn;
-        if is_matched {
-            let is_early = |error: &CallError| error.refusal().reason == Reason::NotAcknowledged;
-            match self.record_in_history(reply, to, first, is_withdrawn).await {
-                Ok(()) => is_stored = true,
-                Err(error) if is_early(&error) && lookups < LOOKUPS_MAX => return false,
-                Err(error) => {
-                    tracing::warn!(interface = first.interface, destination = to.destination, sequence = first.sequence, %error, "could not store the receiver's late reply in the message's history")
-                }
-            }
-        }
-        if !is_stored {
+        if !is_matched {
             self.report_unmatched(reply, to, &first.interface).await;
+        } else if !self.record_match(late, to, first, lookups).await {
+            return false;
         }
-        let shows_habit = to.application_replies != Some(false)
-            && reply.is_plain_acceptance()
-            && messages.iter().all(|message| {
-                table_of(message).is_some_and(|table| table.address == to.address)
-                    && (messages.len() == 1 || message.is_owed)
-            })
-            && !is_withdrawn
-            && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
-        let is_untied = late.source.is_none() && to.files_in_commit_order != Some(false);
-        let habits = ReceiverHabits {
-            replies_later: (to.application_replies.is_none()).then_some(true),
-            replies_at_listener: is_untied.then_some(true),
-            ..Default::default()
+        let habits = infer_habits(late, to, &messages, table_of);
+        self.update_waits(reply, &messages, habits).await;
+        true
+    }
+
+    /// Records a late reply that matches exactly one message. If the cluster refuses the record, the reply is reported
+    /// as unmatched, unless the message was withdrawn. Returns false if the reply has to be looked up again, because
+    /// the message is not acknowledged yet.
+    async fn record_match(
+        &self,
+        late: &LateReply,
+        to: &SendConfig,
+        message: &AwaitingMessage,
+        lookups: u32,
+    ) -> bool {
+        let reply = &late.reply;
+        let is_withdrawn = late.is_for_withdrawn(message);
+        let Err(error) = self
+            .record_in_history(reply, to, message, is_withdrawn)
+            .await
+        else {
+            return true;
         };
-        for (message, counted) in messages.iter().zip(count_reply(&messages)) {
+        if error.refusal().reason == Reason::NotAcknowledged && lookups < LOOKUPS_MAX {
+            return false;
+        }
+        tracing::warn!(interface = message.interface, destination = to.destination, sequence = message.sequence, %error, "could not store the receiver's late reply in the message's history");
+        if !is_withdrawn {
+            self.report_unmatched(reply, to, &message.interface).await;
+        }
+        true
+    }
+
+    /// Counts a late reply against its candidate messages, and records in the cluster which waits it ends or makes
+    /// doubtful. `habits` is recorded with each wait that ends.
+    async fn update_waits(
+        &self,
+        reply: &MllpReply,
+        messages: &[AwaitingMessage],
+        habits: Option<ReceiverHabits>,
+    ) {
+        for (message, counted) in messages.iter().zip(count_reply(messages)) {
             let mut changes = ReplyChanges::default();
             match counted {
                 WaitChange::Doubtful => changes.doubtful.push(message.sequence),
                 WaitChange::Closed if message.awaited.is_some() && !reply.only_commits() => {
                     changes.closed.push(message.sequence);
                     changes.next_within_ms = millis(self.reply_within);
-                    changes.habits = shows_habit.then_some(habits);
+                    changes.habits = habits;
                 }
                 WaitChange::Closed | WaitChange::Unchanged => continue,
             }
             self.track(message, changes).await;
         }
-        true
     }
 
     /// Records a late reply in the history of its message.
@@ -345,6 +361,31 @@ impl Reporter {
                 .await;
         }
     }
+}
+
+/// Returns the habits that a late reply shows of the receiver `to`, if any. Only a plain acceptance shows habits, and
+/// only if all candidates in `messages`, which must not be empty, went to that receiver's address.
+fn infer_habits<'a>(
+    late: &LateReply,
+    to: &SendConfig,
+    messages: &[AwaitingMessage],
+    table_of: impl Fn(&AwaitingMessage) -> Option<&'a SendConfig>,
+) -> Option<ReceiverHabits> {
+    let shows_habit = to.application_replies != Some(false)
+        && late.reply.is_plain_acceptance()
+        && messages.iter().all(|message| {
+            table_of(message).is_some_and(|table| table.address == to.address)
+                && (messages.len() == 1 || message.is_owed)
+        })
+        && !late.is_for_withdrawn(&messages[0])
+        && late.hint.as_ref().is_none_or(|hint| hint.was_committed);
+    let is_untied = late.source.is_none() && to.files_in_commit_order != Some(false);
+    let habits = ReceiverHabits {
+        replies_later: (to.application_replies.is_none()).then_some(true),
+        replies_at_listener: is_untied.then_some(true),
+        ..Default::default()
+    };
+    shows_habit.then_some(habits)
 }
 
 fn note_request(reply: &MllpReply, to: &SendConfig, interface: &str) -> NoteDeliveryRequest {

@@ -146,10 +146,7 @@ impl SendMachine {
     /// - A message that was written in full and awaits a reply usually fails as sent; `interrupt_flight` has the
     ///   exceptions. If the receiver had replied on this connection and the gateway did not close it, the message is
     ///   suspected of breaking connections, and is retried on a new one.
-    /// - A partly written message fails as unsent. So does a message whose write had not begun, if the connection never
-    ///   had a reply. If the connection had worked, that message goes to another connection without counting as a
-    ///   failure.
-    /// - Application replies that are still outstanding may now arrive on any connection.
+    /// - A message that was not written in full never counts as sent; see `abandon_write`.
     /// - Interfaces that were queued for the connection are scheduled again. If the connection ended unused and no
     ///   other connection is healthy, that is an outage, and all waiting interfaces are answered `Unavailable`.
     ///
@@ -187,21 +184,46 @@ impl SendMachine {
             self.interfaces[interface].tries.is_suspect |= has_worked && !is_own_end;
             self.interrupt_flight(interface, &end);
         }
-        if let Some(sent) =
-            writing.filter(|sent| self.interfaces[sent.interface].is_current_flight(sent))
-        {
-            self.interfaces[sent.interface].flight = None;
-            if interrupted.is_some() || !has_worked {
-                // No receiver accepts an incomplete frame, so the next try is not a repeat.
-                self.fail(sent.interface, reason, TryFailure::Unsent);
-            }
-            self.mark(RowId::Interface(sent.interface));
+        if let Some(sent) = writing {
+            let has_failed = interrupted.is_some() || !has_worked;
+            self.abandon_write(&sent, has_failed.then_some(reason));
         }
         let connection = self.connections.remove(&id).expect("it was just read");
         if is_shortly {
             self.learn_from_close(&connection);
         }
-        self.handle_unread_forwarded(&connection, &end);
+        self.clean_up_connection(id, &connection, &end);
+        let is_unused = connection.messages_written == 0 && !has_worked && !is_own_end;
+        self.requeue(connection, is_unused.then_some(reason));
+    }
+
+    /// Ends the flight of a message whose connection ended before the message was written in full.
+    ///
+    /// The message fails as unsent, with the reason in `failure`, if it was partly written or the connection never had
+    /// a reply. Otherwise `failure` is `None`, and the message goes to another connection without counting as a
+    /// failure.
+    fn abandon_write(&mut self, sent: &WrittenMessage, failure: Option<&str>) {
+        if !self.interfaces[sent.interface].is_current_flight(sent) {
+            return;
+        }
+        self.interfaces[sent.interface].flight = None;
+        if let Some(reason) = failure {
+            // No receiver accepts an incomplete frame, so the next try is not a repeat.
+            self.fail(sent.interface, reason, TryFailure::Unsent);
+        }
+        self.mark(RowId::Interface(sent.interface));
+    }
+
+    /// Cleans up after a connection that has ended: handles its unread forwarded replies, frees its place, and updates
+    /// the receiver's connection limit. Application replies that are still outstanding may now arrive on any
+    /// connection.
+    fn clean_up_connection(
+        &mut self,
+        id: ConnectionId,
+        connection: &ConnectionRow,
+        end: &SocketEnd,
+    ) {
+        self.handle_unread_forwarded(connection, end);
         if connection
             .recent
             .iter()
@@ -211,9 +233,7 @@ impl SendMachine {
         }
         self.dialing.remove(&id);
         self.lingering.remove(&id);
-        self.limit_after_end(&connection, &end);
-        let is_unused = connection.messages_written == 0 && !has_worked && !is_own_end;
-        self.requeue(connection, is_unused.then_some(reason));
+        self.limit_after_end(connection, end);
     }
 
     /// Records that the receiver closes connections shortly after a reply, and after which kind of reply. Later
@@ -440,8 +460,8 @@ impl SendMachine {
         true
     }
 
-    /// Derives a connection's next step from its state. Ranks the connection, and unless a write or a timely reply is
-    /// outstanding, closes it if it has drained, serves the next interface in its queue, or lists it as free.
+    /// Derives a connection's next step from its state. Ranks the connection, and dispatches it unless a write or a
+    /// timely reply is outstanding.
     pub(super) fn examine_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(&id) else {
             return;
@@ -450,13 +470,7 @@ impl SendMachine {
             return self.examine_half_closed(id, until);
         }
         let last = connection.recent.back().map(|sent| sent.outcome);
-        if let Some(connected_at) = connection.connected_at
-            && connection.phase == ConnectionPhase::Dialing
-            && self.is_due_or_wake_at(connected_at + self.probation(id), RowId::Connection(id))
-        {
-            self.dialing.remove(&id);
-            self.connection(id).phase = ConnectionPhase::Open;
-        }
+        self.end_probation_if_due(id);
         let is_last_awaited = last == Some(WriteOutcome::Unanswered);
         let is_used_up = self.is_one_per_connection() && last.is_some() && !is_last_awaited;
         if self.is_stopping || is_used_up {
@@ -486,18 +500,42 @@ impl SendMachine {
         } else {
             ConnectionRank::Untried
         };
-        if rank < ConnectionRank::Spent {
-            self.healthy.insert(id);
-        } else if rank == ConnectionRank::Stalled {
-            self.receiver.silent_since = self.receiver.silent_since.max(connection.used_at);
-            self.limit_after_silence(id);
-        }
+        self.record_rank(id, rank);
         if is_busy {
             return;
         }
         if rank == ConnectionRank::Working {
             self.make_room(id);
         }
+        self.dispatch_connection(id, rank, awaiting);
+    }
+
+    /// Opens a connection for messages once its handshake is complete and its probation is over.
+    fn end_probation_if_due(&mut self, id: ConnectionId) {
+        let connection = &self.connections[&id];
+        if let Some(connected_at) = connection.connected_at
+            && connection.phase == ConnectionPhase::Dialing
+            && self.is_due_or_wake_at(connected_at + self.probation(id), RowId::Connection(id))
+        {
+            self.dialing.remove(&id);
+            self.connection(id).phase = ConnectionPhase::Open;
+        }
+    }
+
+    /// Records what a connection's rank shows: that the connection is healthy, or that the receiver has gone silent.
+    fn record_rank(&mut self, id: ConnectionId, rank: ConnectionRank) {
+        if rank < ConnectionRank::Spent {
+            self.healthy.insert(id);
+        } else if rank == ConnectionRank::Stalled {
+            let used_at = self.connections[&id].used_at;
+            self.receiver.silent_since = self.receiver.silent_since.max(used_at);
+            self.limit_after_silence(id);
+        }
+    }
+
+    /// Gives a connection that is not busy its next task: closes it if it has drained, serves the next interface in its
+    /// queue, or lists it as free. `awaiting` is the number of messages that await a reply on the connection.
+    fn dispatch_connection(&mut self, id: ConnectionId, rank: ConnectionRank, awaiting: usize) {
         let connection = &self.connections[&id];
         let unread = connection.recent.iter().filter(|sent| {
             sent.flight > connection.answered_through && sent.outcome == WriteOutcome::Unanswered
