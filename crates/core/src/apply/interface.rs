@@ -82,6 +82,8 @@ impl CommandContext<'_> {
         })
     }
 
+    /// Replaces an interface's configuration and updates its state to match. If the update has more dead letters to
+    /// discard than one command allows, the reply is `Discarding` and the configuration stays unchanged.
     pub(super) fn update_interface(
         &mut self,
         mut command: UpdateInterface,
@@ -129,70 +131,14 @@ impl CommandContext<'_> {
         context.totals.dedup_messages -= u64::from(context.interface.config.dedup_messages);
         context.totals.dedup_messages += u64::from(command.config.dedup_messages);
         context.configure_stages(&command.config);
-        let keeps_payloads = |config: &InterfaceConfig| config.keep_payload_hours > 0;
-        let ends_keeping =
-            keeps_payloads(&context.interface.config) && !keeps_payloads(&command.config);
-        let renumbers = !context.interface.keeps_destinations(&command.config);
-        // Records refer to destinations by number, and below level 3 renumbering is not tracked. Delete the kept
-        // payloads, so that a resend cannot go to the wrong destination.
-        if context.level < FeatureLevel::DESTINATION_REMOVAL && (ends_keeping || renumbers) {
-            context.forget_bodies(context.interface.finished_through());
-        }
-        let drops_numbers = renumbers || removed != DestinationSet::NONE;
-        if drops_numbers && !context.interface.destination_redrives.is_empty() {
-            context
-                .interface
-                .extras
-                .destination_redrives
-                .retain(|entry| !renumbers && !removed.contains(entry.class));
-        }
+        context.drop_stale_references(&command.config, removed);
         let held_before = context.held_head();
-        let numbers = (0..context.interface.destinations.len()).map(destination_number);
-        let unscreened: Vec<_> = numbers
-            .filter(|number| !renumbers && !context.interface.needs_screening(*number))
-            .collect();
-        let was_expecting = context.interface.expects_messages();
-        context.interface.configure(command.config, context.level);
-        context.forget_rejections_of_removed_places();
-        if drops_numbers {
-            // A removed destination's late rejections are gone, so stop retaining messages for them.
-            let rejected = context
-                .interface
-                .rejected_messages
-                .iter_from(Sequence::ZERO)
-                .collect();
-            context.release_rejected(rejected);
-        }
-        context.start_silence_alarm(was_expecting);
-        for number in unscreened {
-            context.interface.screen_from_watermark(number);
-        }
-        if context.level >= FeatureLevel::DESTINATION_REMOVAL {
-            // Some messages may have been waiting only for a destination that is now removed, and can finish.
-            context.finish_messages();
-            context.forget_unkept_bodies();
-        }
-        if context.level < FeatureLevel::DESTINATION_START {
-            // Level 1 did not record `since`. Reset it to match any node that applied this entry with a level 1
-            // version.
-            for destination in &mut context.interface.destinations {
-                destination.change_details(|details| details.since = Sequence::ZERO);
-            }
-        }
-        for number in 0..context.interface.destinations.len() {
-            context.destination_changed(destination_number(number));
-        }
+        context.replace_config(command.config, removed);
+        context.refresh_destinations();
         context.emit_effect(Effect::Interface {
             interface: command.interface,
         });
-        // The update may have raised the dead letter cap, which can allow a failed message to be released.
-        let before = context.interface.watermark;
-        context.release();
-        // If the watermark moved, `release` has emitted the watch event for a held head. Otherwise the new failure
-        // policy may have started a hold on the same head.
-        if context.interface.watermark == before && held_before.is_none() {
-            context.emit_watch_if_held();
-        }
+        context.release_after_update(held_before);
         self.state.interfaces.share_config(&command.interface);
         Ok(Reply::Configured {
             interface: command.interface,
@@ -257,6 +203,83 @@ impl InterfaceContext<'_> {
         for stage in moved {
             self.interface.extras.stages.remove(&stage);
             self.delete(Key::Stage(id, stage));
+        }
+    }
+
+    /// Drops the kept payloads and redrive entries that an update to `config` invalidates. `removed` holds the
+    /// destinations that the update removes. Must run before the configuration is replaced.
+    fn drop_stale_references(&mut self, config: &InterfaceConfig, removed: DestinationSet) {
+        let keeps_payloads = |config: &InterfaceConfig| config.keep_payload_hours > 0;
+        let ends_keeping = keeps_payloads(&self.interface.config) && !keeps_payloads(config);
+        let renumbers = !self.interface.keeps_destinations(config);
+        // Records refer to destinations by number, and below level 3 renumbering is not tracked. Delete the kept
+        // payloads, so that a resend cannot go to the wrong destination.
+        if self.level < FeatureLevel::DESTINATION_REMOVAL && (ends_keeping || renumbers) {
+            self.forget_bodies(self.interface.finished_through());
+        }
+        let drops_numbers = renumbers || removed != DestinationSet::NONE;
+        if drops_numbers && !self.interface.destination_redrives.is_empty() {
+            self.interface
+                .extras
+                .destination_redrives
+                .retain(|entry| !renumbers && !removed.contains(entry.class));
+        }
+    }
+
+    /// Installs `config` and drops the late rejections of the `removed` destinations. Starts the silence alarm and the
+    /// screening of destinations where only the new configuration needs them.
+    fn replace_config(&mut self, config: InterfaceConfig, removed: DestinationSet) {
+        let renumbers = !self.interface.keeps_destinations(&config);
+        let numbers = (0..self.interface.destinations.len()).map(destination_number);
+        let unscreened: Vec<_> = numbers
+            .filter(|number| !renumbers && !self.interface.needs_screening(*number))
+            .collect();
+        let was_expecting = self.interface.expects_messages();
+        self.interface.configure(config, self.level);
+        self.forget_rejections_of_removed_places();
+        if renumbers || removed != DestinationSet::NONE {
+            // A removed destination's late rejections are gone, so stop retaining messages for them.
+            let rejected = self
+                .interface
+                .rejected_messages
+                .iter_from(Sequence::ZERO)
+                .collect();
+            self.release_rejected(rejected);
+        }
+        self.start_silence_alarm(was_expecting);
+        for number in unscreened {
+            self.interface.screen_from_watermark(number);
+        }
+    }
+
+    /// Brings the destinations, and the messages that wait for them, up to date with a new configuration.
+    fn refresh_destinations(&mut self) {
+        if self.level >= FeatureLevel::DESTINATION_REMOVAL {
+            // Some messages may have been waiting only for a destination that is now removed, and can finish.
+            self.finish_messages();
+            self.forget_unkept_bodies();
+        }
+        if self.level < FeatureLevel::DESTINATION_START {
+            // Level 1 did not record `since`. Reset it to match any node that applied this entry with a level 1
+            // version.
+            for destination in &mut self.interface.destinations {
+                destination.change_details(|details| details.since = Sequence::ZERO);
+            }
+        }
+        for number in 0..self.interface.destinations.len() {
+            self.destination_changed(destination_number(number));
+        }
+    }
+
+    /// Releases messages after an update, which may have raised the dead letter cap and so allow a failed message to be
+    /// released. `held_before` is the head that was held before the update.
+    fn release_after_update(&mut self, held_before: Option<Sequence>) {
+        let before = self.interface.watermark;
+        self.release();
+        // If the watermark moved, `release` has emitted the watch event for a held head. Otherwise the new failure
+        // policy may have started a hold on the same head.
+        if self.interface.watermark == before && held_before.is_none() {
+            self.emit_watch_if_held();
         }
     }
 

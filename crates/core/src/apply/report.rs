@@ -173,6 +173,8 @@ impl InterfaceContext<'_> {
         Ok(slot)
     }
 
+    /// Applies a stage's output to a message, and moves the message to its next stage or makes it ready for release.
+    /// The message is filtered instead if the stage chose none of the destinations that an operator had named.
     fn complete(
         &mut self,
         assigned: AssignmentRef,
@@ -198,15 +200,8 @@ impl InterfaceContext<'_> {
         let completes =
             |slot: &Slot| rules.accepts_complete(slot.past.turn_entered(), assigned.turn);
         let slot = self.pending_mut(assigned, completes)?;
-        let mut numbers = destinations.iter();
-        if let Some(unknown) = numbers.find(|number| usize::from(number.0) >= configured) {
-            return Err(Refusal::UnknownDestination(unknown.0));
-        }
-        let count = usize::from(slot.header_count) + headers.len();
-        let bytes = usize::from(slot.header_bytes) + header_bytes(&headers);
-        if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
-            return Err(Refusal::HeadersFull { count, bytes });
-        }
+        check_destinations(destinations, configured)?;
+        let header_totals = check_header_limits(slot, &headers)?;
         let mut chosen = destinations.iter().copied().collect::<DestinationSet>();
         if let Some(named) = slot.only_for()
             && !destinations.is_empty()
@@ -226,18 +221,13 @@ impl InterfaceContext<'_> {
         };
         let body = slot.body;
         let row = slot.stages_passed() + 1;
-        if !headers.is_empty() {
-            slot.header_count = u8::try_from(count).expect("checked against the limit");
-            slot.header_bytes = u16::try_from(bytes).expect("checked against the limit");
-            slot.header_rows |= 1 << row;
-        }
-        if let Some(payload) = &payload {
-            slot.payload_bytes =
-                u32::try_from(payload.len()).expect("a payload is within its limit when proposed");
-        }
-        if !destinations.is_empty() {
-            slot.destinations = chosen;
-        }
+        record_output(
+            slot,
+            row,
+            (!headers.is_empty()).then_some(header_totals),
+            payload.as_ref(),
+            (!destinations.is_empty()).then_some(chosen),
+        );
         let entered = slot.last_progress();
         let ended = in_chain.map_or(now, |in_chain| in_chain.ended_at.max(entered));
         let took_ms = (slot.origin() == sequence).then(|| ended.0.saturating_sub(entered.0));
@@ -252,15 +242,7 @@ impl InterfaceContext<'_> {
                 .change_stage(stage, |histogram| histogram.record(took_ms));
         }
         if let Some(key) = key {
-            self.note_key_of_stage(sequence, &key);
-            let level = self.level;
-            self.interface.change_and_reindex(sequence, |slot| {
-                if level >= FeatureLevel::REPROCESSED_EDITS {
-                    slot.details_mut().rekey(Some(key));
-                } else {
-                    slot.details_mut().key = Some(key);
-                }
-            });
+            self.set_key_from_stage(sequence, key);
         }
         if let Some(payload) = payload {
             let payload = Row::Payload(PayloadRow { row, payload });
@@ -278,11 +260,23 @@ impl InterfaceContext<'_> {
         }
         if ready {
             self.release();
-        } else if in_chain.is_some() {
-        } else {
+        } else if in_chain.is_none() {
             self.emit_work(sequence);
         }
         Ok(())
+    }
+
+    /// Gives a message the key that a stage has chosen, and reindexes the message.
+    fn set_key_from_stage(&mut self, sequence: Sequence, key: MessageKey) {
+        self.note_key_of_stage(sequence, &key);
+        let level = self.level;
+        self.interface.change_and_reindex(sequence, |slot| {
+            if level >= FeatureLevel::REPROCESSED_EDITS {
+                slot.details_mut().rekey(Some(key));
+            } else {
+                slot.details_mut().key = Some(key);
+            }
+        });
     }
 
     /// Counts a failed attempt. The message is assigned again after a backoff, or fails on reaching `max_attempts`.
@@ -444,5 +438,51 @@ impl InterfaceContext<'_> {
         self.interface.touch_slot(sequence);
         self.release();
         Ok(())
+    }
+}
+
+/// Refuses a stage's choice of destinations if it includes a number beyond the `configured` destinations.
+fn check_destinations(
+    destinations: &[DestinationNumber],
+    configured: usize,
+) -> Result<(), Refusal> {
+    let mut numbers = destinations.iter();
+    if let Some(unknown) = numbers.find(|number| usize::from(number.0) >= configured) {
+        return Err(Refusal::UnknownDestination(unknown.0));
+    }
+    Ok(())
+}
+
+/// Returns the count and the size in bytes of a message's headers once `headers` are added. Refuses the headers if
+/// either total exceeds its limit.
+fn check_header_limits(slot: &Slot, headers: &[Header]) -> Result<(usize, usize), Refusal> {
+    let count = usize::from(slot.header_count) + headers.len();
+    let bytes = usize::from(slot.header_bytes) + header_bytes(headers);
+    if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
+        return Err(Refusal::HeadersFull { count, bytes });
+    }
+    Ok((count, bytes))
+}
+
+/// Records a stage's output, which is stored in `row`, in the message's slot. Each `None` leaves that part of the slot
+/// unchanged. `header_totals` must come from [`check_header_limits`].
+fn record_output(
+    slot: &mut Slot,
+    row: u8,
+    header_totals: Option<(usize, usize)>,
+    payload: Option<&Bytes>,
+    destinations: Option<DestinationSet>,
+) {
+    if let Some((count, bytes)) = header_totals {
+        slot.header_count = u8::try_from(count).expect("checked against the limit");
+        slot.header_bytes = u16::try_from(bytes).expect("checked against the limit");
+        slot.header_rows |= 1 << row;
+    }
+    if let Some(payload) = payload {
+        slot.payload_bytes =
+            u32::try_from(payload.len()).expect("a payload is within its limit when proposed");
+    }
+    if let Some(destinations) = destinations {
+        slot.destinations = destinations;
     }
 }
