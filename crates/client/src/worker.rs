@@ -20,7 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -62,6 +62,10 @@ struct AssignmentFrame {
     /// explicit extension restarts the `extend_max` timer.
     extended: Mutex<BTreeSet<u64>>,
 }
+
+// Handlers may pass an `Assignment` or an `Extender` to `catch_unwind`. The frame's locks guard only sets of tokens,
+// which a panic cannot leave inconsistent.
+impl RefUnwindSafe for AssignmentFrame {}
 
 impl AssignmentFrame {
     fn extended(&self) -> MutexGuard<'_, BTreeSet<u64>> {

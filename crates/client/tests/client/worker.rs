@@ -618,3 +618,13 @@ async fn a_chain_passes_every_kind_of_handler_and_a_drain_waits_for_its_report()
     record(&stream, [Reason::Unspecified]);
     within(worker.drain()).await.unwrap();
 }
+
+#[test]
+fn a_handler_can_catch_a_panic_around_its_assignment() {
+    fn catch<T: std::panic::UnwindSafe>(value: Option<T>) -> bool {
+        std::panic::catch_unwind(move || value.unwrap()).is_err()
+    }
+    assert!(catch::<ordo_client::Assignment>(None));
+    assert!(catch::<&ordo_client::Assignment>(None));
+    assert!(catch::<ordo_client::Extender>(None));
+}
