@@ -239,7 +239,7 @@ impl<'a> ProblemGroup<'a> {
             last_failed_at_ms: self.last_failed_at_ms,
             examples: examples.iter().map(example).collect(),
             in_outage: (in_outage != v1::OutageShare::default()).then_some(in_outage),
-            common_prefix: shared.map(|(dead_letter, _)| dead_letter).collect(),
+            common_prefix: shared.map(|(character, _)| character).collect(),
             has_answered: self.has_answered,
             ..v1::Problem::default()
         };

@@ -103,7 +103,7 @@ impl Verification {
             let violation = invariants::check_interface(interface).err();
             let violation = violation.map(|violation| violation.to_string());
             if let Some(problem) = violation.or_else(|| interface.quarantine_text()) {
-                self.found(problem);
+                self.add_problem(problem);
             }
             self.read_bodies(interface, view.store, watch)?;
         }
@@ -128,7 +128,7 @@ impl Verification {
             watch.check()?;
             self.pending_messages += 1;
             if !has_body(slot.body, slot.header_rows).map_err(RestoreError::storage)? {
-                self.found(format!(
+                self.add_problem(format!(
                     "interface {name}: the body of message {sequence} is missing"
                 ));
             }
@@ -145,7 +145,7 @@ impl Verification {
                 });
             if !is_whole.map_err(RestoreError::storage)? {
                 let sequence = summary.sequence;
-                self.found(format!(
+                self.add_problem(format!(
                     "interface {name}: the body of dead letter {sequence} is missing"
                 ));
             }
@@ -153,7 +153,7 @@ impl Verification {
         Ok(())
     }
 
-    fn found(&mut self, problem: String) {
+    fn add_problem(&mut self, problem: String) {
         if self.problems.len() < PROBLEMS_MAX {
             self.problems.push(problem);
         }
