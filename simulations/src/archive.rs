@@ -112,8 +112,8 @@ impl Archive {
                 targets.extend([latest_ms, next_ms - 1].map(|ms| (Until::Time(ms), *index)));
             }
         }
-        // Drop a target if the next entry's clock was far ahead and later entries go back, because a restore does not
-        // stop at such an entry.
+        // Drop a restore target if the next entry's timestamp is far ahead and later entries return to earlier times,
+        // because a restore does not stop at such an entry.
         targets.retain(|(until, index)| {
             let mut later = times.range(index + 1..).map(|(_, ms)| *ms);
             let next_ms = later.next().unwrap_or(0);

@@ -28,8 +28,8 @@ const RETRANSMIT: Duration = Duration::from_millis(500);
 /// turn.
 const BURST_BYTES: usize = 8 << 10;
 
-/// A node's end of a connection, with injected link faults. Once a trap has crashed the node, nothing more is sent,
-/// although the node's tasks keep running until the end of the tick.
+/// A node's end of a connection, with injected link faults. Once the simulation has injected a crash into the node,
+/// nothing more is sent, although the node's tasks keep running until the end of the tick.
 struct NodeStream {
     stream: TcpStream,
     host: Arc<SimHost>,

@@ -20,7 +20,7 @@ const MARKS: &str = "superseded";
 /// The record that a cluster is superseded, or the tombstone left when an operator removes that record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SupersededMark {
-    /// The cluster that is marked.
+    /// The cluster that is marked as superseded.
     pub cluster_id: Uuid,
     /// The cluster that supersedes the marked cluster; `None` after a removal, or if the object is damaged.
     pub successor_id: Option<Uuid>,
@@ -55,8 +55,8 @@ impl ClusterDirectory {
             Err(Error::Missing { .. }) => Ok(None),
             Err(error) => {
                 error.into_damage()?;
-                // The unreadable response may be a proxy's error page, which must not stop a cluster. Confirm by
-                // listing that the mark exists.
+                // The unreadable response may be a proxy's error page, which must not stop a cluster. List the marks to
+                // confirm that this one exists.
                 let listed = self.store.list(MARKS, "").await?;
                 let exists = listed
                     .iter()
@@ -209,11 +209,11 @@ impl Repository {
 
     async fn mark_chain(&self, old: Uuid, new: Uuid, now_ms: u64) -> Result<Vec<Uuid>> {
         let chain = self.successor_chain(old, Some(new)).await?;
-        // Mark from the end of the chain, so that a retry after a failure can still follow the links to the unmarked
-        // rest.
+        // Mark the clusters from the last successor backward, so that a retry after a failure can still follow the
+        // links to the unmarked ones.
         for (id, before) in chain.iter().rev() {
-            // Skip a mark that is already right: these credentials may not be allowed to overwrite another writer's
-            // object.
+            // Skip a mark that already names `new` as the successor: these credentials may not be allowed to overwrite
+            // another writer's object.
             if before.and_then(|mark| mark.successor_id) != Some(new) {
                 let cluster = self.cluster(*id);
                 cluster.write_mark(Some(new), *before, now_ms).await?;

@@ -12,8 +12,8 @@ pub struct Comparison {
     pub ok: bool,
     /// Median throughput of the secure runs, divided by that of the plaintext runs.
     throughput_ratio: Option<f64>,
-    /// The p50 latency of the secure runs minus that of the plaintext runs. This field covers the time until a message
-    /// is accepted, and the next two the time until it is delivered and acknowledged.
+    /// The p50 latency of the secure runs minus that of the plaintext runs. This field measures the time until a
+    /// message is accepted. The next two fields measure the time until it is delivered, and until it is acknowledged.
     ack_p50_difference_ms: Option<f64>,
     delivery_p50_difference_ms: Option<f64>,
     e2e_p50_difference_ms: Option<f64>,

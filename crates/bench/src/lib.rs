@@ -81,7 +81,7 @@ enum BenchResult {
 
 /// Runs the benchmark that `args` describe, prints the report, and removes everything that the run created. The exit
 /// status is 0 only if every delivery passed the checks.
-#[inline(never)] // and boxed, so that this crate compiles it; see the release profile in Cargo.toml
+#[inline(never)] // With the boxing, this keeps the code in this crate; see the release profile in Cargo.toml.
 pub fn run(global: &Global, args: Args) -> LocalBoxFuture<'_, Result<ExitCode>> {
     Box::pin(measure_and_report(global, args))
 }

@@ -138,15 +138,15 @@ pub struct Original {
     pub is_discarded: bool,
     /// True if the earlier message was sent with a different key, or only one of the two messages has a key.
     pub has_other_key: bool,
-    /// True if a stage has finally rejected the earlier message. [`Receipt::rejection_reason`] gives the reason.
+    /// True if the earlier message got a final rejection in a stage. [`Receipt::rejection_reason`] gives the reason.
     pub is_rejected: bool,
-    /// True if the node could not read the earlier message's history. That message may then have been finally rejected
-    /// although `is_rejected` is false.
+    /// True if the node could not read the earlier message's history. That message may then have received a final
+    /// rejection although `is_rejected` is false.
     pub is_unreadable: bool,
 }
 
 /// The full result of a successful send: the acceptance, information about the earlier message if this one is a
-/// duplicate, and the reason if a stage finally rejected that earlier message.
+/// duplicate, and the reason if that earlier message got a final rejection in a stage.
 type Acceptance = (Accepted, Original, Option<Box<str>>);
 
 /// How a producer handles a message that gets a transient refusal (window full, interface paused, node full).
@@ -573,8 +573,8 @@ impl Receipt {
         std::future::poll_fn(|context| self.poll_answer(context)).await
     }
 
-    /// Returns why a stage finally rejected the earlier message of which this one is a duplicate, if it did. Available
-    /// only after the receipt has been awaited.
+    /// Returns the reason if the earlier message of which this one is a duplicate got a final rejection in a stage.
+    /// Available only after the receipt has been awaited.
     #[must_use]
     pub fn rejection_reason(&self) -> Option<&str> {
         self.rejection_reason.as_deref()

@@ -17,7 +17,7 @@ pub(crate) struct Session {
     /// reused after a session is evicted.
     pub(crate) number: u8,
     /// The sequence of the session's first message since the interface began to track the session. Earlier messages
-    /// with the same tag belong to an evicted session.
+    /// with the same session `number` belong to an evicted session.
     pub(crate) since: Sequence,
     /// The sequence up to which the session has received its ingest responses.
     pub(crate) received: Sequence,

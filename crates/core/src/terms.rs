@@ -17,9 +17,9 @@ pub const INDEX_BLOCK: u64 = 256;
 /// the destinations have changed since.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockAbsence {
-    /// The destinations to which no message of the block was delivered.
+    /// The destinations to which no message of the current block of sequences was delivered.
     pub none_delivered: DestinationSet,
-    /// The destinations to which no message of the block was routed.
+    /// The destinations to which no message of the current block of sequences was routed.
     pub none_meant_for: DestinationSet,
 }
 
@@ -31,8 +31,8 @@ impl IndexKey {
     /// The index key of messages whose delivery to a destination ended although the last attempt got no reply. Since
     /// feature level 5.
     pub const UNACKNOWLEDGED: Self = Self::of_block(8, DestinationNumber(0));
-    /// The index key of messages that a receiver's last reply refused, or that a stage finally rejected. Since feature
-    /// level 5.
+    /// The index key of messages that a receiver's last reply refused, or that got a final rejection in a stage. Since
+    /// feature level 5.
     pub const REJECTED: Self = Self::of_block(9, DestinationNumber(0));
 
     /// Returns the index key for finding a message by its id.

@@ -36,7 +36,7 @@ enum DemoCommand {
 }
 
 /// Runs the selected demo. The exit status is 0 only if the demo's final check passes.
-#[inline(never)] // with the boxing, keeps the code in this crate: see the release profile in Cargo.toml
+#[inline(never)] // Together with the boxing, this keeps the code in this crate; see the release profile in Cargo.toml.
 pub fn run(global: &Global, args: Args) -> LocalBoxFuture<'_, Result<ExitCode>> {
     match args.story {
         None => Box::pin(hl7::run(global, args.hl7)),

@@ -206,7 +206,8 @@ fn position_iso_2022(text: &[u8], separator: u8) -> Option<usize> {
                 match &rest[..intermediates] {
                     b"$" | b"$(" => two_bytes = true,
                     b"(" => two_bytes = false,
-                    // Other escape sequences designate sets that only shifts, or bytes from 0x80 on, select.
+                    // Other escape sequences designate character sets that take effect only after a shift code, or only
+                    // for bytes from 0x80 on.
                     _ => {}
                 }
                 // The final byte of the escape sequence, which names the set, is skipped too.

@@ -60,7 +60,8 @@ pub enum ProposeError {
         /// The leader's public address, if known.
         leader: Option<String>,
     },
-    /// Nothing was submitted, because the run (series of log entries) that the ingest stream belongs to has ended.
+    /// Nothing was submitted, because the run (series of consecutively numbered log entries) that the ingest stream
+    /// belongs to has ended.
     #[error("the run that this stream belongs to has ended")]
     RunEnded,
     /// Nothing was submitted, because the ingest queue is over its limit.
@@ -84,7 +85,8 @@ pub enum ProposeError {
 pub(crate) enum ProposalClass {
     /// Submitted before any queued ingest.
     Urgent,
-    /// Ingest from a stream that belongs to this run. The proposal is submitted in that run or not at all.
+    /// Ingest from a stream that belongs to this run (series of consecutively numbered log entries). The proposal is
+    /// submitted in that run or not at all.
     Ingest(RunId),
 }
 
@@ -119,7 +121,7 @@ impl Future for PendingProposal {
     }
 }
 
-/// The handle that services and loops propose through. Cheap to clone.
+/// The handle through which the services and the leader's tasks propose commands. Cheap to clone.
 #[derive(Clone)]
 pub struct Proposer {
     shared: Arc<SharedProposer>,
@@ -198,8 +200,9 @@ impl Proposer {
         PendingProposal(receiver)
     }
 
-    /// Proposes ingest from a stream that belongs to `run`. The proposal fails if that run ends before it is submitted.
-    /// The proposer holds `permits` until the proposal has a result, even if the caller has stopped waiting.
+    /// Proposes ingest from a stream that belongs to `run`, a series of consecutively numbered log entries. The
+    /// proposal fails if that run ends before it is submitted. The proposer holds `permits` until the proposal has a
+    /// result, even if the caller has stopped waiting.
     ///
     /// # Errors
     /// Returns [`ProposeError::Full`] if the queue is over its limit. This error is returned directly and not through
@@ -255,7 +258,7 @@ impl Proposer {
             .ok_or(ProposeError::OutcomeUnknown)
     }
 
-    /// Proposes on behalf of the leader's loops; the result goes to them as
+    /// Proposes on behalf of the leader's dispatcher and releaser; the result goes to them as
     /// [`Event::ProposalResult`](crate::leader::Event::ProposalResult).
     pub(crate) fn propose_for_loops(&self, commands: Vec<Command>, tag: ProposalTag) {
         self.urgent(commands, Listener::Loops(tag));
@@ -268,13 +271,14 @@ impl Proposer {
         );
     }
 
-    /// Watches whether this node leads, and in which run.
+    /// Watches whether this node leads, and in which run (series of consecutively numbered log entries).
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<LeadershipStatus> {
         self.shared.leadership.subscribe()
     }
 
-    /// Returns the current run; `None` unless this node is the leader and is open to client streams.
+    /// Returns the current run (series of consecutively numbered log entries); `None` unless this node is the leader
+    /// and is open to client streams.
     #[must_use]
     pub fn run(&self) -> Option<RunId> {
         self.shared.leadership.borrow().run()
@@ -315,8 +319,9 @@ impl Proposer {
         self.shared.quorum.is_valid()
     }
 
-    /// Sets whether the leader's loops are waiting for a deadline in cluster time, such as the end of a failure hold.
-    /// While they are, an idle proposer writes empty entries, so that the next leader knows how much time has passed.
+    /// Sets whether the leader's dispatcher and releaser are waiting for a deadline in cluster time, such as the end of
+    /// a failure hold. While they are, an idle proposer writes empty entries, so that the next leader knows how much
+    /// time has passed.
     pub(crate) fn set_needs_cluster_time(&self, runs: bool) {
         self.shared
             .needs_cluster_time
@@ -365,8 +370,8 @@ fn send(queue: &mpsc::UnboundedSender<Proposal>, proposal: Proposal) {
 }
 
 impl Listener {
-    /// Reports an error to a waiting caller. The leader loops are not notified, because they expect results only for
-    /// proposals that reached the task.
+    /// Reports an error to a waiting caller. The leader's dispatcher and releaser are not notified, because they expect
+    /// results only for proposals that reached the task.
     fn notify_error(self, error: ProposeError) {
         if let Self::Caller(sender, permits) = self {
             notify_caller(sender, permits, Err(error));

@@ -75,14 +75,14 @@ pub struct ChangePlanOptions {
     pub live: bool,
     /// Whether to reset the settings that a file omits to their defaults, even if that deletes stored data.
     pub reset_omitted: bool,
-    /// True if the cluster is below feature level 3, where removing or reordering destinations deletes the retained
-    /// payloads. See [`ChangePlanOptions::for_cluster`].
+    /// True if an interface retains payloads and the cluster is below feature level 3, where removing or reordering
+    /// destinations deletes them. See [`ChangePlanOptions::for_cluster`].
     pub renumbering_deletes_payloads: bool,
 }
 
 impl ChangePlanOptions {
-    /// Sets `is_below_level_3` from the cluster's feature level. The cluster is queried only if one of the `current`
-    /// interfaces retains payloads.
+    /// Sets `renumbering_deletes_payloads` from the cluster's feature level. The cluster is queried only if one of the
+    /// `current` interfaces retains payloads.
     pub async fn for_cluster(
         mut self,
         admin: &Admin,
@@ -103,13 +103,13 @@ impl ChangePlanOptions {
 #[derive(Debug, Default)]
 pub struct ChangePlan {
     steps: Vec<ChangeStep>,
-    /// The names of all interfaces that the edit was planned for, including those that need no change.
+    /// The names of all interfaces for which a settings edit was planned, including those that need no change.
     edited: BTreeSet<String>,
-    /// The part of the report that is known at planning time: unchanged interfaces, and changes that are certain to
-    /// fail.
+    /// The part of the final report on the changes that is known at planning time: unchanged interfaces, and changes
+    /// that are certain to fail.
     settled: Report,
-    /// True if a dry run must succeed for every change before any change is made. This applies to a file, which
-    /// describes one desired state, but not to edits, which are independent.
+    /// True if a dry run must succeed for every change before any change is made. This applies to a declaration file,
+    /// which describes one desired state, but not to edits of single interfaces, which are independent.
     is_checked_first: bool,
     /// The instance (`ID@INCARNATION`) of each interface to update or delete, by interface name.
     instances: BTreeMap<String, String>,
@@ -228,7 +228,7 @@ impl ChangePlan {
         self.instances.get(&step.name).map_or("", String::as_str)
     }
 
-    /// Returns true if the plan creates an interface for which the safe preset [is advisable](lacks_preset).
+    /// Returns true if the plan creates an interface for which the `safe` settings preset [is advisable](lacks_preset).
     pub fn creates_without_preset(&self) -> bool {
         self.steps.iter().any(|step| match &step.change {
             Change::Create(request) => request.config.as_ref().is_some_and(lacks_preset),
@@ -425,8 +425,8 @@ impl ChangePlan {
         for text in declared.start.ignored_by(&interface) {
             self.ignore(&interface, text);
         }
-        // If records were retained exactly as long as payloads, a file that shortens `keep_payload` is taken to mean
-        // the records too.
+        // If records were retained exactly as long as payloads, a file that shortens `keep_payload` is taken to shorten
+        // the retention of records too.
         let records_follow = interface.config.as_ref().is_some_and(|before| {
             declared.sets_field("keep_payload_hours")
                 && declared.config.keep_payload_hours < before.keep_payload_hours
@@ -583,7 +583,8 @@ fn is_managed(interface: &Interface) -> bool {
     is_marked || interface.name.starts_with("jms-bridge/")
 }
 
-/// Returns true if the safe preset is advisable: the interface has no circuit breaker, and no program manages it.
+/// Returns true if the `safe` settings preset is advisable: the interface has no circuit breaker, and no program
+/// manages it.
 pub fn lacks_preset(config: &InterfaceConfig) -> bool {
     config.breaker_failures() == 0 && config.managed_by().is_empty()
 }

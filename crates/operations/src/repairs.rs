@@ -414,7 +414,8 @@ impl OpenRepairs {
 
     /// Abandons the rest of the repair with this id. Returns the number of interfaces.
     pub async fn abandon(&self, admin: &Admin, id: &str) -> Result<u64, CallError> {
-        // Abandon the first interface last, because it may carry the mark that the repair is only partly stored.
+        // Abandon the first interface last, because it may carry the flag that says that the repair is only partly
+        // stored.
         let parts = self
             .interfaces
             .iter()

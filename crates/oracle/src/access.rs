@@ -208,8 +208,8 @@ impl TokenHistory {
             .filter(move |change| change.kind == kind)
     }
 
-    /// Returns true if a node was allowed to serve the probe: a role grant may have been in effect, or was revoked at
-    /// most 5 s earlier.
+    /// Returns true if a node was allowed to serve the request `probe`: a role grant may have been in effect, or was
+    /// revoked at most 5 s earlier.
     fn may_be_served(&self, probe: &Probe) -> bool {
         let is_overdue = |revocation: &Change| {
             revocation.was_acknowledged_before(probe.began.saturating_sub(REVOCATION_GRACE))
@@ -224,8 +224,8 @@ impl TokenHistory {
             })
     }
 
-    /// Returns true if a node was required to serve the probe: a role grant was acknowledged before the probe began,
-    /// and no revocation can have taken effect between that grant and the end of the probe.
+    /// Returns true if a node was required to serve the request `probe`: a role grant was acknowledged before the
+    /// request began, and no revocation can have taken effect between that grant and the end of the request.
     fn must_be_served(&self, probe: &Probe) -> bool {
         let is_later = |revocation: &Change| probe.ended < revocation.began;
         self.all(ChangeKind::RevokeToken).all(is_later)

@@ -78,7 +78,8 @@ pub(super) struct FamilyMember {
     pub(super) events: Vec<EventRow>,
 }
 
-/// The planner's input: the families of the selected messages, and of the later messages that the repair may affect.
+/// The repair planner's input: the families (origins with their copies) of the selected messages, and of the later
+/// messages that the repair may affect.
 #[derive(Default)]
 pub(super) struct Families {
     pub(super) by_origin: BTreeMap<Sequence, OriginFamily>,
@@ -135,7 +136,7 @@ impl RepairSnapshot {
 }
 
 impl FamilyMember {
-    /// True if a stage has finally rejected the message.
+    /// True if the message got a final rejection in a stage.
     pub(super) fn is_rejected_in_stage(&self) -> bool {
         self.details.given_up == Some(GiveUpCause::Rejected)
     }
@@ -158,7 +159,8 @@ impl OriginFamily {
             && processed.any(|member| member.message.key.is_some())
     }
 
-    /// Returns true if the origin's own record is among the members, and false if that record has expired.
+    /// Returns true if the family (an origin and its copies) includes the origin's own record, and false if that record
+    /// has expired.
     pub(super) fn has_origin(&self) -> bool {
         let first = &self.members[0].message;
         first.sequence == first.body.origin()
@@ -170,16 +172,16 @@ impl OriginFamily {
         usize::from(self.edits) + DESTINATIONS_MAX <= usize::from(EDITS_MAX)
     }
 
-    /// Returns the keys whose later messages have to stay behind the family's new copy. Normally this is the key that
-    /// the request sets, or else the keys of all members.
+    /// Returns the keys whose later messages have to stay behind the new copy of this origin. Normally this is the key
+    /// that the request sets, or else the keys of all versions of the origin.
     pub(super) fn ordering_keys(
         &self,
         request: &v1::RepairMessagesRequest,
     ) -> BTreeSet<MessageKey> {
         let mut keys: BTreeSet<_> = MessageKey::new(&request.key).into_iter().collect();
-        // If the family may have caused a key hold, its old keys count even when the request sets a new one. For
-        // example, 6 is parked behind dead letter 5 under key A, and the repair gives 5 key B. Unless 6 moves too, it
-        // stays parked with no dead letter to wait for.
+        // If the family (an origin and its copies) may have caused a key hold, its old keys count even when the request
+        // sets a new one. For example, 6 is parked behind dead letter 5 under key A, and the repair gives 5 key B.
+        // Unless 6 moves too, it stays parked with no dead letter to wait for.
         let frees_old_key =
             self.may_hold_key && self.members.iter().any(|member| !member.waiting.is_empty());
 
@@ -293,8 +295,8 @@ impl Families {
         Ok(families)
     }
 
-    /// Returns the sequences that may have to be moved or repeated behind the selected families. Must be called while
-    /// `by_origin` contains only the selected families.
+    /// Returns the sequences that may have to be moved or repeated behind the selected families (origins with their
+    /// copies). Must be called while `by_origin` contains only the selected families.
     ///
     /// The search index supplies the later messages of known keys. Where a key is absent or may change, all sequences
     /// after `all_after` are candidates too.
@@ -413,8 +415,8 @@ impl Families {
                     members.insert(place, member);
                 }
             }
-            // Copies are normally found through the events of their sources. For an expired origin those events may be
-            // gone, so its copies are looked up in the search index.
+            // Copies are normally found through the events of the messages that they were copied from. For an expired
+            // origin those events may be gone, so its copies are looked up in the search index.
             for some in expired.chunks(READ_BATCH_SIZE) {
                 let origins = some.to_vec();
                 let id = snapshot.id;
@@ -440,7 +442,7 @@ const fn examined_max(snapshot: &RepairSnapshot) -> usize {
     }
 }
 
-/// Reads the family member for each sequence, with `None` for a sequence that has no record.
+/// Reads the planner's view of the message at each sequence, with `None` for a sequence that has no record.
 ///
 /// The state is read before the histories, because apply validates a plan only against the state. In the opposite
 /// order, an edit between the two reads would be missing from the history, and apply would still accept the plan.

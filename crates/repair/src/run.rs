@@ -33,7 +33,7 @@ struct RepairCall<'a, S, P> {
     edit: Option<Edit>,
     snapshot: RepairSnapshot,
     progress: RepairProgress,
-    /// The destination whose receiver has lost messages and gets all of them back under the current plan, if any.
+    /// The destination, if any, whose receiver has lost messages that the current plan resends in full.
     mends: Option<DestinationNumber>,
     /// True if the repair spans several interfaces, and the feature level supports storing such repairs in advance.
     is_stored_part: bool,
@@ -87,8 +87,8 @@ pub async fn run(
             id: id.to_owned(),
             dry_run: request.dry_run,
             key: request.key,
-            // Do not hold a continued repair to its preview: giving up now would release the messages that the repair
-            // is meant to replace.
+            // Do not require a continued repair to match its preview: giving up now would release the messages that the
+            // repair is meant to replace.
             only_as_previewed: false,
             ..request::decode(id, stored)?
         };
@@ -96,8 +96,8 @@ pub async fn run(
             && edit.is_none()
             && unfinished.is_some_and(|own| own.progress.messages == 0)
         {
-            // The new contents are not stored, and only the interrupted command had them. Select nothing, so that the
-            // repair ends without a change.
+            // The new contents are not stored, and only the operator's interrupted command had them. Select nothing, so
+            // that the repair ends without a change.
             request.sequences.clear();
         }
     } else if request.finish {
@@ -175,7 +175,8 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
                     .await?;
             }
             self.mends = match missing::destination_to_mend(&self.snapshot, &self.request, &plan) {
-                // A repair that has begun must still be finished, but the destination then stays held.
+                // A repair that has begun must be finished even if it cannot resend all that a receiver has lost. The
+                // destination then stays held.
                 Err(failure) if has_begun => {
                     unmended = Some(failure.reason);
                     None
@@ -234,8 +235,8 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
                 "the messages have changed since the dry run, so nothing was appended; repeat the dry run",
             );
         }
-        // Other interfaces may already be repaired, so keep the repair stored here. The status then shows it even if
-        // the caller is gone.
+        // Other interfaces may already be repaired, so keep the repair stored on this interface. The status then shows
+        // the repair even if the caller is gone.
         let command = if has_begun {
             manage(
                 self.snapshot.id,
@@ -271,7 +272,8 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
         if self.request.kind() == RepairKind::HandBack || plan.origins.is_empty() {
             return Ok(());
         }
-        // Refuse here, because apply's refusal is meant for producers, and clients would keep retrying it.
+        // Refuse here, because the state machine's refusal is meant for producers, and clients would keep retrying
+        // after it.
         if self.snapshot.is_switched_back {
             let text = format!(
                 "interface {:?} is switched back, and takes no copies",
@@ -305,8 +307,8 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
     }
 
     /// Starts a repair. If the plan fits one command and no delivery can interfere, proposes the whole repair at once.
-    /// Otherwise proposes `Begin`, which stops the interface's releases and deliveries. `is_busy` forces the second
-    /// way, after an earlier plan turned out stale. Returns true if the repair is finished.
+    /// Otherwise proposes `Begin`, which stops the interface's releases and deliveries. `is_busy` forces the use of
+    /// `Begin`, after an earlier plan turned out stale. Returns true if the repair is finished.
     async fn start(&mut self, plan: InterfaceRepairPlan, is_busy: bool) -> Result<bool, Failure> {
         let losing = plan.withdraws_from;
         let is_sending = |snapshot: &RepairSnapshot| {

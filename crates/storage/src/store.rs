@@ -119,8 +119,8 @@ struct StoreInner {
     engine: RwLock<Arc<WriteBuffer>>,
     cache: Mutex<BodyCache>,
     applied: Mutex<AppliedMeta>,
-    /// The last entry whose changes have all been written to the store, including those to the in-memory state. A flush
-    /// makes the store durable up to this entry.
+    /// The last entry whose changes have all been written to the store, including the changes to rows that mirror the
+    /// in-memory state. A flush makes the store durable up to this entry.
     saved: Mutex<AppliedMeta>,
     flushed_index: AtomicU64,
     changed_index: AtomicU64,

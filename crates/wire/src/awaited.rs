@@ -63,8 +63,8 @@ pub fn receiver_hash(name: &str) -> u64 {
     DependencyId::of_receiver(name).0
 }
 
-/// Returns the stored habits that were learned, not configured. Returns no habits if they belong to a receiver other
-/// than `receiver_hash`. A stored hash of 0 matches any receiver.
+/// Returns the stored habits (flags that say how a receiver replies) that were learned, not configured. Returns no
+/// habits if they belong to a receiver other than `receiver_hash`. A stored hash of 0 matches any receiver.
 #[must_use]
 pub fn learned_habits(stored: v1::ReceiverHabits, receiver_hash: u64) -> v1::ReceiverHabits {
     if ![0, receiver_hash].contains(&stored.receiver_hash()) {
@@ -78,7 +78,8 @@ pub fn learned_habits(stored: v1::ReceiverHabits, receiver_hash: u64) -> v1::Rec
     merged_habits(learned, v1::ReceiverHabits::default())
 }
 
-/// Returns the union of two sets of learned receiver habits. A habit that is in neither set is absent from the result.
+/// Returns the union of two sets of learned receiver habits, the flags that say how a receiver replies. A habit that is
+/// in neither set is absent from the result.
 #[must_use]
 pub fn merged_habits(one: v1::ReceiverHabits, other: v1::ReceiverHabits) -> v1::ReceiverHabits {
     let either = |has: fn(&v1::ReceiverHabits) -> bool| (has(&one) || has(&other)).then_some(true);
@@ -92,9 +93,9 @@ pub fn merged_habits(one: v1::ReceiverHabits, other: v1::ReceiverHabits) -> v1::
     }
 }
 
-/// Returns true if the receiver habits that a consumer knows differ from those `stored` in the cluster, and so must be
-/// reported. `awaits` means that the destination is about to await a reply, which must be attributed to the right
-/// receiver even if that receiver has no habits.
+/// Returns true if the receiver's habits (flags that say how it replies) that a consumer knows differ from those
+/// `stored` in the cluster, and so must be reported. `awaits` means that the destination is about to await a reply,
+/// which must be attributed to the right receiver even if that receiver has no habits.
 #[must_use]
 pub fn habits_need_reporting(
     known: v1::ReceiverHabits,
@@ -113,7 +114,8 @@ pub fn habits_need_reporting(
         ]
     };
     match stored.receiver_hash {
-        // Feature level 7 stores no receiver hash, and only the first two habits.
+        // Feature level 7 stores no receiver hash, and only the first two habits (flags that say how the receiver
+        // replies).
         None => values(known)[..2] != values(stored)[..2],
         Some(0) if !awaits && !values(known).contains(&true) => values(known) != values(stored),
         Some(hash) => hash != known.receiver_hash() || values(known) != values(stored),

@@ -7,9 +7,9 @@ use std::str::FromStr;
 
 /// The gRPC metadata key that carries the bearer token, after [`SCHEME`].
 pub const METADATA: &str = "authorization";
-/// The gRPC metadata key for the first token of a client that has since switched to another, also after `SCHEME`. The
-/// first token grants nothing. It only keeps the client's worker, consumer and session ids in the namespace of that
-/// token's identity.
+/// The gRPC metadata key for the first token of a client that has since switched to another. The value also begins with
+/// `SCHEME`. The first token grants nothing. It only keeps the client's worker, consumer and session ids in the
+/// namespace of that token's identity.
 pub const FIRST_METADATA: &str = "ordo-first-authorization";
 /// The authentication scheme, including the space that precedes the token.
 pub const SCHEME: &str = "Bearer ";

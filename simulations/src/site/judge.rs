@@ -17,9 +17,11 @@ const FLOW_MS: u64 = 30_000;
 const PROMPT_MS: u64 = 1_000;
 /// The time within which a message uses up its attempts, with backoffs of about 1 and 2 s.
 const ATTEMPTS_MS: u64 = 6_000;
-/// The maximum number of valid messages that a partial outage may reject in one run. The promise is a mean of about 22.
+/// The maximum number of valid messages that a partial outage may reject in one run. The circuit breaker is meant to
+/// limit the mean to about 22.
 const PARTIAL_REJECTIONS_MAX: usize = 44;
-/// The maximum mean number of tries per message of a burst. The promise is about 6.
+/// The maximum mean number of tries per message in a burst of bad messages. The circuit breaker is meant to limit the
+/// mean to about 6.
 const BURST_TRIES_MAX: usize = 7;
 
 const WHOLE: &str = "whole outages";
@@ -37,7 +39,7 @@ const BACKLOGS: &str = "backlogs with bad messages";
 const INVALID: &str = "final rejections of invalid messages";
 const LISTED: &str = "final rejections of valid messages";
 
-/// The counters that must be nonzero after a full sweep of the outages scenario.
+/// The counters that must be nonzero after the outages scenario has run with all seeds.
 pub(crate) const COVERAGE: &[&str] = &[
     WHOLE,
     PARTIAL,
@@ -127,7 +129,8 @@ impl Judge<'_> {
         (0..times).for_each(|_| self.notes.count(what));
     }
 
-    /// Returns the messages that use the breaking dependency, which are all but the bystander's.
+    /// Returns the messages that use the failing dependency: all except those of the bystander interface, which has its
+    /// own dependency.
     fn affected(&self) -> impl Iterator<Item = &SiteMessage> {
         self.record
             .messages()
@@ -150,8 +153,8 @@ impl Judge<'_> {
         self.recovery(outages[outages.len() - 1].end);
     }
 
-    /// Checks that a batch's bad messages cost few tries, and that any outage failed few messages. The run has already
-    /// checked that the batch finished without an operator.
+    /// Checks that the bad messages in a batch cost few tries, and that any outage failed few messages. The simulation
+    /// has already checked that the batch finished without an operator.
     fn batch(&self, batch: Batch) {
         self.notes
             .count(if batch.is_backlog { BACKLOGS } else { BATCHES });
@@ -171,7 +174,7 @@ impl Judge<'_> {
     }
 
     /// Checks that a final rejection ends its message at once and delays no other, and that the status lists every
-    /// valid message that was finally rejected.
+    /// valid message that got a final rejection.
     fn final_rejections(&self) {
         for message in self.affected().filter(|message| !message.is_bad()) {
             let took_ms = self.record.calm_ms(message.sent_ms, done_ms(message));
@@ -201,8 +204,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Checks how many valid messages an outage failed. The basic limit is four, and on a busy site none unless the
-    /// outage rejects messages. Partial outages have higher limits.
+    /// Checks how many valid messages failed in an outage. The basic limit is four. On a busy site it is zero, unless
+    /// the outage shows itself as rejections. Partial outages have higher limits.
     fn casualties(&self, outage: &Range<u64>) {
         let plan = self.plan;
         let is_partial = plan.incident == Incident::Partial;
@@ -243,8 +246,8 @@ impl Judge<'_> {
     }
 
     /// Returns true if `message` failed while the outage's failed first tries outnumbered the successful ones by fewer
-    /// than five. Traffic is random, so far more than 30% can pass in the first seconds, and then neither of the
-    /// breaker's rules has to trigger.
+    /// than five. Traffic is random, so in the first seconds of a partial outage far more than the usual 30% of
+    /// messages can pass, and then neither of the breaker's rules has to trigger.
     fn has_failed_early(&self, message: &SiteMessage, outage: &Range<u64>) -> bool {
         let until_ms = message.tries.last().map_or(0, |last| last.at_ms);
         let first_tries = self
@@ -464,7 +467,8 @@ impl Judge<'_> {
             if failed.symptom.is_none() || self.record.may_be_lost(failed) {
                 continue;
             }
-            // Allow for one commit, because tries that were in flight together share the pause of the first.
+            // Allow a margin of one Raft commit, because tries that were in flight together share the pause that the
+            // first of them asked for.
             self.check(
                 "pauses_are_kept",
                 next.at_ms + COMMIT_MS >= failed.at_ms + failed.after_ms,

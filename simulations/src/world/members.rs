@@ -40,7 +40,7 @@ const RECOVERIES: &str = "recoveries before replacements";
 const RUNNING_REPLACED: &str = "replacements of a running member";
 const LEARNERS_REPLACED: &str = "replacements of a member that catches up";
 
-/// The counters that must be nonzero after a full sweep of the members scenario.
+/// The counters that must be nonzero after the members scenario has run with all seeds.
 pub(crate) const COVERAGE: &[&str] = &[
     RESTORES,
     RECOVERIES,
@@ -54,7 +54,8 @@ pub(super) struct MembersRun<'a> {
     pub(super) world: World<'a, Rc<Ledger>>,
     seed: u64,
     mix: FaultMix,
-    /// The bucket for backups, which only runs with a restore have. In other runs, no repository can reveal a revert.
+    /// The bucket for backups, which exists only in simulations that include a restore. In the others, no repository
+    /// can reveal that the disks were reverted.
     bucket: Option<Bucket>,
     machines: Vec<HostController>,
     /// Longest time that the cluster took to converge.
@@ -306,8 +307,8 @@ impl MembersRun<'_> {
         self.world.step()
     }
 
-    /// Waits for a complete replay that began after the faults, and then stops the replaying producers. They must stop
-    /// before the revert, which may lose their interface.
+    /// Waits until the producers that replay old messages have completed a pass that began after the faults, and then
+    /// stops them. They must stop before the disks are reverted, which may lose their interface.
     fn end_replays(&mut self) -> Option<()> {
         if self.world.workload.replays.replace(false) {
             let wanted = self.world.workload.replayed_passes.get() + 3;

@@ -88,7 +88,8 @@ impl Outbox {
         self.yields.clear();
         self.positions.clear();
         for subscription in self.answering.drain(..) {
-            // Called only to clear the subscription's `listed` flag. Without a grant, it yields no answers.
+            // `take_answers` is called only to clear the subscription's `listed` flag. A subscription without a grant
+            // has no answers.
             subscription.take_answers(&mut Vec::new());
         }
         self.answer_at = None;

@@ -120,7 +120,7 @@ impl InterfaceContext<'_> {
         } else if clears_failures && matches!(failed.earlier, EarlierTries::Excused(_)) {
             breaker.extension.has_bad_waiter = true;
             breaker.review_casualties();
-            // The breaker is closed, so wake the other waiting messages now. A successful message would normally wake
+            // The breaker is closed, so wake the other waiting messages now. Normally the next successful message wakes
             // them, but there may be no valid message left.
             self.wake_waiters(failed.dependency);
         }
@@ -169,8 +169,9 @@ impl InterfaceContext<'_> {
         breaker.failures.count_in_rate(message, now);
         let fails_many = breaker.has_many_failures(now);
         let rejections = &mut breaker.extension.rejections;
-        // An overtaken rejection must not start a listing. Slow rejections arrive together after the valid messages of
-        // their batch, and would look like a run of failures.
+        // A rejection must not start the listing of rejections for an operator if most later messages passed during its
+        // try. Slow rejections arrive together after the valid messages of their batch, and would look like consecutive
+        // failures.
         let mut listed = if is_overtaken && !rejections.is_listing() {
             rejections.count_others(1);
             Vec::new()

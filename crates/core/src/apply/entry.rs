@@ -96,8 +96,8 @@ impl State {
         replies
     }
 
-    /// Advances the state's clocks and run position to those of `entry`. Returns true if the entry's ingests may be
-    /// executed; see [`RunPosition`].
+    /// Advances the state's clocks and its position in the leader's run (numbered series of proposals) to those of
+    /// `entry`. Returns true if the entry's ingests may be executed; see [`RunPosition`].
     fn advance_clock(&mut self, rules: &dyn Rules, entry: &Entry) -> bool {
         self.clock.cluster_time =
             rules.next_cluster_time(self.clock.cluster_time, entry.cluster_time);
@@ -105,7 +105,7 @@ impl State {
         let new = entry.position;
         let last = &mut self.clock.position;
         if (new.term, new.run) > (last.term, last.run) {
-            // A newer run fences all older runs, even if the first proposals of the newer run were lost.
+            // A newer run (numbered series of proposals) fences all older runs, even if its first proposals were lost.
             *last = RunPosition { n: 0, ..new };
         }
         let follows = rules.is_next_in_run(*last, new);

@@ -38,7 +38,7 @@ impl CommandContext<'_> {
             };
             if let Some(place) = context.unlist_rejection(key) {
                 // Prefer the name of the message's own destination. Several destinations can share a receiver, so the
-                // alarm may name a different one.
+                // alarm that listed the rejection may name a different one.
                 let place = key
                     .destination
                     .map_or(place.name(), |number| {
@@ -95,7 +95,7 @@ impl InterfaceContext<'_> {
     /// redrive or a copy is never final, because the operator who sent the message again needs to see it fail.
     fn is_final(&self, on_reject: OnReject, sequence: Sequence) -> bool {
         on_reject == OnReject::Final
-            // A final rejection requires kept payloads. Check again here, because a stage removed by a live change
+            // A final rejection requires kept payloads. Check again here, because a stage removed by a `--live` update
             // keeps its `on_reject` even if payload retention is turned off later.
             && self.interface.config.keep_payload_hours > 0
             && self.totals.listed_rejections < LISTED_REJECTIONS_MAX
@@ -135,8 +135,8 @@ impl InterfaceContext<'_> {
         self.count_final_rejection_at(number, sequence, alarm);
     }
 
-    /// Writes a final rejection to the message's history and to the counters. Returns the alarm to use if this
-    /// rejection turns out to start one.
+    /// Writes a final rejection to the message's history and to the counters. Returns the alarm to raise if this
+    /// rejection turns out to be one of too many.
     fn record_final_rejection(
         &mut self,
         sequence: Sequence,
@@ -165,8 +165,8 @@ impl InterfaceContext<'_> {
         place: &RejectionPlace,
     ) -> Vec<TriedMessage> {
         let interface = &mut *self.interface;
-        // At a destination, number the messages by its own count instead of by sequence, because messages routed
-        // elsewhere leave gaps in the sequences.
+        // At a destination, number the messages by the destination's count of delivered and skipped messages instead of
+        // by sequence, because messages routed elsewhere leave gaps in the sequences.
         let destination = key
             .destination
             .and_then(|number| interface.destination(number));
@@ -201,8 +201,8 @@ impl InterfaceContext<'_> {
         }
         let mut alarm = alarm.clone();
         if let Some(number) = key.destination {
-            // Use the name of this interface's destination. The alarm may come from another interface, whose
-            // destination for the same receiver has a different name.
+            // Use the name of this interface's destination. The rejection's alarm may come from another interface,
+            // whose destination for the same receiver has a different name.
             let destination = interface.config.destinations.get(usize::from(number.0));
             let Some(destination) = destination.filter(|destination| !destination.is_removed())
             else {
@@ -279,8 +279,8 @@ impl InterfaceContext<'_> {
     }
 
     /// Withdraws the producer's right to correct a message that an operator reprocesses, because the receiver would
-    /// otherwise get both versions. On an interface without a stage that rejects finally, the right survives, as it did
-    /// before feature level 9.
+    /// otherwise get both versions. On an interface without a stage that has `on_reject = final`, the right survives,
+    /// as it did before feature level 9.
     pub(super) fn disallow_correction(&mut self, origin: Sequence) {
         let stages = &self.interface.config.stages;
         if stages

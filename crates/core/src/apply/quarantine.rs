@@ -88,8 +88,8 @@ impl InterfaceContext<'_> {
             self.forget_variant(sequence);
         }
         self.rename_redrives();
-        // Finish and release messages only if overdue work is the violation found, which means that the invariants
-        // checked before it hold.
+        // Finish and release messages only if the violation found is overdue finishing or releasing. The invariants
+        // that are checked before those two then hold.
         if let Err(violation) = invariants::check_interface(self.interface)
             && [SLOTS_ARE_THE_UNFINISHED, RELEASE_IS_CURRENT].contains(&violation.name)
         {

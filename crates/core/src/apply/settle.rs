@@ -115,9 +115,9 @@ impl InterfaceContext<'_> {
         self.settle(head, settlement);
     }
 
-    /// Records settlements for the two messages of an acknowledgment whose delivery may differ from the usual "sent
-    /// once and accepted": `through`, if the consumer acknowledged it without a reply from the receiver, and the head,
-    /// if it was sent before. `settle_reported` handles all other messages.
+    /// Records settlements (how a delivery ended) for the two messages of an acknowledgment whose delivery may differ
+    /// from the usual "sent once and accepted": `through`, if the consumer acknowledged it without a reply from the
+    /// receiver, and the head, if it was sent before. `settle_reported` handles all other messages.
     ///
     /// For example, the head 7 was sent twice without success, and the receiver then accepts 7 to 9. This function
     /// settles 7 with three attempts, and leaves 8 and 9 to `settle_reported`.
@@ -166,9 +166,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Gives the default settlement to each message in `from + 1..=through` that has none yet, with the decider and
-    /// time of the acknowledgment that covered the message. If a new acknowledgment is moving the checkpoint to
-    /// `checkpoint`, `by` is who decided it.
+    /// Gives the default settlement (record of how a delivery ended) to each message in `from + 1..=through` that has
+    /// none yet, with the decider and time of the acknowledgment that covered the message. If a new acknowledgment is
+    /// moving the checkpoint to `checkpoint`, `by` is who decided it.
     ///
     /// `through` is less than `checkpoint` when the step budget has run out. Acknowledgments that reach beyond
     /// `through` are kept in `unsettled`, so that a later entry settles their messages with the original decider and
@@ -180,8 +180,9 @@ impl InterfaceContext<'_> {
         by: Option<Decider>,
     ) {
         let is_alone = self.interface.destinations.len() == 1;
-        // The common case stores no settlements: the receiver of the only destination has acknowledged, and all
-        // outcomes are reported now. `ImpliedSettlement::Acknowledged` in the message's record stands for that case.
+        // The common case stores no settlements (records of how a delivery ended): the receiver of the only destination
+        // has acknowledged, and all outcomes are reported now. `ImpliedSettlement::Acknowledged` in the message's
+        // record stands for that case.
         let by = by.filter(|by| !is_alone || *by != Decider::Receiver || through < checkpoint);
         let newest = by.map(|by| (checkpoint, by, self.clock.wall_time));
         let earlier = self.destination(number).extension.replies.unsettled.clone();
@@ -233,8 +234,8 @@ impl InterfaceContext<'_> {
     /// Records a reply to a message that the destination's checkpoint has already passed. `rejection` is the reason if
     /// the reply is a rejection, which is then also added to the destination's late rejections.
     ///
-    /// The settlement is updated only while the message is unfinished. A finished message's stored `Record` cannot be
-    /// changed, so queries combine that record with the message's events.
+    /// The message's settlement, which says how the delivery ended, is updated only while the message is unfinished. A
+    /// finished message's stored `Record` cannot be changed, so queries combine that record with the message's events.
     pub(super) fn record_late_reply(
         &mut self,
         number: DestinationNumber,

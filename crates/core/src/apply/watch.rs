@@ -25,8 +25,8 @@ impl State {
         }
         let at = Sequence(index);
         let now = self.clock.cluster_time;
-        // The very first hour starts at index 1, so that a cursor from before the first event does not appear to have
-        // missed any.
+        // The very first hour of watch events starts at log index 1, so that a cursor from before the first event does
+        // not appear to have missed any.
         let from = self
             .watch_hours
             .first_sequence()
@@ -76,8 +76,8 @@ impl InterfaceContext<'_> {
         let interface = &*self.interface;
         let destination = destination.map_or("", |number| interface.destination_name(number));
         let last = self.watch_groups.last_mut();
-        // Reuse the previous group, or at least its destination name, to save allocations. Consecutive events are often
-        // for the same interface, and most destinations have the same name.
+        // Reuse the previous group of watch events, or at least its destination name, to save allocations. Consecutive
+        // events are often for the same interface, and most destinations have the same name.
         let destination = match last.filter(|last| *last.destination == *destination) {
             Some(last) if last.interface == interface.name => {
                 return last.events.extend_from_slice(events);
@@ -123,8 +123,8 @@ impl InterfaceContext<'_> {
         self.emit_watch_for_slot(sequence, None, WatchKind::Failed(cause));
     }
 
-    /// Emits the watch event for a message that is holding back later messages, at one destination or, with `None`, at
-    /// all.
+    /// Emits the watch event for a message that is holding back later messages at `destination`, or at all destinations
+    /// if that is `None`.
     pub(super) fn emit_watch_held(
         &mut self,
         sequence: Sequence,
@@ -182,7 +182,8 @@ impl InterfaceContext<'_> {
     /// message may then still be delivered.
     pub(super) fn has_other_versions(&self, sequence: Sequence, origin: Sequence) -> bool {
         let needed = self.interface.body_uses(origin);
-        // An unfinished copy holds a reference to the origin's body itself, and that reference must not be counted.
+        // If `sequence` is an unfinished copy, it holds a reference to the origin's body, and that reference must not
+        // be counted.
         let is_one = origin != sequence && self.interface.slot(sequence).is_some();
         needed > usize::from(is_one)
     }

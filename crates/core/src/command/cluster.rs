@@ -12,7 +12,7 @@ pub struct Operate {
     pub actor: String,
     /// The reason that the operator gave, for the audit row.
     pub why: String,
-    /// The command.
+    /// The operator's command that is wrapped.
     pub command: Box<Command>,
 }
 

@@ -47,8 +47,8 @@ pub struct MessageDetails {
     /// 5.
     #[serde(skip)]
     pub settlements: Box<[Settlement]>,
-    /// The version of the stage list that the message follows, if it was restarted from its original after a live
-    /// change of stages; otherwise 0. Since feature level 6.
+    /// The version of the stage list that the message follows, if it was restarted from its original after the stages
+    /// were changed while the interface had messages; otherwise 0. Since feature level 6.
     #[serde(skip)]
     pub stage_list: u64,
     /// The history of the message's key and edits, which copies inherit. Since feature level 7.
@@ -65,7 +65,7 @@ pub enum GiveUpCause {
     ByTime,
     /// An operator discarded the dead letter, so the message no longer counts toward the dead letter cap.
     Discarded,
-    /// A stage finally rejected the message, which is treated like a discard. Since feature level 9.
+    /// The message got a final rejection in a stage, which is treated like a discard. Since feature level 9.
     Rejected,
 }
 

@@ -30,7 +30,7 @@ pub struct RestoreState {
     /// session still reports as its last response. Apply ignores that value when the session reports it.
     pub received_before: Vec<(ProducerSession, Sequence)>,
     /// The earlier incarnations that have forked. A receiver's position from such an incarnation says nothing about the
-    /// current history. Since feature level 6, and stored in the row's extension.
+    /// current history. Since feature level 6, and stored in the row's extension for newer fields.
     #[serde(skip)]
     pub forked: Vec<Incarnation>,
 }
@@ -60,9 +60,9 @@ pub struct ReceiverProgress {
 /// A receiver's position that is ahead of the cluster, because it is from a history that a restore has lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiverAhead {
-    /// The position's incarnation.
+    /// The incarnation of the receiver's position.
     pub incarnation: Incarnation,
-    /// The position's sequence.
+    /// The sequence of the receiver's position.
     pub sequence: Sequence,
     /// The branch point at which the position's incarnation ended. `None` if that incarnation has forked or is not an
     /// ancestor of the current one, so that the position cannot be interpreted.

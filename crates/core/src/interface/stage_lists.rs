@@ -17,7 +17,8 @@ const EXAMINED_MAX: usize = 1_000;
 /// The maximum number of dead letters whose sequences a [`StageUse`] lists.
 const NAMED_MAX: usize = 10;
 
-/// The identity list `0, 1, 2, ...`, whose prefix serves as the stage list of an interface that has had no live change.
+/// The identity list `0, 1, 2, ...`, whose prefix serves as the stage list of an interface whose stages were never
+/// changed while it had messages.
 static BY_POSITION: [StageNumber; STAGES_MAX] = {
     let mut numbers = [StageNumber(0); STAGES_MAX];
     let mut position = 0;
@@ -31,13 +32,13 @@ static BY_POSITION: [StageNumber; STAGES_MAX] = {
 /// One version of an interface's ordered stages, with the range of origins that follow this version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StageList {
-    /// The configuration version that introduced this list; 0 for the first list.
+    /// The configuration version that introduced this stage list; 0 for the first list.
     version: u64,
-    /// The list applies to the origins `after + 1 ..= through`.
+    /// The stage list applies to the origins `after + 1 ..= through`.
     after: Sequence,
     through: Sequence,
-    /// The last sequence that follows this list, including copies; 0 if no message does, or while this is the current
-    /// list.
+    /// The last sequence, including copies, whose message uses this stage list; 0 if there is none, or while this is
+    /// the current list.
     used_through: Sequence,
     stages: Vec<StageNumber>,
 }
@@ -46,13 +47,13 @@ struct StageList {
 /// histories, until its room is needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageLists {
-    /// The lists, oldest first. The last list is the current one.
+    /// The stage lists, oldest first. The last list is the current one.
     lists: Vec<StageList>,
     /// The stage number that marks a message as having passed all its stages.
     end: StageNumber,
 }
 
-/// The messages and dead letters that still have to pass a stage which a live change has removed.
+/// The messages and dead letters that still have to pass a stage which a `--live` update has removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StageUse {
     /// The number of pending messages that still need the stage. This is an upper bound, because all messages beyond
@@ -74,7 +75,7 @@ impl StageLists {
     };
 
     /// Returns the first sequence to which the current stage list applies; `None` if the stages were never changed
-    /// live.
+    /// while the interface had messages.
     #[must_use]
     pub fn changed_at(&self) -> Option<Sequence> {
         self.lists.last().map(|list| list.after.next())
@@ -135,7 +136,7 @@ impl Interface {
         starting_at(self.stages_of(slot), slot.stage)
     }
 
-    /// The stages that the redrive of a dead letter passes.
+    /// The stages that a dead letter's message would pass if it were redriven.
     #[must_use]
     pub fn stages_left_of(&self, dead_letter: &DeadLetter) -> &[StageNumber] {
         let list = self.stage_lists.of(
@@ -263,7 +264,8 @@ impl Interface {
         Some((numbered.collect(), numbers))
     }
 
-    /// Iterates over the stages that a live change has removed, but that messages or dead letters still have to pass.
+    /// Iterates over the stages that a `--live` update has removed, but that messages or dead letters still have to
+    /// pass.
     pub fn removed_stages(&self) -> impl Iterator<Item = (StageNumber, StageUse)> {
         let numbers = (0..self.config.numbered_stages.len() as u8).map(StageNumber);
         numbers

@@ -26,7 +26,7 @@ pub enum ReleaseWait {
 
 impl OnFailure {
     /// Returns the wait that this policy imposes on later messages, for a failure at `failed_at_ms` on the interface's
-    /// clock. `None` if later messages do not wait.
+    /// clock, which stops while the interface is paused. `None` if later messages do not wait.
     const fn wait(self, failed_at_ms: u64) -> Option<ReleaseWait> {
         match self {
             Self::Skip | Self::HoldKey => None,

@@ -16,7 +16,7 @@ use super::follower::RunObservations;
 pub const ERROR: &str = "the routing directory answered HTTP 500";
 /// During the outage, calls hang until this many messages have called, and then all fail together. This opens the
 /// circuit breaker before any message has used up its attempts, whatever the message rate. The breaker needs five
-/// messages, and the three that the operator requeues may not count.
+/// failed messages, and the three messages that the demo's operator requeues may not count toward those.
 const HANGING_CALLS: usize = 8;
 /// Duration of the outage. Longer than the two backoffs (at most 1 s and 2 s) after which a message would fail
 /// permanently without the circuit breaker.
@@ -43,7 +43,7 @@ pub struct StageOutage {
 }
 
 impl RoutingDirectory {
-    /// Creates a directory whose outage begins after `breaks_after` messages, or never for `None`.
+    /// Creates the simulated routing service. Its outage begins after `breaks_after` messages, or never for `None`.
     pub fn new(breaks_after: Option<usize>) -> Self {
         Self(watch::Sender::new(DirectoryCalls {
             breaks_after,

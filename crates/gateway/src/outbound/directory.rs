@@ -76,7 +76,7 @@ pub(crate) fn discover_interfaces<'a>(
     let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(PREFIX_RETRY_PAUSE));
     let events = rounds.then(move |pause| async move {
         sleep(pause).await;
-        // The level is checked first, because an older leader would count the subscription as a denied request.
+        // The feature level is checked first, because an older leader would count the subscription as a denied request.
         if let Ok(false) = shared.admin.has_level(PREFIX_LEVEL).await {
             let why = format!("the feature level is below {PREFIX_LEVEL}");
             return stream::iter([Err(why)]).boxed();
@@ -118,7 +118,8 @@ pub(crate) fn discover_interfaces<'a>(
                 DiscoveryEvent::Listed(listing)
             }
             Err(error) => {
-                // Only a denial is recorded here. The gateway's health check reports a missing leader.
+                // Record the error only if the cluster denied the gateway's credentials or role. The gateway's health
+                // check reports a missing leader.
                 shared.denials.record(error.refusal(), PREFIX_RETRY_PAUSE);
                 tracing::debug!(interfaces = to.interface, %error, "could not list the interfaces");
                 DiscoveryEvent::Prefix(PrefixEvent::StandingBy(String::new()))

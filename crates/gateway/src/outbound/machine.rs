@@ -95,7 +95,7 @@ pub(super) enum SendAction {
     EndHold(InterfaceId),
     /// Resume the suspended interfaces, because the receiver is available again before their pauses have ended.
     Resume,
-    /// Drop the driver's handles for the interface, whose row has been freed.
+    /// Drop the driver's handles for the interface, which the state machine has removed from its table.
     Forget(InterfaceId),
     Track(TrackRepliesRequest),
     Late(Box<LateReply>),
@@ -104,7 +104,7 @@ pub(super) enum SendAction {
     FindRivals(InterfaceId, u64, ReplyQuery),
 }
 
-/// Identifies a row in either of the machine's two tables.
+/// Identifies a row in the state machine's table of interfaces or its table of connections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RowId {
     Interface(InterfaceId),
@@ -127,7 +127,7 @@ pub(super) struct SendMachine {
     address: Arc<AddressState>,
     /// The interfaces that wait for any connection.
     queue: VecDeque<InterfaceId>,
-    /// The connections that can take a message, ordered by rank and then by the time at which they became free.
+    /// The connections that can take a message, ordered by preference and then by the time at which they became free.
     free: BTreeSet<(ConnectionRank, Instant, ConnectionId)>,
     /// The open connections whose rank is `Working` or `Untried`, that is, on which no message has gone unanswered for
     /// too long.
@@ -143,12 +143,13 @@ pub(super) struct SendMachine {
     /// The interfaces whose grants this gateway holds, or held before the current reconnect to the leader.
     owned_interfaces: BTreeSet<InterfaceId>,
     owns_prefix: bool,
-    /// The last serial number that was given to a flight, a connection or a lookup. All three share this counter.
+    /// The last serial number that was given to a delivery try, a connection or a lookup of an ambiguous reply. All
+    /// three share this counter.
     last_number: u64,
     is_stopping: bool,
     marked: VecDeque<RowId>,
-    /// The wake-up time of each row, ordered by time; `wake_at` is the same data keyed by row. A timer may outlive its
-    /// row.
+    /// The wake-up time of each row (interface or connection), ordered by time; `wake_at` is the same data keyed by
+    /// row. A timer may outlive its row.
     timers: BTreeSet<(Instant, RowId)>,
     wake_at: BTreeMap<RowId, Instant>,
     pub(super) outputs: VecDeque<SendAction>,
@@ -192,8 +193,9 @@ impl SendMachine {
         }
     }
 
-    /// Examines all rows that are marked or whose timers have expired, and assigns connections to waiting interfaces.
-    /// Returns the time by which this must be called again, or `None` if only an event can cause more work.
+    /// Examines all interfaces and connections that are marked as changed or whose timers have expired, and assigns
+    /// connections to waiting interfaces. Returns the time by which this must be called again, or `None` if only an
+    /// event can cause more work.
     pub(super) fn advance(&mut self) -> Option<Instant> {
         while let Some(&(at, row)) = self.timers.first()
             && at <= self.now
@@ -272,7 +274,8 @@ impl SendMachine {
         at <= self.now
     }
 
-    /// Returns the row of a connection, which exists until the socket task reports its end.
+    /// Returns a connection's entry in the table of connections. The entry exists until the socket task reports that
+    /// the connection has ended.
     fn connection(&mut self, id: ConnectionId) -> &mut ConnectionRow {
         self.connections.get_mut(&id).expect("its socket is open")
     }

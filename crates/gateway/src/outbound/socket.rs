@@ -47,7 +47,7 @@ pub(super) enum SocketEvent {
     Received(Bytes),
     /// The receiver sent bytes that are not a valid MLLP frame, for the given reason.
     Unframed(String),
-    /// The connection has ended; always the last event. The second member is set if a message was only partly written,
+    /// The connection has ended; always the last event. The second field is set if a message was only partly written,
     /// and holds the frames that arrived during that write.
     Ended(SocketEnd, Option<Vec<Bytes>>),
 }

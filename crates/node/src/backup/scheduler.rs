@@ -66,9 +66,9 @@ impl<'a> Scheduler<'a> {
         }
     }
 
-    /// Waits until there is backup work, and this node has been the chosen node for long enough to have heard of a
-    /// better candidate. Also returns if this node has seen a gap in the archive and must verify that a backup follows
-    /// the gap.
+    /// Waits until there is backup work, and this node has been the one chosen for backups for long enough to have
+    /// heard of a better candidate. Also returns if this node has seen a gap in the archive and must verify that a
+    /// backup follows the gap.
     async fn wait_for_turn(&mut self) {
         let mut chosen_at = None;
         loop {
@@ -109,8 +109,8 @@ impl<'a> Scheduler<'a> {
             refuse_plaintext(self.status, &mut self.uploader, true).await?;
             self.status.set_running(true);
             self.back_up().await?;
-            // Skip the prune after a replacement backup. Persistent damage causes many backups within minutes, which
-            // would displace all the older ones that `backup.keep` retains.
+            // Skip the prune after a backup that replaces a damaged one. Persistent damage causes many backups within
+            // minutes, which would displace all the older ones that `backup.keep` retains.
             if !is_replacement {
                 self.prune().await;
             }

@@ -22,8 +22,8 @@ impl BackupStatus {
         let state = self.lock();
         let status = self.status(&state);
         let mut problems = state.errors(self.node_id).concat();
-        // Report a failure to read the mark only if there is no other error, since an outage of the whole repository
-        // causes both.
+        // Report a failure to read the superseded mark only if there is no other error, since an outage of the whole
+        // repository causes both.
         if problems.is_empty() {
             problems.extend(state.mark_error.clone());
         }
@@ -70,8 +70,8 @@ impl BackupStatus {
         (status, problems)
     }
 
-    /// Returns true if no check has confirmed for too long that the repository can be restored, and no check has found
-    /// damage that would explain this.
+    /// Returns true if too much time has passed since a check confirmed that the repository can be restored, and no
+    /// check has found damage that would explain this.
     fn is_unconfirmed(&self, state: &State, status: &v1::BackupStatus) -> bool {
         let since = state.checks.restorable_at.unwrap_or(self.started);
         status.restorable_through_index.is_none()

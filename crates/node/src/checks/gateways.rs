@@ -45,13 +45,13 @@ struct StoredGatewayWarning {
     text: String,
     /// When the warning expires: the time of the last occurrence plus a duration that depends on the kind.
     expires_at: Instant,
-    /// When a message from the sender that the warning is about last got through a gateway.
+    /// The last time that a gateway accepted a message from the sender that this warning is about.
     passed_at: Option<Instant>,
 }
 
 impl StoredGatewayWarning {
-    /// Returns the time at which the sender got through, if that was after the warning's last occurrence and so ended
-    /// the warning.
+    /// Returns the time at which a gateway accepted a message from the warning's sender, if that was after the
+    /// warning's last occurrence and so ended the warning.
     fn ended_at(&self) -> Option<Instant> {
         self.passed_at
             .filter(|at| *at + SENDER_WARNING_LASTS >= self.expires_at)
@@ -60,7 +60,7 @@ impl StoredGatewayWarning {
 
 impl GatewayWarnings {
     /// Merges a gateway's report into the warnings of its identity. The response lists the senders whose warnings have
-    /// ended, and those whose warnings would end if they got through.
+    /// ended, and those whose warnings would end if one of their messages were accepted.
     pub(crate) fn merge_report(
         &self,
         term: Option<u64>,

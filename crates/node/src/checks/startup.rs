@@ -8,12 +8,12 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use uuid::Uuid;
 
-/// Maximum number of reasons that the problem text lists.
+/// Maximum number of reasons that are listed in the problem that says why the node could not restart.
 const REASONS_MAX: usize = 5;
 /// Maximum length of a value that is quoted from the configuration. The limit keeps out tokens and keys that were
 /// pasted by mistake, which are longer.
 const QUOTED_BYTES_MAX: usize = 16;
-/// Maximum length of one reason, in characters.
+/// Maximum length of one reason why the node could not restart, in characters.
 const REASON_CHARS_MAX: usize = 500;
 
 /// The facts about a running node against which its configuration on disk is checked.

@@ -82,7 +82,7 @@ impl Marker for RebuildRecord {
 /// Deletes the node's data and identity if the file REBUILD permits it. Must run before the data directory is opened.
 pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
     let directory = &config.data_dir;
-    // An unreadable data directory also returns here. That error is reported when the directory is opened.
+    // This also returns if the data directory is unreadable. That error is reported when the directory is opened.
     if !directory.join(RebuildRecord::FILE).exists() {
         return Ok(());
     }

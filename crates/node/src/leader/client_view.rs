@@ -86,7 +86,7 @@ impl LeaderView<'_> {
             .is_some_and(|(dispatcher, _)| dispatcher.assignments.contains_key(&message))
     }
 
-    /// Returns the subscriptions to a destination, including the subscriptions to a covering prefix.
+    /// Returns the subscriptions to a destination, including the subscriptions to a prefix of the interface's name.
     pub(crate) fn subscriptions(
         &self,
         interface: &Interface,

@@ -17,7 +17,8 @@ const RETRY_MS: u64 = 200;
 /// The interfaces that have work left over and need a `Continue` command.
 #[derive(Debug, Default)]
 pub(super) struct Continuations {
-    /// The interfaces that wait for a proposal, in FIFO order: each "deadline" is a position in the queue.
+    /// The interfaces that wait for a proposal, in FIFO order: the value that `Deadlines` sorts by is a position in the
+    /// queue.
     waiting: Deadlines<u64, InterfaceId>,
     last_position: u64,
     /// The interfaces in the proposal that is in flight.

@@ -14,16 +14,16 @@ use std::collections::BTreeMap;
 enum PeerUsage {
     /// The grant's holder is a gateway from before version 0.7, or is not connected. Nobody can own the prefix yet.
     Blocked,
-    /// This peer holds the grant, and has claimed the prefix or will do so. That happens just after the feature level
-    /// was raised.
+    /// This consumer of the same name holds the grant, and has subscribed to the prefix or will do so. That happens
+    /// just after the feature level was raised.
     HeldBy(ConsumerId),
-    /// A peer from before version 0.7 is subscribed and about to get the grant.
+    /// A gateway of the same name, from before version 0.7, is subscribed and about to get the grant.
     Awaited,
 }
 
 impl Releaser {
-    /// Chooses the next owner among the claims to a prefix. Prefers a consumer that already holds a grant under the
-    /// prefix, then one that owns another part of its claim, and then the earliest claim.
+    /// Chooses the next owner of a prefix among the claims (subscriptions) to it. Prefers a consumer that already holds
+    /// a grant under the prefix, then one that owns another part of its claim, and then the earliest claim.
     ///
     /// # Errors
     /// Returns a destination whose grant prevents every claim from becoming the owner.

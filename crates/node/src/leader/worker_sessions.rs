@@ -83,7 +83,7 @@ impl Dispatcher {
     /// Makes a worker eligible for assignments again, as when it sends a frame after a lease has expired.
     pub(crate) fn mark_responsive(&mut self, session: SessionId) {
         self.list_as_free(session);
-        // A message that this worker lost may have no other worker to go to.
+        // Look for work for this worker again, because a message that it lost may have no other worker to go to.
         self.note_availability_change(session);
     }
 
@@ -108,7 +108,7 @@ impl Dispatcher {
         };
         worker.isolated |= slot.losses > 0;
         let mut held = AssignmentRecord::new(session, worker.id, slot, stage, now);
-        // An earlier leader may have assigned a chain, unless the message has already lost a chain and now runs stage
+        // An earlier leader may have assigned a chain, unless the message had a loss during a chain and now runs stage
         // by stage.
         held.chain = hold.running.is_some()
             && state.level() >= FeatureLevel::CHAINED_STAGES
@@ -117,14 +117,14 @@ impl Dispatcher {
             held = AssignmentRecord {
                 session,
                 losing: false,
-                // Reconnecting renews the lease, but not the `work_ms_max` limit. With such a limit, the wait before a
-                // final loss is not restarted either.
+                // Reconnecting renews the lease, but not the `work_ms_max` limit. With such a limit, reconnecting also
+                // does not restart the grace period before a loss that would fail the message.
                 loss_waits_until: before.work_until.and(before.loss_waits_until),
                 ..*before
             };
         }
-        // Under a new leader, the running stage's time restarts at 0. The stage may have finished long ago, and the
-        // worker is about to send its report again.
+        // Under a new leader, the running stage's time restarts at 0. The stage may have finished long ago, with the
+        // worker about to send its report again.
         let running = hold.running.clone().map(|running| match before {
             Some(_) => running,
             None => RunningStage { ms: 0, ..running },
@@ -212,7 +212,7 @@ impl Dispatcher {
     pub(crate) fn drain(&mut self, session: SessionId) {
         if let Some(worker) = self.workers.get_mut(&session) {
             worker.draining = true;
-            // Isolated messages that were waiting for this worker may now go to another.
+            // Messages that must run alone after a loss, and were waiting for this worker, may now go to another.
             self.note_availability_change(session);
         }
     }
@@ -235,7 +235,8 @@ impl Dispatcher {
             if held.session == session && held.turn == hold.turn {
                 held.extend(interface, slot, hold.running.as_ref(), now.cluster);
                 held.extensions = held.extensions.saturating_add(1);
-                // The next stage of a chain may have less time left than the one before it.
+                // Reschedule the lease check if it is now too late: the next stage of a chain may have less time left
+                // than the one before it.
                 if held.lease_until < held.listed_at
                     && !held.losing
                     && let Some(worker) = self.workers.get_mut(&session)

@@ -31,13 +31,16 @@ pub(crate) struct Worker {
     /// True if the worker can run chained stages.
     pub(crate) chains: bool,
     pub(crate) holds: Leases,
-    /// True while the worker holds an isolated message, and so gets nothing else.
+    /// True while the worker holds an isolated message (one that runs alone because it has had a loss), and so gets
+    /// nothing else.
     pub(crate) isolated: bool,
-    /// True if the worker's latest assignment was an isolated message.
+    /// True if the worker's latest assignment was an isolated message: one that runs alone because it has had a loss.
     pub(crate) was_isolated: bool,
-    /// True while the worker gets no new work, so that it becomes idle and can take a waiting isolated message.
+    /// True while the worker gets no new work, so that it becomes idle and can take a waiting message that must run
+    /// alone because it has had a loss.
     pub(crate) reserved: bool,
-    /// True if the worker was reserved for the length of a whole lease, and has still not become idle.
+    /// True if the worker was given no new work for a whole lease, to free it for a message that must run alone, and
+    /// has still not become idle.
     pub(crate) slow: bool,
     /// True while the worker is in the free lists of all its stages' pools.
     pub(crate) listed: bool,
@@ -121,8 +124,8 @@ impl AssignmentRecord {
     }
 
     /// Restarts the lease at `now`, after the worker has confirmed that it still holds the assignment. In a chain, the
-    /// limits of the running stage apply. Only the first mention of a stage sets its start time, and earlier stages are
-    /// ignored, so that a worker cannot keep a message beyond the limits.
+    /// limits of the running stage apply. Only the worker's first mention of a stage sets its start time, and earlier
+    /// stages are ignored, so that a worker cannot keep a message beyond the limits.
     pub(crate) fn extend(
         &mut self,
         interface: &Interface,

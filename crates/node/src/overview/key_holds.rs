@@ -59,7 +59,7 @@ impl ParkedSummary {
 }
 
 impl InterfaceExamination<'_> {
-    /// Adds the findings for held keys and for groups of dead letters.
+    /// Adds the problems to report for held keys and for groups of dead letters.
     ///
     /// A group counts only the dead letters that its commands act on. The count leaves out parked messages and the dead
     /// letters that hold their keys, which only a decision about the key resolves, and dead letters that are being
@@ -134,8 +134,9 @@ impl InterfaceExamination<'_> {
         }
     }
 
-    /// Returns the findings for the held keys of one scope: one for each of the most common reasons, and one without a
-    /// reason for the rest. Records in `holding` how many dead letters of each group hold a key.
+    /// Returns the problems to report for the held keys of `scope`, a destination or `None` for the stages: one for
+    /// each of the most common reasons, and one without a reason for the rest. Records in `holding` how many dead
+    /// letters of each group hold a key.
     fn held_keys(
         &self,
         scope: Option<DestinationNumber>,

@@ -45,8 +45,8 @@ impl EntryPacer {
         let commands = u32::try_from(commands).unwrap_or(MANY).min(MANY);
         self.commands = self.commands - self.commands / MANY + commands;
         let apart = self.latency + self.latency * self.commands / (MANY * MANY);
-        // Full entries bypass pacing, and must not build up a debt. After any number of them, the next command waits
-        // for one interval at most.
+        // Full entries bypass pacing, and must not push the schedule far ahead. After any number of them, the next
+        // command waits for one interval at most.
         self.due = self.due.clamp(now, now + BURST_ALLOWANCE) + apart.min(INTERVAL_MAX);
     }
 

@@ -38,17 +38,17 @@ impl ReenteringMessage {
     }
 }
 
-/// How many messages have overtaken each re-entering message.
+/// How many messages have overtaken each message that re-enters at the tail, as in a redrive.
 #[derive(Default)]
 pub(crate) struct OvertakenCounts {
-    /// The count for each re-entering message. If a key has too many messages to examine, all unexamined ones together
-    /// count as one.
+    /// The number of overtaking messages for each message that re-enters at the tail. If a key has too many messages to
+    /// examine, all unexamined ones together count as one.
     pub(crate) counts: Vec<u64>,
     /// The first sequence that was considered. Earlier messages have expired, or are too old to have overtaken
     /// anything.
     pub(crate) counted_from: Sequence,
-    /// For each re-entering message, true if the records of some later messages have expired, so that its count may be
-    /// too low.
+    /// For each message that re-enters at the tail, true if the records of some later messages have expired, so that
+    /// its count may be too low.
     pub(crate) unknown: Vec<bool>,
 }
 
@@ -114,8 +114,8 @@ impl StateReader {
         })
     }
 
-    /// Counts the overtaking messages after those in `again` have re-entered, starting at the sequence `first`. An
-    /// error says that they did re-enter, so that the caller does not mistake it for a failure of the action.
+    /// Counts the overtaking messages after the messages in `again` have re-entered, starting at the sequence `first`.
+    /// Any error text says that they did re-enter, so that the caller does not think that the redrive or resend failed.
     pub(crate) async fn overtaken_after(
         &self,
         interface: InterfaceId,
@@ -160,8 +160,8 @@ impl StateReader {
                 let record = store.record(interface, sequence)?;
                 messages.extend(record.and_then(|record| of_record(sequence, &record)));
             }
-            // A destination set may include numbers that no destination has. Those never reject anything, so they would
-            // wrongly count as reached.
+            // A destination set may include numbers that no destination has. No rejection ever removes such a number,
+            // so it would wrongly count as a destination that the message has reached.
             for (_, message) in &mut messages {
                 message.destinations = message.destinations.intersection(destinations);
             }
@@ -171,8 +171,8 @@ impl StateReader {
     }
 }
 
-/// Returns the earliest origin for each key. Searching from there also finds everything that has overtaken the key's
-/// later origins.
+/// Returns the earliest origin for each key. A search from that origin also finds every message that has overtaken a
+/// later origin of the key.
 pub(crate) fn earliest_origins<'a>(
     messages: impl Iterator<Item = (&'a MessageKey, Sequence)>,
 ) -> BTreeMap<MessageKey, Sequence> {

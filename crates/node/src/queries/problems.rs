@@ -1,4 +1,5 @@
-//! Lists problems, and interfaces with their status, from the leader's shared survey of all interfaces.
+//! Lists problems, and interfaces with their status, from the leader's survey of all interfaces, a summary that queries
+//! share.
 
 use super::StateReader;
 use crate::calls::arguments::page_size_of;

@@ -85,7 +85,8 @@ fn repair_of(interface: &Interface) -> Option<v1::InterfaceRepair> {
             repair.set_phase(RepairPhase::Differs);
             repair.difference_count = check.verdict.counts.values().sum();
             repair.revision = check.revision;
-            // If the stored list cannot be decoded, the response has only the number of differences.
+            // If the stored list of differences from the repair's preview cannot be decoded, the response has only the
+            // number of differences.
             if let Ok(listed) = v1::InterfaceRepair::decode(&check.verdict.differences[..]) {
                 repair.differences = listed.differences;
             }

@@ -490,8 +490,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         let from = self.check_caller(&request)?;
         let histories = &self.forwarder.peers.histories;
         let history = request.into_inner().history;
-        // Only a poll without a history proves that the caller regards this node as a member. Versions that send a
-        // history also poll non-members.
+        // Only a poll without the `history` field proves that the caller regards this node as a member. Versions that
+        // send the field also poll non-members.
         if history.is_none() {
             self.resources.note_member_call();
         }

@@ -42,7 +42,8 @@ pub(crate) type ReclaimRequests = mpsc::Receiver<oneshot::Sender<ReclaimResult>>
 pub(crate) struct DiskLimits {
     /// The size of one log segment. The log grows in steps of this size.
     pub(crate) segment: u64,
-    /// Free space to keep beyond the reserve: `limits.disk_free_bytes`, and at least four segments.
+    /// Free space to keep beyond the reserve for compactions and snapshots: `limits.disk_free_bytes`, and at least four
+    /// segments.
     pub(crate) floor: u64,
 }
 
@@ -92,10 +93,11 @@ impl DiskMeasurement {
         })
     }
 
-    /// Free space below which ingest is refused: the floor and the reserve.
+    /// Free space below which ingest is refused: the configured floor, plus the reserve for compactions and snapshots.
     pub(crate) fn free_min(&self) -> u64 {
         let store = &self.store;
-        // Files that snapshots pin or that compactions are writing already occupy part of the reserve.
+        // Files that snapshots pin or that compactions are writing already occupy part of the space reserved for
+        // compactions and snapshots.
         let in_use = store.pinned_bytes + store.transient_bytes;
         let reserve = store.table_bytes.saturating_sub(in_use) + 2 * store.buffered_bytes;
         (self.limits.floor).saturating_add(reserve + self.log_unapplied)
@@ -141,7 +143,7 @@ impl DiskMeasurement {
     }
 
     /// Returns the bytes of ingest that may be accepted. Each byte counts three times: in the log, in a table file and
-    /// in the reserve.
+    /// in the space reserved for compactions and snapshots.
     pub(crate) fn ingest_allowance(&self) -> u64 {
         self.headroom().div_ceil(3)
     }
@@ -227,7 +229,7 @@ fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-/// The last measurement of the disk, and the allowances that follow from it.
+/// The last measurement of the disk, and the resulting allowances: how many bytes each kind of writer may add.
 pub(crate) struct DiskSpace {
     /// The latest measurement, and whether the log was quiet (had few recent writes). `None` if the disk has not been
     /// measured.
@@ -277,8 +279,8 @@ impl DiskSpace {
         self.measured.notify_waiters();
     }
 
-    /// Runs `compaction`, and keeps log entries from using the space that it needs. A compaction begins only with half
-    /// a segment to spare, so a follower that the quorum needs can still store acknowledgements.
+    /// Runs `compaction`, and keeps log entries from using the space that it needs. A compaction begins only if it
+    /// leaves half a log segment free, so a follower that the quorum needs can still store acknowledgements.
     pub(crate) async fn run_compaction<T>(&self, compaction: impl Future<Output = T>) -> T {
         self.is_compacting.store(true, Ordering::Relaxed);
         if let Some((space, _)) = *self.latest.lock() {

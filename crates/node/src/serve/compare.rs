@@ -16,9 +16,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_millis(250);
-/// Minimum interval between comparisons that members request outside the regular schedule.
+/// Minimum interval between comparisons of state hashes that cluster members request outside the regular schedule.
 const WANTED_EVERY: Duration = Duration::from_secs(1);
-/// Number of comparison intervals after which the leader stops waiting for a member that is still hashing.
+/// Number of intervals between state hash comparisons after which the leader stops waiting for a node that is still
+/// hashing.
 const INTERVALS_MAX: u32 = 4;
 
 /// Runs the tasks that hash and compare states, and that make a diverged leader step down, until `stop` is canceled.
@@ -42,7 +43,8 @@ async fn request_hashes(context: &Context, interval: Duration) {
     loop {
         context.tick(TICK).await;
         let agreement = context.peers.divergence.agreement();
-        // Also count from the last successful comparison, which an earlier leader may have requested.
+        // Also measure the interval from the last successful comparison of state hashes, which an earlier leader may
+        // have requested.
         let agreed = agreement.map_or(Duration::MAX, |agreement| {
             Duration::from_millis(agreement.age_ms)
         });
@@ -77,7 +79,8 @@ async fn request(context: &Context) -> Option<()> {
         context.proposer.propose_one(command)
     };
     propose(true).await.ok()?;
-    // Flush before the actual request. The other members flush in response to the announcement, and take about as long.
+    // Flush before proposing the hash request. The other nodes flush in response to its announcement, and take about as
+    // long.
     if !is_disk_short(context) {
         context.machine.save().await.ok()?;
     }

@@ -97,8 +97,8 @@ struct Reclaimer {
     reader: Arc<Semaphore>,
     estimate: Option<Estimate>,
     /// Set if the last compaction freed much less than estimated: the estimated bytes, and the backoff. Until the
-    /// backoff ends, only estimated gains beyond those bytes justify another compaction. The discount expires because
-    /// RocksDB may have freed the bytes first, and an equal estimate may later refer to other rows.
+    /// backoff ends, only estimated gains beyond those bytes justify another compaction. This restriction expires
+    /// because RocksDB may have freed the bytes first, and an equal estimate may later refer to other rows.
     overestimate: Option<(u64, CompactionBackoff)>,
     /// The backoff after the last full compaction that was run because a writer was blocked for lack of disk space.
     writer_backoff: Option<CompactionBackoff>,
@@ -107,7 +107,7 @@ struct Reclaimer {
 
 struct Estimate {
     ranges: Vec<RangeEstimate>,
-    /// The applied log index and the total bytes of the table files when the estimate was made.
+    /// The applied log index and the total bytes of the table files when the reclaimable space was estimated.
     state_version: (u64, u64),
     at: Instant,
     took: Duration,
@@ -185,7 +185,7 @@ impl Reclaimer {
         if self.is_transferring() {
             return Ok(());
         }
-        // Never compact on the basis of a stale estimate.
+        // Never compact on the basis of a stale estimate of reclaimable space.
         let is_current = is_due || is_current;
         let space = if is_due || space.is_short() {
             self.space().await?
@@ -225,9 +225,9 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// Returns true if the last estimate still holds. `version` is the current applied index and table bytes. The
-    /// estimate holds while the table bytes are unchanged and no sampled row has been deleted, so messages that come
-    /// and go in memory do not invalidate it. When space is short, any applied entry does.
+    /// Returns true if the last estimate of reclaimable space still holds. `version` is the current applied index and
+    /// table bytes. The estimate holds while the table bytes are unchanged and no sampled row has been deleted, so
+    /// messages that come and go in memory do not invalidate it. When space is short, any applied entry invalidates it.
     fn is_estimate_current(&self, version: (u64, u64), space: &DiskMeasurement) -> bool {
         self.estimate.as_ref().is_some_and(|estimate| {
             let is_deleted =
@@ -238,7 +238,8 @@ impl Reclaimer {
     }
 
     /// Compacts the whole state because a writer is blocked on disk space, and the deleted rows may be spread too
-    /// thinly for the estimate to find. The backoff doubles after each attempt that frees less than `gain_min` bytes.
+    /// thinly for the estimate of reclaimable space to find them. The backoff doubles after each attempt that frees
+    /// less than `gain_min` bytes.
     async fn compact_for_writer(&mut self, gain_min: u64) -> Result<(), Failure> {
         let applied_index = self.applied_index();
         let last = self.writer_backoff.as_ref();
@@ -435,8 +436,8 @@ impl Reclaimer {
     }
 }
 
-/// Returns the interval until the next estimate, given how long the last one `took`. A busy node with enough disk space
-/// spends at most 0.5% of one core on estimates.
+/// Returns the interval until the next estimate of reclaimable space, given how long the last one `took`. A busy node
+/// with enough disk space spends at most 0.5% of one core on estimates.
 fn estimate_every(space: &DiskMeasurement, is_quiet: bool, took: Duration) -> Duration {
     let seconds = Duration::from_secs;
     match (space.is_short(), is_quiet) {

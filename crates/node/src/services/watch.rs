@@ -268,7 +268,7 @@ impl Watcher {
             if stop.is_cancelled() {
                 return Err(stopped(&self.context));
             }
-            // Polling this also refreshes the grants by which events are filtered.
+            // Polling for the end of access also refreshes the caller's role grants, by which events are filtered.
             if let Some(failure) = self.caller.wait_until_access_ends().now_or_never() {
                 return Err(failure);
             }
@@ -318,8 +318,8 @@ impl Watcher {
     async fn check_incarnation(&self) -> Result<(), Failure> {
         let context = &self.context;
         let incarnation = if self.began_empty {
-            // Ask the machine thread, because while a snapshot is installed, the store has its events before the gate
-            // knows its incarnation.
+            // Ask the machine thread, because during a snapshot's installation the store has the snapshot's events
+            // before the access gate knows the snapshot's incarnation.
             let asked = context.machine.query(|view| view.state.incarnation());
             asked.await.map_err(|_| stopped(context))?
         } else {
@@ -352,12 +352,12 @@ impl Watcher {
         let row = self.place.row;
         let look = move |store: &StateStore| {
             let rows = store.watch_rows((row.index, row.event), ROWS)?;
-            // Read the start of the retained events after the rows, so that a trim between the two reads cannot go
+            // Read the first retained index only after reading the rows, so that a trim between the two reads cannot go
             // unnoticed.
             Ok::<_, StoreError>((rows, store.first_watch_index()?))
         };
-        // A watcher near the end of the log reads recent rows, which are in memory. Any other may have to wait for the
-        // disk, and so uses a blocking thread.
+        // A watcher near the end of the log reads recent rows, which are in memory. Any other watcher may have to wait
+        // for the disk, and so uses a blocking thread.
         let follows = behind.index.saturating_sub(row.index) <= ROWS as u64;
         let found = if follows {
             look(&context.store)

@@ -640,7 +640,8 @@ impl RemedyBuilder<'_> {
         } else {
             String::new()
         };
-        // A redrive would only repeat the report.
+        // These dead letters only report that a JMS bridge has used its error queue, so a redrive would only repeat the
+        // report.
         if is_error_queue_report(&self.problem.reason) {
             let purpose =
                 "Once the messages on the error queue are dealt with, discard these reports";

@@ -27,7 +27,7 @@ pub struct SettingsChange<'a> {
     pub hold_key: Option<bool>,
     pub keep_payload_hours: Option<u32>,
     pub keep_original: Option<bool>,
-    /// If this is `None`, a longer `keep_payload_hours` raises the retention of records.
+    /// If this is `None`, a longer `keep_payload_hours` also raises the retention of records.
     pub keep_record_hours: Option<u32>,
     pub keep_id_hours: Option<u32>,
     pub kept_headers: Option<&'a [String]>,

@@ -1,5 +1,5 @@
-//! Queries that run at the end of a run and are recorded for the checks: the watch events, each interface's account of
-//! its sequences, and the audit trail.
+//! Queries that the oracle makes at the end of a test run and records for the checks: the watch events, each
+//! interface's account of how its sequences ended, and the audit trail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

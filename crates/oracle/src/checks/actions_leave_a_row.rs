@@ -39,7 +39,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
     let many = history.operator_calls.iter().filter(redrives_many);
     let many: BTreeSet<usize> = many.map(|operate| operate.at).collect();
     for operate in &history.operator_calls {
-        // A bulk redrive has a single row, so skip the per-dead-letter calls that the index derived from it.
+        // A bulk redrive has a single audit row, so skip the per-dead-letter calls that the history's index derived
+        // from it.
         let is_part = many.contains(&operate.at) && !redrives_many(&operate);
         let answered = operate
             .confirmed_at()

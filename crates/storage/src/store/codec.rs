@@ -29,7 +29,8 @@ pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn EngineBatch) {
             Mutation::Put(key, row) => {
                 keys::encode(key, &mut key_bytes);
                 match row {
-                    // A plain payload comes from ingest and so has a new key. Only stages overwrite payloads.
+                    // A plain payload (one stored without a trailer) comes from ingest and so has a new key. Only
+                    // stages overwrite payloads.
                     Row::Payload(row) if rows::is_plain(row) => {
                         batch.insert(&key_bytes, &row.payload)
                     }

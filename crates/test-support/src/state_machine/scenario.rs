@@ -76,7 +76,7 @@ pub fn play(text: &str) -> Scenario {
     scenario
 }
 
-/// Runs more lines on an existing scenario.
+/// Runs the scenario commands in `text`, one per line, on an existing scenario.
 pub fn play_on(scenario: &mut Scenario, text: &str) {
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if line.starts_with('#') {
@@ -95,7 +95,7 @@ pub struct Scenario {
     pub bench: Bench,
     pub interface: Option<InterfaceId>,
     time: u64,
-    /// The log index at the last `mark`.
+    /// The log index at the scenario's last `mark` line.
     marked_index: u64,
     position: Option<RunPosition>,
     /// Maps each message id back to the name that the scenario uses for the message.
@@ -224,7 +224,7 @@ impl Scenario {
             .expect("an interface was made")
     }
 
-    /// Runs one line, and returns its answer.
+    /// Runs one line of a scenario script, and returns its answer.
     pub fn line(&mut self, words: &Words<'_>) -> String {
         match words.at(0) {
             "time" => {
@@ -294,7 +294,7 @@ impl Scenario {
         }
     }
 
-    /// Runs a line whose second word is a comma-separated list, once for each item.
+    /// Runs a scenario line whose second word is a comma-separated list, once for each item.
     fn for_each_item(&mut self, words: &Words<'_>) -> String {
         let mut answers = Vec::new();
         for item in words.at(1).split(',') {
@@ -644,8 +644,8 @@ impl Scenario {
         }
     }
 
-    /// Builds the command for a `repair` line. The sequences in the line must be unfinished origins, and replacements
-    /// are routed to the first destination.
+    /// Builds the command for a scenario's `repair` line. The sequences in the line must be unfinished origins, and
+    /// replacements are routed to the first destination.
     fn repair(&self, words: &Words<'_>) -> Command {
         let interface = self.interface();
         let step = match words.at(2) {
@@ -751,7 +751,7 @@ impl Scenario {
         stage.unwrap_or_else(|| StageNumber(name.parse().expect("a stage")))
     }
 
-    /// Builds a report from a line. The outcomes that follow each `then` become the report's chain.
+    /// Builds a worker's report from a scenario line. The outcomes that follow each `then` become the report's chain.
     fn report(&self, words: &Words<'_>) -> Command {
         let mut parts = words
             .0

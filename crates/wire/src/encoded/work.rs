@@ -90,8 +90,8 @@ pub struct BorrowedReport<'a> {
     pub turn: u32,
     /// The stage's outcome; `None` stands for a completion that leaves the message unchanged.
     pub outcome: Option<&'a Outcome>,
-    /// The stage generation from the assignment. When an `unavailable` outcome is encoded, this value overrides the
-    /// outcome's own.
+    /// The stage's generation (count of suspensions, resumptions and failed probes) from the assignment. When an
+    /// `unavailable` outcome is encoded, this value overrides the outcome's own.
     pub stage_generation: u32,
 }
 
@@ -102,8 +102,8 @@ pub struct ChainedOutcome<'a> {
     pub stage: &'a str,
     /// The chained stage's outcome; `None` stands for a completion that leaves the message unchanged.
     pub outcome: Option<&'a Outcome>,
-    /// The chained stage's generation. When an `unavailable` outcome is encoded, this value overrides the outcome's
-    /// own.
+    /// The chained stage's generation (count of suspensions, resumptions and failed probes). When an `unavailable`
+    /// outcome is encoded, this value overrides the outcome's own.
     pub stage_generation: u32,
 }
 

@@ -51,7 +51,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
             .iter()
             .flat_map(InterfaceReconciliation::rows)
             .collect();
-        // Defer any print error: a closed pipe counts as success and would hide a failed verification.
+        // Defer any print error: the CLI exits successfully on a closed pipe, which would hide a failed verification.
         printed = output.rows(&rows, "no interfaces");
     }
     let broken = checked.broken.map(|number| {

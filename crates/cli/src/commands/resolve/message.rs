@@ -109,8 +109,8 @@ impl BlockingMessage {
                 .apply_to_dead_letter(admin, &self.interface, self.sequence, "")
                 .await;
         }
-        // If the message is not waiting at the destination, read the general version. The node then refuses the
-        // decision itself, with a clearer error.
+        // If the message is not waiting at the destination, read it without naming a destination. The node then refuses
+        // the decision itself, with a clearer error.
         let destination = turn.map(|_| self.destination.clone());
         let request = ReadMessageRequest {
             interface: self.interface.clone(),

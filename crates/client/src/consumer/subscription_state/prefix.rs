@@ -1,4 +1,5 @@
-//! The state of a prefix subscription, which has ownership and offers instead of a grant and deliveries.
+//! The state of a prefix subscription. Instead of a grant and deliveries, it has ownership of the prefix, and the
+//! leader offers it interfaces to deliver.
 
 use super::SubscriptionState;
 use ordo_wire::v1::{Offer, ReceiverHabits};
@@ -14,7 +15,7 @@ pub(in crate::consumer) enum PrefixNotice {
 
 #[derive(Default)]
 pub(in crate::consumer) struct PrefixState {
-    /// True if the most recent report from any leader was that this consumer owns the prefix.
+    /// True if the most recent notice from any leader said that this consumer owns the prefix.
     pub(super) is_owned: bool,
     /// The latest ownership change, until the handle takes it.
     change: Option<PrefixNotice>,

@@ -106,8 +106,8 @@ impl SendMachine {
         self.on_frame(id, frame);
     }
 
-    /// Handles an application reply that arrived at a listener. The reply settles a waiting message if exactly one was
-    /// committed by the same system, with the same control id and addressee.
+    /// Handles an application reply that arrived at a listener. The reply settles a waiting message if exactly one such
+    /// message got a commit (CA) from the same system, with the same control id and addressee.
     pub fn on_listener_reply(&mut self, reply: MllpReply) {
         let meant = self.interfaces.iter().filter_map(|(id, interface)| {
             let commit = interface.flight.as_ref()?.commit.as_ref()?;
@@ -161,7 +161,8 @@ impl SendMachine {
                 |place: &&usize| recent[**place].outcome == WriteOutcome::Unanswered;
             let is_ambiguous = !self.receiver.truncates_to_component
                 && places.iter().filter(is_unanswered).count() > 1;
-            // From now on, `fit` treats control ids with the same first component as confusable.
+            // From now on, the choice of a connection (`fit`) treats control ids with the same first component as
+            // confusable.
             self.receiver.truncates_to_component |= !places.is_empty();
             if is_ambiguous {
                 return (Vec::new(), false);
@@ -186,7 +187,8 @@ impl SendMachine {
             };
             places.retain(|place| !is_for_other(&recent[*place]));
         }
-        // If a message was resent because its application reply is overdue, only the copy remains a candidate.
+        // If a message was resent because its application reply is overdue, only the copy remains a candidate for this
+        // reply.
         if let Some(&newest) = places.last() {
             let is_replaced = |sent: &WrittenMessage| {
                 sent.interface == recent[newest].interface
@@ -201,8 +203,8 @@ impl SendMachine {
     /// Handles a reply that matches the message in flight at index `place` of the connection's `recent`.
     ///
     /// The reply usually settles the message, with two exceptions. A CA keeps the message waiting if an application
-    /// reply may or must follow. An application reply is doubted if a commit should have come first, or if it is
-    /// addressed to another sender, because it may be a late reply to another message with the same control id.
+    /// reply may or must follow. An application reply is treated as ambiguous if a commit should have come first, or if
+    /// it is addressed to another sender, because it may be a late reply to another message with the same control id.
     fn on_reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: MllpReply) {
         let commits = self.commits();
         let replies_later = self.replies_later();
@@ -270,14 +272,15 @@ impl SendMachine {
             _ => return,
         };
         let header = &flight.job.header;
-        // The reply may duplicate the acceptance of another sender's message, which the cluster then no longer lists.
+        // The reply may be a second acceptance of another sender's message, which the cluster no longer lists as
+        // awaiting a reply.
         let is_repeated = header.asks_commit
             && !reply.is_rejection(&self.to)
             && self.receiver.addressed.contains(&reply.addressee);
         let is_for_other = reply.addressee != header.sender_hash
             && (is_repeated || senders.contains(&reply.addressee));
-        // Only one try of a message doubts such a reply. If the repeat gets one too, the reply is taken as the
-        // message's own.
+        // Only one try of a message treats an ambiguous reply as another message's. If the repeat gets an ambiguous
+        // reply too, that reply is taken as the message's own.
         let is_doubtful = !senders.is_empty()
             && header.asks_commit
             && replies_later
@@ -292,8 +295,8 @@ impl SendMachine {
         self.mark(RowId::Interface(id));
     }
 
-    /// Passes a flight's ambiguous reply on as a late reply to some other message, so that the message in flight keeps
-    /// waiting for its own reply.
+    /// Passes on an ambiguous reply as a late reply to some other message, so that the message in flight keeps waiting
+    /// for its own reply.
     pub(super) fn pass_on_doubted(&mut self, id: InterfaceId) {
         if let Some(flight) = &mut self.interfaces[id].flight
             && let FlightPhase::Doubted { reply, .. } = &flight.progress
@@ -431,7 +434,8 @@ impl SendMachine {
         self.pass_on(id, reply, Some(hint));
     }
 
-    /// Passes a reply that arrived on a connection on to be matched through the cluster. `hint` is the likely message.
+    /// Forwards a reply that arrived on a connection, to be matched with a message through the cluster. `hint` is the
+    /// likely message.
     fn pass_on(&mut self, id: ConnectionId, reply: MllpReply, hint: Option<MatchHint>) {
         if reply.is_of_application() && hint.as_ref().is_none_or(|hint| hint.adds_to_history) {
             self.connection(id).replied_late_at = Some(self.now);

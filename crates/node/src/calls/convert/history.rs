@@ -91,7 +91,8 @@ pub(crate) fn history(
     events
 }
 
-/// Converts event rows to events. The events keep the order of the log, except for `DeliveryUnavailable`.
+/// Converts event rows to events. The events keep the order of the log, except that `DeliveryUnavailable` events are
+/// placed by their time.
 fn convert_rows(rows: Vec<EventRow>) -> Vec<v1::MessageEvent> {
     let mut events: Vec<v1::MessageEvent> = Vec::new();
     for row in rows {

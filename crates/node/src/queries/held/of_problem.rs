@@ -41,8 +41,8 @@ impl StateReader {
                     .members(id)
                     .iter()
                     .filter(|member| after.is_none_or(|after| follows(**member, after)));
-                // Final rejections have generation 0 and sort before all key holds, so none remain once the cursor is
-                // at a key hold.
+                // Entries are sorted by the generation that identifies their key hold. Final rejections have generation
+                // 0 and come first, so none remain once the cursor is at a key hold.
                 let rejected_by = if after.is_none_or(|after| after.generation == 0) {
                     row.rejecting_dependency(id)
                 } else {
@@ -89,8 +89,8 @@ impl StateReader {
     }
 }
 
-/// Returns true if `member` comes after the cursor `after`. If the cursor is at a key hold, only the generations are
-/// compared, since a generation identifies the hold.
+/// Returns true if `member` comes after the cursor `after`. If the cursor is at a key hold, only the holds' generation
+/// numbers are compared, since that number identifies a hold.
 fn follows(member: AffectedMessage, after: AffectedMessage) -> bool {
     match after.generation {
         0 => member > after,
@@ -99,7 +99,7 @@ fn follows(member: AffectedMessage, after: AffectedMessage) -> bool {
 }
 
 /// Describes the current state of one message of a problem. Returns `None` if the message has been resolved since the
-/// survey.
+/// leader last surveyed the interfaces for problems.
 fn describe(
     interface: &Interface,
     view: &LeaderView<'_>,

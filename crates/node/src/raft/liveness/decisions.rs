@@ -174,7 +174,7 @@ impl Liveness {
             return None;
         }
         // A successor may share a fault that no probe reveals. So for a merely suspected fault, the successor must have
-        // no faults and not be backing off, which tries each node only once per backoff.
+        // no faults and must not have stepped down recently. Each node is thus tried only once per backoff period.
         let proven = state.proven_fault();
         let needs_flawless = proven.is_none();
         let reason = proven.or_else(|| state.suspected_fault())?;

@@ -339,7 +339,8 @@ impl Disclosure {
         let record = actor.audit_command(action, interface, detail);
         match propose(context, None, record, Vec::new()).await {
             Ok(_) => Ok(()),
-            // Only the audit row can have been written, so report a failure that the client can safely retry.
+            // The audit row is all that this call may have written, so report a failure that the client can safely
+            // retry.
             Err(failure) if failure.reason == v1::Reason::OutcomeUnknown => Err(Failure {
                 text: "no quorum has confirmed the audit row for this call; retry".to_owned(),
                 ..Failure::not_leader(None)

@@ -1,4 +1,4 @@
-//! Validates a delivery stream's subscriptions, and forwards them to the leader loops.
+//! Validates a delivery stream's subscriptions, and forwards them to the leader's dispatcher and releaser.
 
 use super::DeliveryStreamTask;
 use crate::access::Caller;
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// Minimum nonzero `idle_ms` of a subscription, which bounds how often the leader has to check a destination.
 const IDLE_MS_MIN: u32 = 1_000;
 
-/// A delivery stream's claims, which are subscriptions to all interfaces with a name prefix.
+/// A delivery stream's prefix subscriptions, each of which covers all interfaces with a name prefix.
 #[derive(Default)]
 pub(super) struct PrefixSubscriptions {
     /// The destination and prefix that each subscription requested, by subscription number.
@@ -40,8 +40,8 @@ impl DeliveryStreamTask {
             Ok(event) => return self.stream.send_event(event, 1).await,
             Err(failure) => failure,
         };
-        // Report the refusal directly. An `Ended` push in the queue would also close an open subscription with the same
-        // number.
+        // Report the refusal directly. Queuing an `Ended` event for the stream would also close an open subscription
+        // with the same number.
         let ended = v1::SubscriptionEnded {
             reason: refused.reason.into(),
             text: refused.text,

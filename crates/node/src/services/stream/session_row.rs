@@ -24,7 +24,7 @@ pub(in crate::services) enum SessionRow {
 }
 
 impl SessionRow {
-    /// Returns true if the caller is audited and the row is not proposed yet.
+    /// Returns true if the caller is audited and the session's audit row is not proposed yet.
     pub(in crate::services) fn is_due(&self, caller: &Caller) -> bool {
         matches!(self, Self::Unproposed) && caller.is_audited()
     }

@@ -1,5 +1,5 @@
-//! The commands that are suggested for an outage of a dependency. They cover the waiting, failed and finally rejected
-//! messages.
+//! The commands that are suggested for an outage of a dependency. They cover the messages that wait, have failed or got
+//! a final rejection.
 
 use super::{REPEATING, Remedy, RemedyBuilder};
 use crate::holds::HoldAction;
