@@ -236,8 +236,8 @@ const MUST_HAPPEN: [&str; 8] = [
 
 /// The minimum number of seeds at which a sweep must meet its coverage requirements.
 const ENOUGH_SEEDS: u64 = 100;
-/// The minimum number of seeds at which a disaster sweep must meet its coverage requirements. Fewer suffice, because
-/// the kinds of disaster rotate by seed.
+/// The minimum number of seeds at which a disaster sweep must meet its coverage requirements. Fewer seeds suffice than
+/// for the default scenario, because the kinds of disaster rotate by seed.
 const ENOUGH_DISASTERS: u64 = 20;
 /// The minimum number of seeds at which a sweep of the `partial` or `progress` scenario must meet its coverage
 /// requirements.

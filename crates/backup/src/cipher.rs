@@ -78,7 +78,8 @@ impl Decrypter {
         let damaged = || Error::damaged(&self.object, "it fails the check of its encryption");
         let reader = match &mut self.reader {
             Some(reader) => reader,
-            // Parsing of the age header cannot be resumed, so wait until the whole header must be buffered.
+            // The `age` crate cannot resume parsing its header, so wait until enough bytes are buffered to hold the
+            // largest header.
             None if buffered < AGE_HEADER_BYTES_MAX && !is_last => return Ok(Bytes::new()),
             None => self.reader.insert(
                 age::Decryptor::new_buffered(BufReader::new(self.input.clone()))

@@ -16,8 +16,8 @@ const MAGIC: &[u8; 8] = b"ORDOARCH";
 pub(crate) const HEADER_BYTES: usize = 76;
 /// The offset of the first byte that the segment's checksum covers.
 const CHECKED_FROM: usize = 16;
-/// Prefixes of two pseudo-fingerprints in an encrypted segment's header, which hold the last entry's term (`T`) and
-/// hash (`H`). Versions before 0.4 treat them as keys that they do not have.
+/// Prefixes of two entries in an encrypted segment's list of key fingerprints that instead hold the last log entry's
+/// term (`T`) and hash (`H`). Versions before 0.4 treat them as keys that they do not have.
 const TERM_MARK: char = 'T';
 const HASH_MARK: char = 'H';
 
@@ -64,8 +64,8 @@ impl LastEntry {
 }
 
 impl ArchiveEntry {
-    /// Returns the first 60 bits of the data's SHA-256, which fit into the 15 hexadecimal digits of a
-    /// pseudo-fingerprint.
+    /// Returns the first 60 bits of the data's SHA-256, which fit into the 15 hexadecimal digits of a key fingerprint
+    /// field in an encrypted segment's header.
     fn hash(&self) -> u64 {
         (&Sha256::digest(&self.data)[..]).get_u64() >> 4
     }

@@ -83,7 +83,7 @@ impl RepositoryWriter {
         }
     }
 
-    /// The directory that is written.
+    /// The cluster's directory in the backup repository, to which this writer writes.
     pub fn directory(&self) -> &ClusterDirectory {
         &self.directory
     }

@@ -195,8 +195,8 @@ impl fmt::Display for Refusal {
             Reason::Unspecified => write!(f, "{} ({:?})", self.text, self.code)?,
             reason => write!(f, "{} ({})", self.text, reason.as_str_name())?,
         }
-        // Skip the violation whose text was already printed, because a node uses the first violation as the refusal's
-        // text.
+        // Skip the field violation whose text was already printed, because a node uses the first violation as the
+        // refusal's text.
         let others = self.fields.iter().filter(|v| v.text != self.text);
         for violation in others {
             write!(f, "; {}: {}", violation.field, violation.text)?;

@@ -26,8 +26,8 @@ pub struct LoadError(String);
 struct StateLoader {
     state: State,
     known_from: BTreeMap<InterfaceId, Sequence>,
-    /// The last finished sequence of each interface that was saved with work left for a `Continue` command. The slots
-    /// of such an interface can begin before its slowest checkpoint.
+    /// The last finished sequence of each interface that was saved with work left for a `Continue` command. The
+    /// in-memory messages (slots) of such an interface can begin before its slowest checkpoint.
     finished: BTreeMap<InterfaceId, Sequence>,
     /// True if the full rows of dead letters stay in memory; false if only their summaries do.
     keeps_dead_letters: bool,
@@ -76,8 +76,8 @@ impl State {
             }
             let first = interface.forgotten_through.next();
             if interface.hours.first_sequence().is_none() && first <= interface.finished_through() {
-                // The rows are from a version that did not record finishing hours, so treat all messages as having
-                // finished now.
+                // The rows are from a version that did not record the hour in which each message finished, so treat all
+                // messages as having finished now.
                 interface.hours.record(first, now);
             }
             check_loaded_interface(interface, loader.known_from.get(&interface.id).copied())?;

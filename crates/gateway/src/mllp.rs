@@ -177,7 +177,8 @@ struct FrameScan {
 enum FrameEnd {
     /// The frame ends, and includes this many bytes after the FS.
     After(usize),
-    /// More bytes are needed to decide. `if_nothing_comes` is true if the FS ends the frame should no more arrive.
+    /// More bytes are needed to decide whether the FS byte ends the frame. `if_nothing_comes` is true if it does when
+    /// no more bytes arrive.
     Unknown { if_nothing_comes: bool },
     /// The FS does not end the frame: it is followed by the text byte `found`, at index `at` of the bytes after the FS.
     Text { found: u8, at: usize },

@@ -83,7 +83,7 @@ impl BatchFrame {
             batch: None,
         };
         let mut envelope = Envelope::default();
-        // Start of the message being read.
+        // The offset at which the message being read starts.
         let mut message = None;
         let mut at = payload.len() - header.len();
         for line in header.split(|byte| is_segment_end(*byte)) {
@@ -116,8 +116,8 @@ impl BatchFrame {
         (!is_single || frame.fault.is_some()).then_some(frame)
     }
 
-    /// Returns the reason, with a remedy, why the whole frame is refused; `None` if a listener with this setting
-    /// accepts the messages one by one.
+    /// Returns the reason why the whole frame is refused, with a remedy; `None` if a listener with this setting accepts
+    /// the messages one by one.
     pub fn refusal(&self, setting: BatchPolicy) -> Option<String> {
         let count = self.messages.len();
         let is_bare = self.file.is_none() && self.batch.is_none();
@@ -149,7 +149,7 @@ impl BatchFrame {
 
     /// Wraps the `replies` to a batch or file in an envelope of the same kind, with sender and receiver swapped.
     /// Returns `None` if the frame had no envelope. An envelope declares no character set, so the caller passes the
-    /// `reading` of the messages.
+    /// messages' `reading`, the mode for scanning their character set for separators.
     pub fn reply(
         &self,
         replies: &[Bytes],

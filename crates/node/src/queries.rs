@@ -73,8 +73,8 @@ impl StateReader {
                 .ensure_linearizable(ReadPolicy::ReadIndex)
                 .await;
             if read.is_ok() {
-                // openraft may have counted a response to an earlier request, so also wait for a confirmation that is
-                // newer than this read.
+                // openraft may have confirmed leadership with a response to an earlier request, so also wait for a
+                // confirmation that is newer than this read.
                 context.confirmed_since(asked).await;
             }
             read

@@ -42,7 +42,7 @@ use uuid::Uuid;
 /// The repository, backup and point in time to restore from.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreSource<'a> {
-    /// The backup repository, in which the new incarnation is also claimed.
+    /// The backup repository. The restore also reserves the new incarnation's number there.
     pub repository: &'a Repository,
     /// The reader for the old cluster's backups and log archive in `repository`.
     pub reader: &'a RepositoryReader,

@@ -258,7 +258,7 @@ fn extend(entries: &mut Vec<Rc<SettingEntry>>, mut own: Vec<SettingEntry>) {
 /// 256 MiB for a file of blank lines.
 struct LineIndex<'a> {
     text: &'a [u8],
-    /// The line number at the start of each block, followed by the number of the last line.
+    /// The line number at the start of each fixed-size block of the text, followed by the number of the last line.
     of_blocks: Vec<usize>,
 }
 

@@ -104,8 +104,8 @@ impl From<proto::Held> for HeldRow {
             let sequence = format!(" {}", wire.sequence);
             crate::command::about("dlq redrive", &wire.interface, &sequence, &options)
         } else if wire.is_final_rejection {
-            // Offer no command for this message alone. Only the problem's bulk command keeps it in order with the
-            // interface's other failed messages.
+            // Offer no command for this message alone. Only the bulk command for the whole problem keeps the message in
+            // order with the interface's other failed messages.
             String::new()
         } else if wire.is_excused {
             // Omit `--turn`, because each probe raises the turn.

@@ -17,8 +17,8 @@ pub const CALLS_MAX: usize = 256;
 /// Maximum number of failures that an outcome lists.
 pub(crate) const FAILURES_MAX: usize = 100;
 
-/// The option to append to a suggested `ordo delivery resume NAME` that addresses a different cause. Without it, the
-/// command would also end an operator hold.
+/// The option to append to a suggested `ordo delivery resume NAME` that is meant to end something other than an
+/// operator hold. Without it, the command would also end an operator hold.
 pub const KEEP_OPERATOR_HOLD: &str = " --keep-operator-hold";
 
 /// Selects the destinations to resume. Every nonempty field must match.
@@ -35,8 +35,8 @@ pub struct ResumeSelection {
     /// If true, selects position holds (the receiver is ahead) instead of other holds and suspensions. Ignored if
     /// `problem_id` is set.
     pub position_holds: bool,
-    /// If true, selects the holds of receivers that are behind, instead of other holds and suspensions. Ignored if
-    /// `problem_id` is set.
+    /// If true, selects the holds of receivers that are behind (have lost acknowledged messages), instead of other
+    /// holds and suspensions. Ignored if `problem_id` is set.
     pub behind_holds: bool,
 }
 

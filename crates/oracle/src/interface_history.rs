@@ -66,7 +66,8 @@ pub struct InterfaceHistory<'h> {
     pub dead_letters: Vec<FinalDeadLetter<'h>>,
     /// The watch events that the reconnecting watcher actor received, each with its event index.
     pub watched: Vec<(usize, &'h WatchEvent)>,
-    /// The events of the watch from the beginning that ran at the end; `None` if there was no such watch.
+    /// The events of the final watch, which ran at the end of the run and started from the first event; `None` if there
+    /// was no such watch.
     pub final_watch: Option<&'h [WatchEvent]>,
     /// The cluster's final count of outcomes for each destination; `None` if it was not read.
     pub account: Option<FinalAccount<'h>>,
@@ -84,9 +85,9 @@ pub struct InterfaceHistory<'h> {
     /// The derived ids that copies, such as redrives at the tail, may have. Each maps to the sequence from which the
     /// copy was made.
     pub redrives: BTreeMap<Uuid, u64>,
-    /// The sequences that responses reported for redrives at the tail.
+    /// The new sequences of messages that were redriven to the tail, as reported in the responses to the redrives.
     tails: BTreeSet<u64>,
-    /// For each sequence, the destination lists of the completions that may have routed the message.
+    /// For each sequence, the destination lists of the `complete` reports that may have routed the message.
     routes: BTreeMap<u64, Vec<&'h [Name]>>,
     /// The latest observed origin, key and resend source of each sequence. Messages that have no key and are not copies
     /// have no entry.
@@ -266,9 +267,9 @@ pub struct InterfaceAudit<'h> {
 /// Evidence from one event that a sequence belongs to a message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SequenceObservation {
-    /// Index of the event that showed the pairing.
+    /// Index of the event that showed that the sequence belongs to the message id.
     pub at: usize,
-    /// The observed sequence.
+    /// The sequence that was observed for the message id.
     pub sequence: u64,
     /// The message id that was observed for the sequence.
     pub message_id: Uuid,
@@ -362,7 +363,7 @@ impl InterfaceHistory<'_> {
     }
 
     /// Returns true if `destination` may legitimately never receive `sequence`: the message may be routed only to other
-    /// destinations, or may have been given up after too many lost consumers.
+    /// destinations, or its delivery may have been abandoned after too many lost consumers.
     #[must_use]
     pub fn may_be_omitted(&self, destination: &Name, sequence: u64) -> bool {
         let named_others = self

@@ -16,8 +16,8 @@ pub async fn check(
     snapshot: &RepairSnapshot,
     check: &RepairCheck,
 ) -> Result<Command, Failure> {
-    // Pretend to resend the repair's copies. Planning a resend reads everything that the comparison needs: the copies'
-    // families, and the later messages with the same keys.
+    // Pretend to resend the repair's copies. Planning a resend reads everything that the comparison needs: all versions
+    // of the copied messages, and the later messages with the same keys.
     let sequences = check.runs.iter().flat_map(|(first, last)| first.0..=last.0);
     let sequences: std::collections::BTreeSet<u64> = sequences.take(EXAMINED_MAX + 1).collect();
     let is_whole = check

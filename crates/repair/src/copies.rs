@@ -11,8 +11,8 @@ use ordo_wire::v1::{RepairKind, RepairReason, RepairSelection};
 use std::collections::BTreeMap;
 
 impl Planner<'_> {
-    /// Plans the redrives of a family's selected dead letters. Returns each redrive with the destinations that await
-    /// the message.
+    /// Plans the redrives of the selected dead letters that share one origin. Returns each redrive with the
+    /// destinations that await the message.
     pub(super) fn redrives_of(
         &mut self,
         family: &OriginFamily,
@@ -191,8 +191,9 @@ impl Planner<'_> {
         chosen
     }
 
-    /// Returns true if the request is meant to fix a check's differences, but the message is parked by a key hold that
-    /// this repair does not end. Another copy would only be parked again.
+    /// Returns true if the request is meant to fix the differences that a repair check found between a repair's result
+    /// and its preview, but the message is parked by a key hold that this repair does not end. Another copy would only
+    /// be parked again.
     fn would_be_parked_again(&self, standing: &DeliveryHistory<'_>) -> bool {
         self.request.selection() == RepairSelection::Differing
             && standing.waiting.iter().any(|(copy, _)| {
@@ -200,8 +201,8 @@ impl Planner<'_> {
             })
     }
 
-    /// Plans the new copies of a family; none if no member is selected. Records in the response what is left out, and
-    /// why.
+    /// Plans the new copies for one origin; none if no version of that origin is selected. Records in the response what
+    /// is left out, and why.
     pub(super) fn copies_of(
         &mut self,
         family: &OriginFamily,

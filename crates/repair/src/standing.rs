@@ -19,9 +19,10 @@ pub(super) enum VersionState {
     Dismissed,
     Cancelled,
     Discarded,
-    /// Finally rejected, in a stage or by the destination's receiver.
+    /// The message got a final rejection, in a stage or from the destination's receiver.
     FinallyRejected,
-    /// Finally rejected, listed for an operator's attention, and then dismissed by the operator.
+    /// The message got a final rejection, was listed for an operator's attention, and was then dismissed by the
+    /// operator.
     FinalRejectionDismissed,
     /// The destination still lacks the message: a repair withdrew it before delivery, and the replacement was canceled.
     Owed,
@@ -71,7 +72,8 @@ pub(super) struct Approval<'a> {
 }
 
 impl<'a> DeliveryHistory<'a> {
-    /// Builds the history of `family` at the destination `target`, by replaying the members in order of sequence.
+    /// Builds the history of `family` (an origin and its copies) at the destination `target`, by replaying these
+    /// versions in order of sequence.
     pub(super) fn of(
         snapshot: &RepairSnapshot,
         family: &'a OriginFamily,
@@ -92,8 +94,8 @@ impl<'a> DeliveryHistory<'a> {
             waiting: Vec::new(),
             reprocessable_edit: None,
             has_expired: false,
-            // The event that created the first member's body may have expired. A body other than the original counts as
-            // an operator's edit, unless the member is a reprocessed copy.
+            // The event that created the body of the origin's first version may have expired. A body other than the
+            // original counts as an operator's edit, unless that version is a reprocessed copy.
             is_edited: first.message.body.edits() > 0 && !is_reprocessed(first),
         };
         let mut restarted = Vec::new();
@@ -124,8 +126,8 @@ impl<'a> DeliveryHistory<'a> {
                 .delivered
                 .iter()
                 .any(|delivered| delivered.message.body == member.message.body);
-            // A restart from the original also writes an `Edited` event, but with a reason. An event without a reason
-            // is an operator's edit.
+            // Restarting a message's stages from its original also writes an `Edited` event, but with a reason. An
+            // event without a reason is an operator's edit.
             let is_edited = member.details.edit().is_some()
                 || match events.iter().rfind(|event| event.kind == EventKind::Edited) {
                     Some(edit) => edit.reason.is_empty(),
@@ -150,8 +152,8 @@ impl<'a> DeliveryHistory<'a> {
         standing
     }
 
-    /// Returns true if `member`, the next one in the replay, belongs in this history: it was meant for the destination,
-    /// redrives the previous version, is awaited by the destination, or is the origin.
+    /// Returns true if `member`, the origin's next version, belongs in this destination's history: it was meant for the
+    /// destination, redrives the previous version, is awaited by the destination, or is the origin.
     fn includes_member(&self, member: &FamilyMember, is_awaited: bool) -> bool {
         let target = self.target;
         let sequence = member.message.sequence;
@@ -171,7 +173,8 @@ impl<'a> DeliveryHistory<'a> {
         is_meant || is_redrive || is_awaited || sequence == member.message.body.origin()
     }
 
-    /// Appends `version` to the history and puts it into effect, unless it is a copy that was given up on its own.
+    /// Appends `version` to the history and puts it into effect, unless it is a copy that was abandoned without
+    /// abandoning the message.
     ///
     /// Canceling a resend or a repair's copy gives up only that copy, not the message. So does discarding a resend, or
     /// discarding a repair's copy if the destination has received some version.
@@ -325,7 +328,7 @@ impl<'a> DeliveryHistory<'a> {
         self.withdrawal_reason() == Some(RepairReason::Discarded)
     }
 
-    /// Returns true if the message is finally rejected, whether dismissed or not, and the sender has not corrected it
+    /// Returns true if the message got a final rejection, whether dismissed or not, and the sender has not corrected it
     /// since.
     pub(super) fn is_finally_rejected(&self) -> bool {
         matches!(
@@ -441,8 +444,8 @@ impl<'a> DeliveryHistory<'a> {
     }
 
     /// Compares the selected versions with the version in effect. Returns `Some(Replaced)` if they are all older and
-    /// have other contents, unless the request selects differing messages. Fails if a filter has selected no version
-    /// that was meant for this destination. A hand-back is exempt from both rules.
+    /// have other contents, unless the request selects the messages in which a repair check found differences. Fails if
+    /// a filter has selected no version that was meant for this destination. A hand-back is exempt from both rules.
     fn check_selected_versions(
         &self,
         request: &v1::RepairMessagesRequest,
@@ -554,8 +557,9 @@ impl<'a> DeliveryHistory<'a> {
         }
     }
 
-    /// Decides about a finally rejected message, if the operator has selected it by sequence or as rejected. Otherwise
-    /// returns `None`, and the general rules leave the message out, because the sender may have replaced it.
+    /// Decides whether to copy a message that got a final rejection, if the operator has selected it by sequence or as
+    /// rejected. Otherwise returns `None`, and the general rules leave the message out, because the sender may have
+    /// replaced it.
     fn judge_final_rejection(
         &self,
         request: &v1::RepairMessagesRequest,
@@ -583,13 +587,13 @@ impl<'a> DeliveryHistory<'a> {
         }))
     }
 
-    /// Decides for a receiver that has lost messages which it had acknowledged. The receiver gets the last version that
-    /// it lost, unless another copy is already on the way.
+    /// Chooses the version to resend to a receiver that has lost messages which it had acknowledged. The receiver gets
+    /// the last version that it lost, unless another copy is already on the way.
     fn judge_missing(&self) -> Result<Approval<'a>, RepairReason> {
         let lost = self.last_selected_delivery()?;
-        // A lost copy is not needed if the receiver has regained its source. For example, the receiver loses 6 to 10,
-        // acknowledges their copies 11 to 15, and then reports position 7. It has 6 and 7 again, so 11 and 12 are left
-        // out.
+        // A lost copy is not needed if the receiver again has the message from which that copy was made. For example,
+        // the receiver loses 6 to 10, acknowledges their copies 11 to 15, and then reports position 7. It has 6 and 7
+        // again, so 11 and 12 are left out.
         if let Some(gap) = self.target.state.extension.gap
             && let Some(from) = gap.regained_from
             && let Some(source) = lost.details.resend_of
@@ -673,8 +677,8 @@ impl<'a> DeliveryHistory<'a> {
     }
 }
 
-/// Returns true if `event` is part of the history at `target`, which it is unless its place can only be another
-/// destination.
+/// Returns true if `event` is part of the history at the destination `target`. That is so unless the event's `place`
+/// names another destination and no stage.
 fn concerns_destination(
     snapshot: &RepairSnapshot,
     target: &DestinationSnapshot,

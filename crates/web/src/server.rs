@@ -119,8 +119,8 @@ pub(crate) fn router(app: &App) -> Router {
         .merge(console::routes())
         .layer(from_fn(cookies::send_new))
         .layer(from_fn_with_state(app.clone(), guard::guard));
-    // The health routes bypass the guard, because probes send arbitrary `Host` headers. The order of the merge matters:
-    // of two default fallbacks, axum keeps the second, here the guarded one.
+    // The health routes bypass the `guard` middleware, because health probes send arbitrary `Host` headers. The order
+    // of the merge matters: of two default fallbacks, axum keeps the second, here the guarded one.
     health::routes(app).merge(guarded).with_state(app.clone())
 }
 

@@ -145,7 +145,7 @@ async fn drain(hospital: &Hospital, admin: &Admin) {
     }
 }
 
-/// Sends a lab order that the laboratory ignores for each of two wards. Checks that a third ward is not blocked, that
+/// For each of two wards, sends a lab order that the laboratory ignores. Checks that a third ward is not blocked, that
 /// the status names the cause, and that cancelling the ignored orders resumes delivery.
 async fn send_ignored(hospital: &Hospital, cluster: &Cluster) -> turmoil::Result {
     let admin = cluster.admin();

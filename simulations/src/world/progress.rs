@@ -84,8 +84,8 @@ impl World<'_, Workload> {
             for host in &self.hosts {
                 host.degrade(|it| it.narrow_links(self.node_names(), rate));
             }
-            // Send some large messages, and allow each the time to cross the link once, plus once more per stage for
-            // the stage's result.
+            // Send some large messages, and wait long enough for each message, and each stage's result for it, to cross
+            // the slow link.
             let large = self.rng.random_range(1..=6);
             self.workload.canary.sends_large.set(large);
             let crossings = large * (1 + self.workload.canary.stages_max.get());
@@ -111,8 +111,8 @@ impl World<'_, Workload> {
         Some(())
     }
 
-    /// Blocks the canary's traffic. Checks that the status is not OK while the messages are stuck, and that none of
-    /// them fails.
+    /// Blocks the traffic of the canary, a client that sends steady test messages. Checks that the status is not OK
+    /// while the messages are stuck, and that none of them fails.
     fn hinder_clients(&mut self) -> Option<()> {
         self.run_for(5_000)?;
         self.operate(Job::Status)?;
@@ -195,8 +195,8 @@ impl World<'_, Workload> {
         leader.is_some_and(|it| !it.config.raft.avoid_leadership)
     }
 
-    /// Runs until a canary message that was sent after this call began is delivered. A timeout is a violation of
-    /// `check`.
+    /// Runs until the canary (a client that sends steady test messages) has a message delivered that was sent after
+    /// this call began. A timeout is a violation of `check`.
     fn delivers(&mut self, check: &str) -> Option<()> {
         let begun = self.now_ms();
         self.run_until(check, RESUMED_WITHIN_MS, |world| {

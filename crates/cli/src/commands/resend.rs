@@ -160,8 +160,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         let destination = args.destination.first().map_or("default", String::as_str);
         let sequences = (first..=through).take(RANGE_MAX as usize).collect();
         let plain = PlainResend::of(&admin, &interface, sequences, destination).await;
-        // Use the plain resend unless a single, finally rejected message is named, which only a repair can send. A
-        // range leaves such messages out, because it may include them by accident.
+        // Use the plain resend unless the operator names a single message that got a final rejection, which only a
+        // repair can send. A range leaves such messages out, because it may include them by accident.
         if first != through || plain.left_out.is_none() {
             let request = ResendMessagesRequest {
                 interface,

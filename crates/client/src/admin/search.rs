@@ -166,7 +166,8 @@ pub(super) fn probe_for(
     let filter = filter?;
     let none = "0".repeat(12);
     let group = if filter.as_counted || filter.group.contains(reason_id::SEPARATOR) {
-        // Nodes of version 0.2 refuse a group id that names an exact reason, so such an id tests for version 0.3.
+        // Nodes of version 0.2 refuse a dead letter group id that names an exact reason, so a query with such an id
+        // succeeds only on version 0.3 or later.
         reason_id::within(&none, "")
     } else if !filter.group.is_empty() || filter.through_sequence != 0 {
         none

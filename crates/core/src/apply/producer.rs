@@ -39,8 +39,8 @@ impl CommandContext<'_> {
             return Ok(Reply::Done);
         }
         context.check_producers(&name)?;
-        // The nil id matches no message, so a message sent under this number is refused instead of being treated as a
-        // replay.
+        // The nil id matches no message, so a message sent under the producer sequence that is set here is refused
+        // instead of being treated as a replay.
         context.set_producer(
             name,
             Producer {

@@ -62,8 +62,8 @@ impl InterfaceContext<'_> {
                 }
             }
         };
-        // Ignore a `received` at or beyond this message's own sequence. Such a response came from an earlier interface
-        // with the same name.
+        // Ignore `received`, the last sequence whose response the producer has received, if it is at or beyond this
+        // message's own sequence. Such a response came from an earlier interface with the same name.
         if received < sequence || self.level < FeatureLevel::SESSION_LIMITS {
             session.received = session.received.max(received);
         }
@@ -217,7 +217,7 @@ impl InterfaceContext<'_> {
         let interface = &mut *self.interface;
         let at_rest = interface.slots.is_empty() && interface.remembered.is_empty();
         if at_rest && interface.unreceived_messages() == 0 {
-            // Drop the sessions, because none has a message left that it could replay.
+            // Drop the producer sessions, because none has a message left that it could replay.
             interface.sessions = Vec::new();
         }
     }

@@ -65,8 +65,8 @@ impl CommandContext<'_> {
         context.as_one_block(|context| {
             let mut counted = Sequence::ZERO;
             let mut runs_stages = false;
-            // Link repeats to their redrives only in the repair's first batch of changes. A later command does not know
-            // what the earlier commands have redriven.
+            // Link repeats (delivered messages that are sent again) to the redrives that they follow only in the
+            // repair's first batch of changes. A later command does not know what the earlier commands have redriven.
             let is_first =
                 context.level >= FeatureLevel::CONDITIONAL_REPEATS && progress.messages == 0;
             let mut redrives = RedrivesByKey::default();
@@ -195,8 +195,8 @@ impl InterfaceContext<'_> {
         let progress = match &interface.repairs.unfinished {
             Some(own) if !is_first => own.progress.clone(),
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
-                // A repair that resends the messages lost by a receiver (`mends`) may exceed the backlog limit. The
-                // destination is held until that repair is done, so a full backlog would never drain to make room.
+                // A repair that resends the messages lost by a receiver may exceed the backlog limit. The destination
+                // is held until that repair is done, so a full backlog would never drain to make room.
                 if command.gap_destination.is_none() {
                     self.check_capacity(command.changes.len())?;
                 }

@@ -12,8 +12,8 @@ use crate::interface::{NEEDLESS_REPEAT, Status};
 use crate::mutation::EventKind;
 use std::collections::BTreeMap;
 
-/// Maximum number of redrives that a repeat is linked to. A repeat that follows more redrives is always sent, whatever
-/// their outcomes.
+/// Maximum number of redrives that a repeat (a delivered message that a repair sends again) is linked to. A repeat that
+/// follows more redrives is always sent, whatever their outcomes.
 const REDRIVES_MAX: usize = 8;
 
 /// The new sequences of the messages that the current repair command has redriven at the tail, grouped by message key
@@ -40,8 +40,8 @@ impl AppendKind {
 }
 
 impl InterfaceContext<'_> {
-    /// Tracks the message that a repair has just appended. A redrive is added to `redrives`. A repeat is linked to the
-    /// earlier redrives that have the same key or no key yet.
+    /// Tracks the message that a repair has just appended. A redrive is added to `redrives`. A repeat (a delivered
+    /// message that is sent again) is linked to the earlier redrives that have the same key or no key yet.
     pub(super) fn link_repeat(&mut self, appended: AppendKind, redrives: &mut RedrivesByKey) {
         let last = self.interface.last_sequence;
         let Some(slot) = self.interface.slot_mut(last) else {
@@ -63,8 +63,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Removes a repeat's links to its redrives, and returns true if all of those redrives have failed again, which
-    /// makes the repeat unnecessary.
+    /// Unlinks a repeat (a delivered message that a repair sends again) from the redrives that it follows, and returns
+    /// true if all of those redrives have failed again, which makes the repeat unnecessary.
     ///
     /// The links are removed because the repeat may now be parked or moved behind another message that does need it.
     pub(super) fn unlink_repeat(&mut self, sequence: Sequence) -> bool {
@@ -87,8 +87,8 @@ impl InterfaceContext<'_> {
         is_needless
     }
 
-    /// Turns an unnecessary repeat into a skip marker just before its release, unless the repeat has been parked in the
-    /// meantime.
+    /// Turns an unnecessary repeat (a delivered message that a repair sends again) into a skip marker just before its
+    /// release, unless the repeat has been parked in the meantime.
     pub(super) fn drop_repeat(&mut self, sequence: Sequence) {
         if let Some(slot) = self.interface.slot_mut(sequence)
             && slot.status == Status::Ready

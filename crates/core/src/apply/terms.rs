@@ -91,8 +91,8 @@ impl InterfaceContext<'_> {
         if record.unlisted == ImpliedSettlement::Unknown
             && numbers.any(|(number, _)| record.lacks_settlement(number))
         {
-            // The receiver's reply is unknown. Index the message under both keys, so that a query by reply finds it and
-            // can report the missing information.
+            // The receiver's reply is unknown. Index the message as both unacknowledged and rejected, so that a query
+            // by reply finds it and can report the missing information.
             terms.extend([IndexKey::UNACKNOWLEDGED, IndexKey::REJECTED]);
         }
         self.track_block_absence(sequence, record, &mut terms);
@@ -115,8 +115,9 @@ impl InterfaceContext<'_> {
                 .filter(|index| !destinations[*index].is_removed())
                 .map(destination_number)
         };
-        // Start tracking at a block's first message, unless that message was released before a destination got its
-        // current number. Such a message refers to destinations by their old numbers.
+        // Start tracking which destinations get no messages at the first message of a block of sequences, unless that
+        // message was released before a destination got its current number. Such a message refers to destinations by
+        // their old numbers.
         if sequence.0 % INDEX_BLOCK == 1
             && destinations
                 .iter()
@@ -128,8 +129,8 @@ impl InterfaceContext<'_> {
         if *block == BlockAbsence::default() {
             return;
         }
-        // The message is routed to a destination that has since been removed, and may have been delivered there. Record
-        // no absences for this block.
+        // The message is routed to a destination that has since been removed, and may have been delivered there. So do
+        // not let queries skip this block of sequences for any destination.
         if record.destinations != DestinationSet::ALL
             && record.destinations.intersection(numbers().collect()) != record.destinations
         {
@@ -167,8 +168,8 @@ impl InterfaceContext<'_> {
         }
         let interface = &mut *self.interface;
         let id = interface.id;
-        // A new partition is recorded as starting at the next sequence. Earlier partitions contain only messages before
-        // that sequence, so they can be deleted once those messages are forgotten.
+        // A new partition of the search index is recorded as starting at the next sequence. Earlier partitions contain
+        // only messages before that sequence, so they can be deleted once those messages are forgotten.
         let next = interface.last_sequence.next();
         let now = self.clock.cluster_time;
         let together = partition_hours(&interface.config);
@@ -191,8 +192,8 @@ impl InterfaceContext<'_> {
         let together = partition_hours(&interface.config);
         let hours = &mut interface.term_hours;
         let first = hours.first();
-        // Close the last partition when its time is up, even if no message has been indexed since. Otherwise it could
-        // not be deleted.
+        // Close the search index's last partition when its time is up, even if no message has been indexed since.
+        // Otherwise it could not be deleted.
         let ends = first == Some(hours.last()) && hours.record_in_span(together, last.next(), now);
         let end = hours.last() + 1;
         if !hours.forget(through, last) && !ends {
@@ -201,7 +202,8 @@ impl InterfaceContext<'_> {
         let kept = hours.first().unwrap_or(end);
         let row = Row::Hours(hours.to_vec());
         self.put(Key::TermHours(id), row);
-        // Usually only part of the oldest partition's messages are forgotten, and there is nothing to delete yet.
+        // Usually only some of the messages in the search index's oldest partition are forgotten, and there is nothing
+        // to delete yet.
         if let Some(first) = first.filter(|first| *first < kept) {
             let of_hour = |hour| Key::Term(id, hour, IndexKey::default(), Sequence::ZERO);
             let old = Mutation::DeleteRange(of_hour(first), of_hour(kept));

@@ -2,8 +2,8 @@
 //! (`listed`).
 //!
 //! An *acceptance* is a success that disproves a failure, which requires a try that began after the failure. For
-//! example, 7 is assigned at log index 100, the service breaks, and 8 fails at index 101. The `complete` for 7 at index
-//! 102 says nothing about the time after the service broke.
+//! example, message 7 is assigned at log index 100, the service breaks, and 8 fails at index 101. The `complete` for 7
+//! at index 102 says nothing about the time after the service broke.
 
 use super::TriedMessage;
 use crate::ids::InterfaceId;
@@ -59,8 +59,8 @@ impl OutageEvidence {
         }
     }
 
-    /// Removes evidence for `messages` that have passed, in tries that began when the log was applied through
-    /// `began_index`.
+    /// Removes evidence of an outage because `messages` messages have succeeded, in tries that began when the log was
+    /// applied through `began_index`.
     ///
     /// Each passed message removes all `listed` entries of the oldest listed interface. One success therefore cancels a
     /// burst of bad messages from one sender, while an outage that fails 70% of the messages of many interfaces adds

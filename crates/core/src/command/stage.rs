@@ -13,13 +13,13 @@ use std::fmt;
 pub struct Report {
     /// The message's interface.
     pub interface: InterfaceId,
-    /// The message.
+    /// The sequence of the assigned message.
     pub sequence: Sequence,
     /// The stage for which the message was assigned.
     pub stage: StageNumber,
     /// The turn the assignment carried.
     pub turn: Turn,
-    /// The result.
+    /// The worker's result for the assigned stage.
     pub outcome: Outcome,
     /// The results of the chained stages that the worker ran next, in order. Ignored below feature level 4.
     pub chain: Vec<ChainedOutcome>,
@@ -48,11 +48,11 @@ impl Report {
 /// The outcome of a chained stage, which the worker ran in the same assignment on the previous stage's result.
 #[derive(Clone, Debug)]
 pub struct ChainedOutcome {
-    /// The stage.
+    /// The number of the chained stage.
     pub stage: StageNumber,
     /// The time from the end of the previous stage to the end of this stage, in milliseconds.
     pub took_ms: u32,
-    /// The result.
+    /// The result of the chained stage.
     pub outcome: Outcome,
 }
 
@@ -75,7 +75,7 @@ pub enum Outcome {
     /// A transient failure. The stage runs again after a backoff, or the message fails if it has reached
     /// `max_attempts`.
     Retry {
-        /// The reason, which must not contain patient data.
+        /// The worker's reason for the failure, which must not contain patient data.
         reason: String,
         /// A random number that determines the backoff's jitter. The leader generates the number, because apply must be
         /// deterministic.
@@ -83,12 +83,12 @@ pub enum Outcome {
     },
     /// A permanent failure. The message fails immediately, without a retry.
     Reject {
-        /// The reason.
+        /// The worker's reason for rejecting the message.
         reason: String,
     },
     /// The message is not wanted downstream, and is skipped without a dead letter.
     Filter {
-        /// The reason.
+        /// The worker's reason for filtering the message.
         reason: String,
     },
     /// The work is not done yet, and the stage runs again after a delay. A deferral does not count as an attempt.
@@ -107,7 +107,7 @@ pub enum Outcome {
         /// The stage's outage generation when the message was assigned. A report with a stale generation does not
         /// suspend the stage.
         generation: u32,
-        /// The reason.
+        /// The worker's reason for reporting the outage.
         reason: String,
     },
 }
@@ -138,7 +138,7 @@ impl fmt::Debug for Outcome {
 pub struct Loss {
     /// The message's interface.
     pub interface: InterfaceId,
-    /// The message.
+    /// The sequence of the message whose worker was lost.
     pub sequence: Sequence,
     /// The stage for which the message was assigned.
     pub stage: StageNumber,
@@ -151,8 +151,8 @@ pub struct Loss {
     /// True if the worker's access has ended, in which case the message is assigned again and no loss is counted.
     /// Ignored below feature level 3.
     pub excused: bool,
-    /// True if the assignment had a chain, so that any of its stages may be the cause: no loss is counted, and the
-    /// message runs stage by stage from now on. Ignored below feature level 4.
+    /// True if the assignment had a chain, so that any of its stages may have caused the loss: no loss is counted, and
+    /// the message runs stage by stage from now on. Ignored below feature level 4.
     pub chain: bool,
     /// The length in bytes of the interface name prefix to which the worker subscribed. The prefix and the stage name
     /// identify the circuit breaker. Since feature level 8.
@@ -163,7 +163,7 @@ pub struct Loss {
 /// assigns only that message.
 #[derive(Clone, Debug)]
 pub struct ProbeStage {
-    /// The interface.
+    /// The interface of the suspended stage.
     pub interface: InterfaceId,
     /// The suspended stage.
     pub stage: StageNumber,
@@ -177,9 +177,9 @@ pub struct ProbeStage {
 /// Fails a message whose stage has deferred it for longer than the stage's deadline allows. Proposed by the leader.
 #[derive(Clone, Debug)]
 pub struct ExpireDeadline {
-    /// The interface.
+    /// The interface of the deferred message.
     pub interface: InterfaceId,
-    /// The message.
+    /// The sequence of the deferred message.
     pub sequence: Sequence,
     /// The stage that deferred the message.
     pub stage: StageNumber,

@@ -106,7 +106,8 @@ pub struct DestinationExtension {
     /// the default.
     #[serde(skip)]
     pub receiver: ReceiverProgress,
-    /// The operator holds, one for each reason, oldest first. Since feature level 4, which allows only one hold.
+    /// The operator holds, one for each reason, oldest first. Since feature level 4; more than one hold requires level
+    /// 5.
     #[serde(skip)]
     pub operator_holds: Vec<OperatorHold>,
     /// If the destination serves as a JMS bridge's lock and has no grant holder, the time at which the last grant
@@ -152,11 +153,11 @@ pub struct ReceiverGap {
 /// The progress of resending the lost messages of a [`ReceiverGap`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GapPhase {
-    /// The messages have not been resent yet, and the destination is held.
+    /// The messages that the receiver lost have not been resent yet, and the destination is held.
     Missing,
     /// A repair has appended copies of the lost messages.
     Resent,
-    /// Delivery has continued since the copies were appended.
+    /// Delivery has continued since a repair appended copies of the lost messages.
     Closed,
 }
 
@@ -172,9 +173,9 @@ pub struct OperatorHold {
 /// A number that a destination used to have, with the range of sequences whose records use that number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerDestinationNumber {
-    /// The exclusive start of the range of sequences.
+    /// The exclusive start of the range of sequences whose records use this former destination number.
     pub after: Sequence,
-    /// The inclusive end of the range of sequences.
+    /// The inclusive end of the range of sequences whose records use this former destination number.
     pub through: Sequence,
     /// The number that the destination had for these sequences.
     pub number: DestinationNumber,
@@ -238,7 +239,7 @@ fn read_details<'de, D: Deserializer<'de>>(
 /// A receiver's refusal of the head, which holds the destination until an operator decides or the hold expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeadRefusal {
-    /// The cause to record in the dead letter if the message is given up.
+    /// The cause to record in the dead letter if delivery of the message is abandoned.
     pub cause: FailCause,
     /// The time of the refusal in milliseconds, on the interface's clock, which stops while the interface is paused.
     pub at_ms: u64,

@@ -220,7 +220,7 @@ pub(super) fn read_webhook(table: Option<Table<'_>>, url: &WebhookUrl) -> Option
     if table.has("ca") || table.has("fingerprints") {
         return Some(read_send(table));
     }
-    // The keys are read directly, because `TlsTable` would report the missing CA. A certificate without its key is
+    // Read the settings directly, because `TlsTable` would report the missing CA. A certificate without its key is
     // reported when the files are read.
     let certificate = table.path("certificate", "a PEM file with a valid certificate");
     let key = table.path(

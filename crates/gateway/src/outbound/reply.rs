@@ -20,7 +20,8 @@ pub(super) const LENIENT: &str = "match = \"lenient\" would accept it";
 
 #[derive(Clone, Debug)]
 pub(super) struct MllpReply {
-    /// The parsed acknowledgment. For an acceptance, the `remark` has been appended to the `text`.
+    /// The parsed acknowledgment. For an acceptance, its `remark` (a summary of any extra contents) has been appended
+    /// to its `text`.
     pub(super) ack: ReceivedAck,
     pub(super) is_lower_case: bool,
     /// The hash of the application and facility to which the reply is addressed (MSH-5 and MSH-6); 0 if both are blank.
@@ -79,8 +80,8 @@ impl MllpReply {
         self.ack.code == AckCode::CommitAccept && !self.ack.refuses_order
     }
 
-    /// Returns true for an AA or CA that refuses no order. The gateway learns a receiver's reply behavior only from
-    /// such replies.
+    /// Returns true for the HL7 reply codes AA and CA, unless the reply refuses a lab order. The gateway learns a
+    /// receiver's reply behavior only from such replies.
     pub(super) fn is_plain_acceptance(&self) -> bool {
         !self.ack.is_rejection()
     }

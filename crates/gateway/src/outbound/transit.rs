@@ -93,8 +93,8 @@ impl TransitTracker {
             }
             Transmission::Pending => unacknowledged.unanswered_since = None,
             Transmission::Unanswered(silence) => {
-                // The kernel's `silence` alone would also include the time for which the connection was idle before the
-                // write.
+                // Also count from the first check that found the write unanswered, because the kernel's `silence` can
+                // include time for which the connection was idle before the write.
                 let since = *unacknowledged.unanswered_since.get_or_insert(now);
                 if silence.min(now - since) >= limit {
                     return TransitState::Dead;

@@ -43,7 +43,7 @@ pub enum EnvelopeError {
     /// A segment follows a header or trailer, without an MSH before it.
     #[error("the segment at byte {at} belongs to no message, so an MSH segment is missing")]
     SegmentOutside {
-        /// Offset in the frame.
+        /// The byte offset of the stray segment in the frame.
         at: usize,
     },
 }

@@ -25,7 +25,8 @@ impl MediaCharset {
         Self(candidates.find(is_valid).unwrap_or(WINDOWS_1252))
     }
 
-    /// Converts the set that MSH-18 names; `None` if that set is ASCII or needs escape sequences.
+    /// Converts the character set that MSH-18 names to one that a media type can name; `None` if that set is ASCII or
+    /// needs escape sequences.
     #[must_use]
     pub fn declared(declared: Charset) -> Option<Self> {
         declared.encoding.map(Self)
@@ -45,8 +46,8 @@ impl MediaCharset {
     /// Returns the name to use as the `charset` parameter.
     #[must_use]
     pub fn label(self) -> &'static str {
-        // `encoding_rs` stands in Windows supersets for these two ISO sets. The ISO names are used, because outside
-        // browsers the Windows sets leave some bytes undefined.
+        // `encoding_rs` substitutes Windows supersets for ISO-8859-1 and ISO-8859-9. The ISO names are used, because
+        // outside browsers the Windows sets leave some bytes undefined.
         match self.0 {
             encoding if encoding == WINDOWS_1252 => "ISO-8859-1",
             encoding if encoding == WINDOWS_1254 => "ISO-8859-9",

@@ -15,17 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum time between a client's first and last report before the client counts as cut off from the leader.
+/// Minimum time between a client's first and last report of an unreachable leader before the client counts as cut off.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(10);
-/// How long a cut-off client stays in the status after its last report.
+/// How long a client stays in the status as cut off after it last reported the leader as unreachable.
 const SHOWN_FOR: Duration = Duration::from_secs(30);
-/// How long a client is remembered after its last report, so that the next report continues the series. A client may
-/// try many other nodes in between.
+/// How long a client is remembered after it last reported the leader as unreachable, so that its next report counts
+/// toward the same outage. A client may try many other nodes in between.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of clients that are tracked. The first ones in sort order are kept, so that all nodes keep the same
 /// clients.
 const KEPT_MAX: usize = 1_000;
-/// Maximum number of cut-off clients that the status names, also chosen in sort order.
+/// Maximum number of clients that the status names as cut off from the leader. The first ones in sort order are named.
 const NAMED_MAX: usize = 20;
 
 /// The current leader, as seen by a follower that is in contact with that leader.
@@ -88,7 +88,8 @@ impl CutOffClients {
         named.chain(more).map(problem).collect()
     }
 
-    /// Locks the reports, and first discards those that have expired or concern another leader than `leader`.
+    /// Locks the clients' reports of an unreachable leader, and first discards those that have expired or concern a
+    /// leader other than `leader`.
     fn lock_for(&self, leader: Option<LiveLeader>) -> MutexGuard<'_, UnreachableLeaderReports> {
         let mut reports = self.0.lock();
         let is_same = std::mem::replace(&mut reports.leader, leader) == leader && leader.is_some();

@@ -31,8 +31,8 @@ use std::hint::black_box;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum number of consumers that may subscribe to one destination or prefix. Each check of a queue scans all of
-/// them.
+/// Maximum number of consumers that may subscribe to one destination or prefix. Each check of a delivery queue scans
+/// all of its consumers.
 pub(super) const CONSUMERS_MAX: usize = 256;
 /// Backoff before retrying a proposal that begins or ends a grant.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -307,7 +307,7 @@ impl Releaser {
         self.reconcile(state, key, now);
     }
 
-    /// Ends a subscription at once, giving up any grant, prefix or place in the queue.
+    /// Ends a subscription at once, giving up any grant, ownership of a prefix, or place among the waiting consumers.
     pub(crate) fn unsubscribe(&mut self, state: &State, subscription: SubscriptionKey, now: Now) {
         if let Some(gone) = self.prefixes.give_back(subscription, now.instant) {
             return gone.end(Reason::Unspecified, "given back");
@@ -439,7 +439,8 @@ impl Releaser {
 
     // ----- time and sending -----
 
-    /// Handles expired timers: holds, continuations, suspensions, and the heartbeat timeouts of grant holders.
+    /// Handles the expired timers of holds, pending `Continue` commands and suspensions, and the heartbeat timeouts of
+    /// grant holders.
     pub(crate) fn tick(&mut self, state: &State, now: Now) {
         self.proposals.extend(self.holds.tick(state, now.cluster));
         self.proposals
@@ -480,8 +481,9 @@ impl Releaser {
         (is_heard && subscriber.phase != GrantPhase::Waiting).then_some(subscriber.key.session)
     }
 
-    /// Handles due prefixes, offers and position checks, and then sends deliveries from the changed queues as far as
-    /// credits allow. Without a valid quorum lease, no delivery is sent.
+    /// Updates the owners of prefixes, offers destinations to them, and queries receivers' positions, where due. Then
+    /// sends deliveries from the changed queues as far as credits allow. Without a valid quorum lease, no delivery is
+    /// sent.
     pub(crate) fn pump(&mut self, state: &State, now: Now, has_quorum: bool) {
         self.reconcile_prefixes(state, now.instant);
         self.review_offers(state, now);
@@ -564,7 +566,7 @@ impl Releaser {
                 self.sent_without_queue.remove(&key);
                 self.offers.doubted.remove(&key);
             }
-            // The change may have given this number to another destination.
+            // The change to the interface may have given this destination number to another destination.
             self.replies.forget(key);
             self.offers.forget(key);
             self.sync_destination(state, key, now);

@@ -52,7 +52,8 @@ const REFUSAL_BACKOFF: Duration = Duration::from_millis(50);
 const STEP_DOWN_LEASES: u32 = 4;
 /// How long a node that is shutting down waits for its entries in flight.
 const STOP_WITHIN: Duration = Duration::from_secs(5);
-/// Number of low bits of a run number that count a leader's runs. The high bits hold the leader's node id.
+/// Number of low bits of a run number that count a leader's runs (series of consecutively numbered entries). The high
+/// bits hold the leader's node id.
 ///
 /// openraft lets two nodes lead in the same term, the one with the higher id later, and the later leader needs higher
 /// run numbers. For example, node 1 starts at run 2^32 + 1, and node 3 in the same term at run 3 * 2^32 + 1.
@@ -98,12 +99,12 @@ pub trait Replicate: Send + Sync + 'static {
 
 /// The interface through which the proposer notifies the leader loops.
 pub trait LoopsLink: Send + Sync + 'static {
-    /// Tells the loops that this node is the leader in `term`, and that the term's first entry is applied. Resolves to
-    /// the state's cluster time.
+    /// Tells the leader loops that this node is the leader in `term`, and that the term's first entry is applied.
+    /// Resolves to the state's cluster time.
     fn lead(&self, term: u64) -> impl Future<Output = Option<ClusterTime>> + Send;
-    /// Tells the loops that this node is no longer the leader.
+    /// Tells the leader loops that this node is no longer the leader.
     fn follow(&self);
-    /// Passes on the result of a proposal that the loops made.
+    /// Passes the result of a proposal back to the leader loops that made it.
     fn proposed(&self, tag: ProposalTag, result: ProposalResult);
 }
 
@@ -298,7 +299,8 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
             term: leader.term(),
             run: (leader.node_id() << RUNS_BITS) + 1,
         };
-        // A leader that resumes after stepping down has the same leader id as before, and must not reuse a run number.
+        // A leader that resumes after stepping down has the same leader id as before, and must not reuse the number of
+        // an earlier run (a series of consecutively numbered entries).
         let again = stepped_down.filter(|(before, _)| *before == leader);
         let run = again.map_or(first, |(_, last)| RunId {
             run: last.run + 1,
@@ -319,14 +321,15 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         tracing::info!(term = run.term, "elected");
     }
 
-    /// Makes this node a follower if it was the leader: closes the streams, and stops the cluster clock and the leader
-    /// loops.
+    /// Makes this node a follower if it was the leader: closes the client streams, and stops the cluster clock and the
+    /// leader loops.
     fn end_lead(&mut self) {
         let Some(LeaderTenure { run, .. }) = self.leadership.lead().copied() else {
             return;
         };
         self.leadership = Leadership::Follower;
-        // Publish the status first, so that the streams end before the loops drop their channels.
+        // Publish the leadership status first, so that the client streams end before the leader loops drop their
+        // channels.
         self.shared
             .leadership
             .send_replace(LeadershipStatus::Following);
@@ -379,8 +382,8 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
             }
             Leadership::Elected { .. } | Leadership::Opening { .. } | Leadership::Leading(_) => {}
         }
-        // Proposals stay queued while the lease is invalid. Consensus would refuse them, which would end the run and
-        // with it every ingest stream.
+        // Proposals stay queued while the quorum lease is invalid. Consensus would refuse them, which would end the
+        // leader's run of consecutively numbered entries, and with it every ingest stream.
         while self.may_submit(now) && self.shared.quorum.is_valid() {
             self.submit_next().await;
         }
@@ -508,7 +511,7 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         } else if let Leadership::Opening { lead, .. } = self.leadership
             && lead.run == run
         {
-            // In the `Opening` state the run has only one entry, so the entry just applied is the leader's first.
+            // In the `Opening` state the leader has submitted only one entry, so the entry just applied is its first.
             self.open(lead).await;
         }
     }
@@ -525,10 +528,12 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         tracing::info!(term = lead.run.term, "leads");
     }
 
-    /// Begins a new run after an entry of the run `lost` has failed, so that no later ingest can overtake that entry.
+    /// Begins a new run (a series of consecutively numbered log entries) after an entry of the run `lost` has failed,
+    /// so that no later ingest can overtake that entry.
     fn begin_run(&mut self, lost: RunId) {
         self.check_leadership();
-        // Several entries of one run may fail. Only the first failure starts a new run.
+        // Several entries of one run (a series of consecutively numbered log entries) may fail. Only the first failure
+        // starts a new run.
         let Some(lead) = self.leadership.lead_mut().filter(|lead| lead.run == lost) else {
             return;
         };
@@ -627,7 +632,8 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         let clock = &self.shared.clock;
         // The clock advances only when read, and by at most one second per reading, so every tick must read it.
         let _ = clock.now();
-        // Time in which the cluster may have had no leader, or another one, must not count.
+        // Stop the cluster clock while the cluster may have no leader, or a different one, because that time must not
+        // count.
         if open && self.shared.quorum.is_valid() {
             clock.resume();
         } else {

@@ -33,7 +33,7 @@ impl StateReader {
             status.backup = Some(backup);
             status.typed_problems.extend(problems);
         }
-        // Shown regardless of role, since every caller gets the same text as a refusal anyway.
+        // Show the superseded problem regardless of role, since every caller gets the same text as a refusal anyway.
         if let Some(failure) = context.gate.restores.superseded() {
             status
                 .typed_problems

@@ -230,8 +230,8 @@ impl HeldListBuilder {
         None
     }
 
-    /// Adds the key holds that follow `after_generation`, in order of generation. Breaks with the next position once
-    /// the page has `enough` entries for this batch, or with `None` once the page is full.
+    /// Adds the key holds that follow `after_generation`, in order of generation. Returns `Break` with the next
+    /// position once the page has `enough` entries for this query of the state, or `Break(None)` once the page is full.
     fn add_by_generation(
         &mut self,
         interface: &Interface,
@@ -330,7 +330,7 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     })
 }
 
-/// Describes the held destinations, which deliver nothing until an operator decides about their head or position.
+/// Describes the held destinations, which deliver nothing until an operator makes a decision on their head or position.
 fn held_destinations<'a>(
     interface: &'a Interface,
     view: &'a LeaderView<'_>,

@@ -126,8 +126,8 @@ impl StateReader {
         order: MessageId,
     ) -> Result<(InterfaceId, OrderLookup), Failure> {
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
-            // An order that already has a sequence is reopened while it is being corrected, so the open order takes
-            // precedence.
+            // A multipart order that already has a sequence is reopened while it is being corrected, so the open order
+            // takes precedence.
             let found = match (interface.orders.get(&order), interface.newest_of(order)) {
                 (Some(order), _) => OrderLookup::Open(order.clone()),
                 (None, Some(sequence)) => OrderLookup::Sequence(sequence.0),

@@ -551,8 +551,9 @@ impl AppendSession {
         })
     }
 
-    /// Records the follower's acknowledgment in its fence (`fence.rs`). Turns a conflict into an error that ends the
-    /// stream if the follower has lost entries that it had acknowledged.
+    /// Records the follower's acknowledgment in the fence (`fence.rs`), which remembers the highest index that the
+    /// follower had on disk. Turns a conflict into an error that ends the stream if the follower has lost entries that
+    /// it had acknowledged.
     fn check_against_fence(&self, result: AppendResult<TypeConfig>) -> AppendOutcome {
         match &result {
             Ok(Some(LogId { index, .. })) => {
@@ -663,8 +664,9 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         self.peers.batching.suspend();
         self.peers.liveness.record_transfer_start(&req);
         let mut request = convert::transfer_to_proto(&req);
-        // Commits are stalled, so the successor would wait in vain for entries that this leader cannot replicate. Drop
-        // that requirement; the voters decide whether the successor's log is long enough.
+        // Commits are stalled, so the successor would wait in vain for entries that this leader cannot replicate. Let
+        // the successor stand for election without those entries; the voters decide whether the successor's log is long
+        // enough.
         if self.peers.liveness.commit_wait() >= STALLED_AFTER / 2 {
             request.last_log_id = None;
         }

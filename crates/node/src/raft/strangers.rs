@@ -17,8 +17,9 @@ use std::collections::BTreeSet;
 pub(crate) struct Strangers(Vec<(u64, Member)>);
 
 impl Strangers {
-    /// Searches for strangers at the addresses of configured peers, former members and current members. Skips this
-    /// node, and the members for which `answers` is true because they respond to polls.
+    /// Searches for strangers (nodes that have this cluster's id but are not in this node's membership) at the
+    /// addresses of configured peers, former members and current members. Skips this node, and the members for which
+    /// `answers` is true because they respond to polls.
     pub(crate) async fn find(
         peers: &Peers,
         members: &StoredMembership,
@@ -36,7 +37,8 @@ impl Strangers {
         }
         places.retain(|(node_id, _)| **node_id != peers.identity.node_id());
         let looks = places.into_iter().map(|(node_id, address)| async move {
-            // A node that is not in its own membership yet would take every peer for a stranger, so skip the search.
+            // A node that is not in its own membership yet would take every peer for a stranger (a node outside the
+            // membership), so skip the search.
             members.get_node(&peers.identity.node_id())?;
             let found = within(
                 ANSWER_WITHIN,
@@ -59,8 +61,9 @@ impl Strangers {
         Self(join_all(looks).await.into_iter().flatten().collect())
     }
 
-    /// Exchanges history reports with each stranger. Returns the log index of the newest membership that a stranger
-    /// without a conflicting log has applied.
+    /// Exchanges history reports with each stranger (a node that has this cluster's id but is not in this node's
+    /// membership). Returns the log index of the newest membership that a stranger without a conflicting log has
+    /// applied.
     pub(crate) async fn compare(&self, peers: &Peers) -> Option<u64> {
         let exchanges = self.0.iter().map(|(node_id, node)| async move {
             let name = NodeName::of_member(*node_id, node);

@@ -57,8 +57,8 @@ impl Succession {
     }
 
     /// Handles a Pre-Vote request from `candidate`, whose log ends at `last`. If the leader has been silent for a whole
-    /// lease and this node's log is more up to date, this node stands without waiting for the candidate's turn. This
-    /// also applies when the leader's connections have not closed.
+    /// lease and this node's log is more up to date, this node stands for election without waiting for the candidate to
+    /// try first. This also applies when the leader's connections have not closed.
     ///
     /// For example, leader 1 of three nodes fails when node 3 has index 100, but node 2, which gets its entries in
     /// delayed batches (`batching.rs`), has only 90. Node 2 asks first and cannot win, so node 3 stands immediately.
@@ -88,8 +88,8 @@ impl Succession {
         ) else {
             return;
         };
-        // Increment only after the check above, so that the late end of a former leader's stream does not cancel a
-        // candidacy scheduled after the current leader's death.
+        // Count this candidacy only after checking that `leader` is the current leader, so that the late end of a
+        // former leader's stream does not cancel a candidacy scheduled after the current leader's death.
         let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
         let apart = CANDIDACY_SPACING_MIN.max(Duration::from_millis(
             self.raft.config().election_timeout_min / 4,
@@ -109,9 +109,9 @@ impl Succession {
         });
     }
 
-    /// Returns how many voters, other than `leader` and `outranked`, stand before this node. Voters stand in the order
-    /// of their node ids, but those that avoid leadership go last. Returns `None` if `leader` is not the current
-    /// leader.
+    /// Returns how many voters, other than `leader` and `outranked`, stand for election before this node. Voters stand
+    /// in the order of their node ids, but those that avoid leadership go last. Returns `None` if `leader` is not the
+    /// current leader.
     fn candidacy_rank(&self, leader: u64, outranked: Option<u64>) -> Option<u32> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();

@@ -99,8 +99,8 @@ pub struct AdmissionPermit {
     view: Arc<InterfaceView>,
     messages: u64,
     bytes: u64,
-    /// The claim on the messages' ids. The claim lives in the permit because the proposer keeps that until the proposal
-    /// is applied or lost, even if the caller has stopped waiting.
+    /// The claim on the messages' ids. The claim is stored in the admission permit, because the proposer keeps the
+    /// permit until the proposal is applied or lost, even if the caller has stopped waiting.
     pub(crate) claim: Option<IdClaim>,
 }
 
@@ -157,20 +157,21 @@ impl Admission {
         self.disk.set(bytes.saturating_sub(self.bytes()));
     }
 
-    /// The view of the interface called `name`, if there is one yet.
+    /// Returns the cached admission data of the interface called `name`, if there is any yet.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<Arc<InterfaceView>> {
         self.views.read().by_name.get(name).cloned()
     }
 
-    /// The view of an interface, if there is one yet.
+    /// Returns the cached admission data of an interface, if there is any yet.
     #[must_use]
     pub fn of(&self, id: InterfaceId) -> Option<Arc<InterfaceView>> {
         self.views.read().by_id.get(&id).cloned()
     }
 
-    /// Prefetches these interfaces' views into the CPU cache, before a stream uses them one by one. With thousands of
-    /// views most are not cached, and the locking in [`Self::of`] would keep the cache misses from overlapping.
+    /// Prefetches these interfaces' views (their admission data) into the CPU cache, before a stream uses them one by
+    /// one. With thousands of views most are not cached, and the locking in [`Self::of`] would keep the cache misses
+    /// from overlapping.
     pub(crate) fn prefetch(&self, ids: impl Iterator<Item = InterfaceId>) {
         let views = self.views.read();
         let known = ids.filter_map(|id| views.by_id.get(&id));
@@ -179,8 +180,8 @@ impl Admission {
         }));
     }
 
-    /// Returns the view of an interface, creating it if needed. Must run on the machine thread, so that no later change
-    /// is missed.
+    /// Returns the cached admission data (the view) of an interface, creating it if needed. Must run on the machine
+    /// thread, so that no later change is missed.
     pub fn register(&self, interface: &Interface) -> Arc<InterfaceView> {
         let mut views = self.views.write();
         if let Some(view) = views.by_id.get(&interface.id) {
@@ -209,8 +210,8 @@ impl Admission {
         view
     }
 
-    /// Updates the view of an interface that was created, reconfigured, quarantined or deleted. Runs on the machine
-    /// thread in log order, because a new interface may reuse the name of a deleted one.
+    /// Updates the cached admission data of an interface that was created, reconfigured, quarantined or deleted. Runs
+    /// on the machine thread in log order, because a new interface may reuse the name of a deleted one.
     pub(crate) fn sync_interface(&self, state: &State, id: InterfaceId) {
         match state.interface(id) {
             Some(interface) => self.register(interface).configure(interface),
@@ -218,7 +219,7 @@ impl Admission {
         }
     }
 
-    /// Updates the message counts in the views of the `changed` interfaces. Runs on the machine thread.
+    /// Updates the message counts in the cached admission data of the `changed` interfaces. Runs on the machine thread.
     pub(crate) fn update_counts(&self, state: &State, changed: &[InterfaceId]) {
         self.dead_letter_cap.update(state);
         let views = self.views.read();
@@ -227,7 +228,7 @@ impl Admission {
             Some((view, state.interface(*id)?))
         });
         let known: Vec<_> = known.collect();
-        // Prefetch the views, so that their cache misses overlap.
+        // Prefetch the interfaces' admission data, so that the cache misses overlap.
         let last = known
             .iter()
             .map(|(view, _)| view.last.load(Ordering::Relaxed));
@@ -237,8 +238,8 @@ impl Admission {
         }
     }
 
-    /// Removes the view of a deleted interface, whose name may soon be reused. Outstanding permits still release their
-    /// capacity as usual.
+    /// Removes the cached admission data (the view) of a deleted interface, whose name may soon be reused. Outstanding
+    /// permits still release their capacity as usual.
     fn forget(&self, id: InterfaceId) {
         let mut views = self.views.write();
         if let Some(view) = views.by_id.remove(&id) {
@@ -246,7 +247,8 @@ impl Admission {
         }
     }
 
-    /// Removes all views. Called when the state was replaced, or leadership has changed.
+    /// Removes the cached admission data (the views) of all interfaces. Called when the state was replaced, or
+    /// leadership has changed.
     pub(crate) fn clear(&self) {
         *self.views.write() = InterfaceViews::default();
     }
@@ -280,8 +282,8 @@ impl Admission {
         permit.bytes = sum;
         let used = self.bytes.fetch_add(sum, Ordering::AcqRel);
         let held = view.in_flight_bytes.fetch_add(sum, Ordering::AcqRel);
-        // An interface may have as many bytes in flight as are still free, so that near the limit the heaviest users
-        // are refused first. A single large frame is admitted if nothing else is in flight.
+        // An interface may have no more bytes in flight than the node's limit still leaves free, so that near the limit
+        // the heaviest users are refused first. A single large frame is admitted if nothing else is in flight.
         let full = if used > 0 && held + sum > self.bytes_max.saturating_sub(used) {
             Some(format!(
                 "{used} of {} bytes of ingest are in flight",
@@ -378,7 +380,7 @@ impl Admission {
 
 impl InterfaceView {
     /// Copies the interface's message counts into this view. No lock is taken, because each lock would stall until the
-    /// cache line arrives from the core of the stream that last read it, for thousands of views in turn.
+    /// cache line arrives from the core that last read it, and thousands of views are updated in turn.
     fn update_counts(&self, interface: &Interface) {
         self.last
             .store(interface.last_sequence.0, Ordering::Release);
@@ -390,8 +392,7 @@ impl InterfaceView {
             .store(interface.dead_letters.len() as u64, Ordering::Relaxed);
     }
 
-    /// Copies the interface's configuration into this view, and whether the interface is quarantined, held or switched
-    /// back.
+    /// Updates this view with the interface's configuration and with its quarantine, hold and switch-back status.
     fn configure(&self, interface: &Interface) {
         let is_forwarding = interface.forwarding;
         let was_forwarding = self.is_forwarding.swap(is_forwarding, Ordering::Relaxed);
@@ -517,8 +518,8 @@ impl SubscriptionPermits {
         }
     }
 
-    /// Reserves one more subscription. A stream may hold only as many as remain free, so that some are always left for
-    /// other streams.
+    /// Reserves one more subscription. A stream may hold no more subscriptions than the node still has free, so that
+    /// some are always left for other streams.
     pub(crate) fn take(&mut self) -> Result<(), Failure> {
         let before = self.admission.subscriptions.fetch_add(1, Ordering::AcqRel);
         if self.taken < SUBSCRIPTIONS_MAX.saturating_sub(before) {

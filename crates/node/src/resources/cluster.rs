@@ -300,8 +300,8 @@ impl ClusterResources {
         state.verdict = verdict;
     }
 
-    /// Logs a change of the verdict. While a shortage lasts, its ever-changing figures are logged at most once a
-    /// minute.
+    /// Logs a change in the result of the memory and disk check. While a shortage lasts, its ever-changing figures are
+    /// logged at most once a minute.
     fn log_verdict(&self, state: &mut ResourcesState, verdict: &CapacityVerdict) {
         let before = &state.verdict;
         let changed = before.lacking.len() != verdict.lacking.len()

@@ -18,8 +18,8 @@ use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Maximum number of sequences fetched in one query on the machine thread, of messages whose records have outlived the
-/// search index.
+/// Maximum number of sequences that one query on the machine thread fetches when listing the messages whose records
+/// have outlived the search index.
 const OUTLIVED_AT_ONCE: usize = 1_000;
 
 /// What the in-memory state knows about the interface that is being searched.
@@ -76,7 +76,7 @@ impl StateReader {
                     .and(ExpiredRecords::of(interface, from_ms)),
                 known: match id {
                     Some(id) => {
-                        // The two sequences differ only if the message was corrected.
+                        // The id's first and newest sequences differ only if the message was corrected.
                         let both = [interface.sequence_of(id), interface.newest_of(id)];
                         both.into_iter()
                             .flatten()

@@ -46,7 +46,7 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
         let retained_bytes = retained.map_or(0, |retained| retained.bytes);
         let bytes = log.bytes_on_disk().saturating_sub(retained_bytes);
         let is_beyond = |times| bytes > log_bytes.saturating_mul(times);
-        // Refresh the log's figure, because the last disk measurement is stale if the log was just purged.
+        // Refresh the log's reclaimable size, because the last disk measurement is stale if the log was just purged.
         let space = context
             .resources
             .disk

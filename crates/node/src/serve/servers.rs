@@ -51,7 +51,8 @@ const STREAM_WINDOW_BYTES: u32 = PROGRESS_BYTES as u32;
 const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 /// Limits that close a connection during a flood of stream resets (CVE-2023-44487). The first counts streams that the
 /// client reset before they were handled; the second, streams that this node reset for the client's protocol errors. h2
-/// remembers only 50 refused streams, for a second, and frames that arrive for others count as errors too.
+/// remembers only 50 refused streams, for a second, and frames that arrive for a stream that it has forgotten count as
+/// errors too.
 const RESETS_MAX: usize = 64;
 const RESETS_OWN_MAX: usize = 256;
 /// Idle time after which a client gets an HTTP/2 ping, and also the timeout for the response.

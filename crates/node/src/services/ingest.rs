@@ -173,8 +173,8 @@ impl IngestStreamTask {
         self.ends = Some((failure, Instant::now() + ENDS_WITHIN));
     }
 
-    /// Begins to close the stream because the leader's run has ended. Pending results are still sent, but no further
-    /// frame is read.
+    /// Begins to close the stream because the leader's run (its series of consecutively numbered log entries) has
+    /// ended. Pending results are still sent, but no further frame is read.
     fn end_after_run(&mut self) {
         let leads = matches!(
             *self.stream.leadership.borrow(),
@@ -241,9 +241,9 @@ async fn keep_alive<T>(
     }
 }
 
-/// Waits until `run` is no longer this leader's current run.
+/// Waits until `run` is no longer this leader's current run, its series of consecutively numbered log entries.
 async fn run_over(leadership: &mut watch::Receiver<LeadershipStatus>, run: RunId) {
-    // An error means that the proposer was dropped at shutdown, which also ends the run.
+    // An error means that the proposer was dropped at shutdown, which also ends the awaited run of log entries.
     let _ = leadership
         .wait_for(|leadership| leadership.run() != Some(run))
         .await;

@@ -271,7 +271,7 @@ impl WorkStreamTask {
         self.handle_frame(frame, responses).await
     }
 
-    /// Registers the worker with the dispatcher, if the caller's grants permit the requested stages and prefix.
+    /// Registers the worker with the dispatcher, if the caller's role grants permit the requested stages and prefix.
     async fn join(&mut self, mut hello: WorkerHello) -> Result<(), Failure> {
         let stream = &self.stream;
         hello::check_stages(&stream.caller, &hello)?;
@@ -284,8 +284,8 @@ impl WorkStreamTask {
             hello.holds = holds.iter().map(|(_, hold)| hold.clone()).collect();
         }
         stream.context.machine.send(Event::WorkerJoined(hello));
-        // The dispatcher never takes a message from its current holder, so this check only records denials and can run
-        // after the join.
+        // The dispatcher never takes a message from the worker that holds it. This check of the assignments that the
+        // joining worker claims therefore only records access denials, and can run after the join.
         claims::check_holders(stream, holds).await?;
         Ok(())
     }
@@ -327,8 +327,8 @@ impl WorkStreamTask {
             let others = is_checked.then(|| self.sent.unsent_among(&holds));
             let event = Event::WorkerExtends { session, holds };
             self.stream.send_event(event, size).await?;
-            // This check only records denials. The dispatcher extends only this stream's leases anyway, and extensions
-            // have no results.
+            // This check of the claimed assignments only records access denials. The dispatcher extends only this
+            // stream's leases anyway, and lease extensions get no results.
             claims::check(&self.stream, others.unwrap_or_default()).await?;
         }
         if frame.drain {

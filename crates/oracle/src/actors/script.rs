@@ -38,7 +38,7 @@ pub struct StageScript {
     pub retries: u32,
     /// Number of times that the worker defers the message, after the retries.
     pub deferrals: u32,
-    /// If set, the completion changes the message's key to the key with this number.
+    /// If set, the worker's `complete` report changes the message's key to the key with this number.
     pub key: Option<u32>,
     /// True if the work takes the worker plan's `slow` time, which may exceed the lease.
     pub slow: bool,

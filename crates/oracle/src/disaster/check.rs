@@ -257,8 +257,8 @@ impl DrillInterfaceChecker {
             } => {
                 let is_unchanged = last_sequence == restore.last_sequence;
                 require(held && is_unchanged, DrillRule::NothingWhileHeld);
-                // The expected hold is known only if the receiver stored a position in the old incarnation. Otherwise
-                // it may have presented any of that incarnation's checkpoints.
+                // Whether a position hold is expected is known only if the receiver stored a position in the old
+                // incarnation. Otherwise the receiver may have presented any of that incarnation's checkpoints.
                 if position.0 == restore.old_incarnation {
                     let expected = (position.1 > restore.branch_point).then_some(position.1);
                     require(ahead == expected, DrillRule::ReceiversAheadAreHeld);
@@ -404,8 +404,8 @@ impl DrillInterfaceChecker {
 
     fn end(&mut self) {
         for (message_id, message) in &self.messages {
-            // A message in a recovery's tail keeps its sequence without being observed again, unless another message
-            // turns out to have that sequence.
+            // A message in a recovery's uncommitted tail (beyond the last sequence that both histories certainly share)
+            // keeps its sequence without being observed again, unless another message turns out to have that sequence.
             let in_tail = message
                 .tail_sequence
                 .filter(|it| !self.by_sequence.contains_key(it));

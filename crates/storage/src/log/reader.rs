@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 /// The byte range `offset..file_end` of a segment file, which contains consecutive records. Records at `index_end` and
-/// above must be skipped: they were truncated, or this read does not take them from here.
+/// above must be skipped: they were truncated, or this read does not take them from this region.
 pub(crate) struct Region {
     pub segment: Arc<LogSegment>,
     pub offset: u64,

@@ -84,9 +84,10 @@ pub struct LogWriter {
     group: VecDeque<WriterOp>,
     waiting: Vec<CompletionCallback>,
     probes: u64,
-    /// True if a spare file has been requested since the active segment began.
+    /// True if a spare file, a preallocated future segment of the log, has been requested since the active segment
+    /// began.
     pub(super) spare_requested: bool,
-    /// True while a spare file is being created.
+    /// True while a spare file, a preallocated future segment of the log, is being created.
     pub(super) spare_in_progress: bool,
     /// True if the writer runs on a dedicated thread. Only then may the writer spawn helper threads.
     pub(super) has_thread: bool,
@@ -298,8 +299,9 @@ impl LogWriter {
                 WriterOp::RemoveSpares => self.remove_spares(1)?,
                 WriterOp::Seal => self.seal()?,
                 WriterOp::RemoveSealed => {
-                    // A purge never removes the active segment. If a seal has since started a new segment, repeating
-                    // the last purge removes the formerly active segment, provided that all of its records are purged.
+                    // A purge never removes the active segment. If that segment has since been sealed and a new one
+                    // started, repeating the last purge removes the formerly active segment, provided that all of its
+                    // records are purged.
                     if let Some(point) = self.meta.meta.purge {
                         self.purge(point, false)?;
                     }

@@ -372,7 +372,7 @@ impl<O: Observer> MachineLoop<O> {
                     self.state
                         .apply_with(&self.store, self.options.rules, index, entry, effects);
                 // Any entry can expire audit rows, so an entry with only hash requests still counts as a change if the
-                // audit log's anchor moved.
+                // audit log's anchor (its last expired row) moved.
                 if has_changes || self.state.audit().anchor() != anchor {
                     self.store.set_changed_index(index);
                 }
@@ -385,8 +385,8 @@ impl<O: Observer> MachineLoop<O> {
         for command in commands {
             match (command, &self.hash_waiter) {
                 (Command::HashState(request), Some(waiter)) if request.is_announcement => {
-                    // A full channel means that an earlier announcement is still pending, so this announcement can be
-                    // dropped.
+                    // A full channel means that an earlier announcement of a state hash request is still pending, so
+                    // this announcement can be dropped.
                     let _ = waiter.announced.try_send(());
                 }
                 (Command::HashState(_), Some(_)) => self.hash_due = self.hash_waiter.take(),

@@ -68,8 +68,8 @@ impl StateStore {
         mut see: impl FnMut(T, &[u8], Vec<u8>) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         wanted.sort_unstable_by_key(|(order, _)| *order);
-        // Judge the density by the interquartile range, because copies use their origin's body, whose sequence may be a
-        // far outlier.
+        // Judge how dense the requested sequences are by the interquartile range, because copies use their origin's
+        // body, whose sequence may be a far outlier.
         let sequence_at = |quarter: usize| wanted[wanted.len() * quarter / 4].0.0.0;
         let is_close = wanted.len() >= ROWS_FOR_CURSOR
             && sequence_at(3) - sequence_at(1) <= wanted.len() as u64 / 2 * SEQUENCES_PER_ROW;

@@ -124,8 +124,8 @@ impl InterfaceModel {
         limit > 0 && self.destinations[number].failures + 1 >= limit
     }
 
-    /// Returns the time at which a head that was refused at `at` is given up, or `None` if only an operator can end the
-    /// hold.
+    /// Returns the time at which delivery of a head that was refused at `at` is abandoned, or `None` if only an
+    /// operator can end the hold.
     pub fn refused_until(&self, config: &InterfaceConfig, number: usize, at: u64) -> Option<u64> {
         if self.halts(config, number) {
             None
@@ -387,7 +387,8 @@ impl InterfaceModel {
     }
 
     /// Retains a message that was rejected late, together with the origin's payload. If the command does not name the
-    /// origin, the state machine knows the origin of a finished copy only for the last copy that retains the payload.
+    /// origin, the state machine knows a finished copy's origin only if that copy is the last one that retains the
+    /// origin's payload.
     fn keep_rejected(&mut self, note: &NoteDelivery) {
         let sequence = note.sequence.0;
         let message = self.message(sequence).expect("in range");
@@ -468,7 +469,8 @@ impl InterfaceModel {
         dead_letter
     }
 
-    /// Gives up the head and turns it into a dead letter. `reason` is `None` if an operator made the decision.
+    /// Abandons delivery of the head and turns it into a dead letter. `reason` is `None` if an operator made the
+    /// decision.
     fn reject_delivery(
         &mut self,
         (number, sequence): (usize, u64),

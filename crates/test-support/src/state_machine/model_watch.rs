@@ -1,5 +1,5 @@
-//! The watch events that the reference model expects: how each message ends at each destination, and what operators
-//! decide about dead letters.
+//! The watch events that the reference model expects: how each message ends at each destination, and operators'
+//! decisions on dead letters.
 
 use super::model::{DeliveredContent, InterfaceModel, Message, Status};
 use ordo_core::{InterfaceId, Sequence, WatchEvent, WatchKind};

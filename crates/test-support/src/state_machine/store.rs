@@ -134,7 +134,7 @@ impl MapStore {
         )
     }
 
-    /// Returns the row number of a stored payload, which identifies the step that wrote it: ingest or a stage.
+    /// Returns the row number of a stored payload, which identifies the step that wrote the payload: ingest or a stage.
     pub fn payload_row(&self, id: InterfaceId, of: BodyId) -> Option<u8> {
         match self.rows.get(&Key::Payload(id, of))? {
             Row::Payload(payload) => Some(payload.row),

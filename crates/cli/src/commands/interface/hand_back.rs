@@ -279,8 +279,8 @@ impl HandBackSource {
                 .filter(|finding| finding.reason() != RepairReason::NotKept)
             {
                 for sequence in &finding.sequences {
-                    // A canceled message is acceptable if its copy exists: an interrupted run may have copied the
-                    // message and then canceled it for some destinations.
+                    // A canceled message is acceptable if its copy exists on the target interface: an interrupted
+                    // hand-back may have copied the message and then canceled it for some destinations.
                     let copy = MessageSelector::Id(self.id_of_copy(origins[sequence]));
                     if finding.reason() != RepairReason::Cancelled
                         || admin

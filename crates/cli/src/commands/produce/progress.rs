@@ -6,8 +6,9 @@ use ordo_client::{Admin, Message, Producer, Reason, SendError, Uuid, proto};
 
 use super::Args;
 
-/// Number of messages, refused because an earlier run used their numbers, at which their ids are looked up in one call.
-/// Even with the extra refusals that may arrive in one burst, the call stays within the limit on ids per request.
+/// Batch size for looking up the ids of messages that were refused because an earlier run of the command used their
+/// numbers. Even with the extra refusals that may arrive in one burst, the call stays within the limit on ids per
+/// request.
 const LOOKUP_BATCH_SIZE: usize = 1_000;
 
 /// Tracks how far a run of `ordo produce` has come, and checks that a rerun under the same `--producer` name has the
@@ -18,19 +19,19 @@ pub struct ProduceProgress {
     /// True if message ids are deterministic (`--producer` or `--hl7-dir`), so that the same command can safely be run
     /// again.
     is_repeatable: bool,
-    /// The highest message number that earlier runs used under this producer name, or 0 if none.
+    /// The highest message number that earlier runs of the command used under this producer name, or 0 if none.
     last_used_number: u64,
-    /// The interface's payload size limit. Set only for numbered runs with `--stop-on-refusal`, where an oversized
-    /// message must not use up its number.
+    /// The interface's payload size limit. Set only if messages carry producer sequences and `--stop-on-refusal` is
+    /// given, because an oversized message must then not use up its number.
     payload_bytes_max: Option<u32>,
-    /// The label of the last message that was sent, or empty if none has been sent.
+    /// The label (such as `line 7`) of the last message that was sent, or empty if none has been sent.
     pub last_sent: String,
     /// True once the cluster has reported any message of this run as a duplicate.
     pub has_repeats: bool,
     /// The labels and ids of messages that were refused because an earlier run used their numbers. Each is either a
     /// duplicate too old to be recognized, or different input.
     doubtful: Vec<(String, Uuid)>,
-    /// The reason why the run must stop sending, or `None` while it may continue.
+    /// The reason why the command must stop sending, or `None` while it may continue.
     pub stop_reason: Option<String>,
 }
 
@@ -66,8 +67,9 @@ impl ProduceProgress {
         Ok(())
     }
 
-    /// Returns true if `number` is the first that no earlier run has used. That message must wait until all earlier
-    /// messages are answered, so that nothing is stored if the input differs from the earlier run's.
+    /// Returns true if `number` is the first message number that no earlier run of the command has used. That message
+    /// must wait until all earlier messages are answered, so that nothing is stored if the input differs from the
+    /// earlier run's.
     pub const fn is_first_unused(&self, number: u64) -> bool {
         number == self.last_used_number + 1
     }
@@ -125,8 +127,9 @@ impl ProduceProgress {
             _ => return self.handle_refusal(label),
         };
         match reason {
-            // A message before the last used number may just be too old to be recognized, so queue its id for a lookup.
-            // The cluster never forgets the last number's message, so a refusal there proves that the input differs.
+            // A message before the last used message number may just be too old to be recognized as a duplicate, so
+            // queue its id for a lookup. The cluster never forgets the message with the last number, so a refusal there
+            // proves that the input differs from the earlier run's.
             Reason::ProducerSequenceUsed if number < self.last_used_number => {
                 if self.stops_on_refusal && self.has_repeats {
                     self.stop_at_other_input(label);
@@ -136,8 +139,8 @@ impl ProduceProgress {
             Reason::ProducerSequenceUsed | Reason::ConflictingPayload => {
                 self.stop_at_other_input(label)
             }
-            // The earlier run was refused at this number too, so only duplicates at earlier numbers can show that the
-            // input is the same. Stop if there were none, or with `--stop-on-refusal`.
+            // An earlier run of the command was refused at this message number too, so only duplicates at earlier
+            // numbers can show that the input is the same. Stop if there were none, or with `--stop-on-refusal`.
             Reason::InvalidField | Reason::TooLarge
                 if !self.has_repeats || self.stops_on_refusal =>
             {
@@ -168,7 +171,8 @@ impl ProduceProgress {
         };
         let answer = match self.admin.get_ownership(vec![query]).await {
             Ok(answer) => answer,
-            // Below feature level 4 the call is unavailable, but the cluster also stores no ids to check against.
+            // Below feature level 4 the id lookup is unavailable, but the cluster also stores no message ids to check
+            // against.
             Err(error) if error.refusal().reason == Reason::FeatureLevel => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -189,8 +193,8 @@ impl ProduceProgress {
         ));
     }
 
-    /// Handles an ordinary refusal, which reveals nothing about earlier runs. Stops the run if `--stop-on-refusal` is
-    /// set.
+    /// Handles an ordinary refusal, which reveals nothing about earlier runs of the command. Stops sending if
+    /// `--stop-on-refusal` is set.
     pub fn handle_refusal(&mut self, label: &str) {
         if self.stops_on_refusal {
             let next = if self.is_repeatable {

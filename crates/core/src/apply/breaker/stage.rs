@@ -215,7 +215,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Wakes the next messages that wait for the dependency `awaited`, after the assigned message has stopped waiting
-    /// and got through.
+    /// and passed the dependency.
     ///
     /// A `complete` at the same dependency has already woken them. This function covers the other cases: a filter or a
     /// deferral, and a worker whose prefix now maps the stage to a different dependency.
@@ -230,8 +230,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Feeds a worker's `unavailable` to the breaker if the message is the stage's suspect, the earliest message
-    /// reported that way. Must be called after `note_suspect` has updated the suspect.
+    /// Feeds a worker's `unavailable` to the breaker if the message is the stage's suspect, the earliest message that
+    /// was reported as `unavailable`. Must be called after `note_suspect` has updated the suspect.
     pub(in crate::apply) fn count_unavailable_in_stage(
         &mut self,
         assigned: AssignmentRef,

@@ -11,22 +11,24 @@ use ordo_wire::phrases::gateway::REVOKED;
 use super::tables::WrittenMessage;
 use super::{InterfaceId, SendAction, SendMachine};
 
-/// Minimum number of idle rows before a sweep frees them. A sweep has to scan all connections, so rows are freed in
-/// batches.
+/// Minimum number of idle rows in the table of interfaces before a sweep frees them. A sweep has to scan all
+/// connections, so rows are freed in batches.
 const SWEEP_ROWS_MIN: usize = 64;
 
-/// Finds an interface's row by name, and tracks the rows that may be freed.
+/// Finds a row in the gateway's table of interfaces by name, and tracks the rows that may be freed.
 #[derive(Default)]
 pub(super) struct RowIndex {
     ids: BTreeMap<Arc<str>, InterfaceId>,
-    /// The rows whose subscription has ended. A connection may still refer to them.
+    /// The interfaces whose subscription has ended, and whose rows in the table of interfaces may be freed. A
+    /// connection may still refer to those rows.
     idle: BTreeSet<InterfaceId>,
-    /// The number of idle rows that the last sweep could not free.
+    /// The number of idle rows in the table of interfaces that the last sweep could not free.
     kept: usize,
 }
 
 impl SendMachine {
-    /// Returns the row for a new subscription to an interface, or `None` if the interface is already subscribed to.
+    /// Returns the interface's row in the table of interfaces for a new subscription, or `None` if the interface is
+    /// already subscribed to.
     pub fn add(&mut self, name: &Arc<str>) -> Option<InterfaceId> {
         if let Some(id) = self.rows.ids.get(name) {
             return self.rows.idle.take(id);
@@ -37,14 +39,16 @@ impl SendMachine {
         Some(id)
     }
 
-    /// Handles a subscription that has failed or has passed to another gateway. The interface's row becomes idle.
+    /// Handles a subscription that has failed or has passed to another gateway. The interface's row in the table of
+    /// interfaces is marked idle, so that it may be freed.
     pub fn remove(&mut self, id: InterfaceId) {
         self.update_grant(id, &GrantState::Ended, RelayUpdate::default());
         self.rows.idle.insert(id);
     }
 
-    /// Handles a subscription that the leader has ended without an error, as it does for an idle interface. The owner
-    /// of the prefix keeps shared connections, and any connection on which a reply may still come.
+    /// Handles a subscription that the leader has ended without an error, as it does for an idle interface. If this
+    /// gateway owns the interface's prefix, it keeps shared connections, and any connection on which a reply may still
+    /// come.
     pub fn on_subscription_idle(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
         if !self.owns_prefix || interface.job.is_some() {
@@ -65,8 +69,8 @@ impl SendMachine {
         }
     }
 
-    /// Records whether this gateway owns the prefix. A gateway that loses the prefix and holds no grant closes all its
-    /// connections.
+    /// Records whether this gateway owns the prefix of interface names to which it subscribed. A gateway that loses the
+    /// prefix and holds no grant closes all its connections.
     pub fn set_prefix_owned(&mut self, is_owned: bool) {
         let was_owned = std::mem::replace(&mut self.owns_prefix, is_owned);
         if was_owned && !is_owned && self.owned_interfaces.is_empty() {
@@ -78,8 +82,8 @@ impl SendMachine {
         self.rows.idle.len() >= 2 * self.rows.kept + SWEEP_ROWS_MIN
     }
 
-    /// Frees the idle rows that are no longer needed, either to match a late reply or to keep the interface's next
-    /// message in order.
+    /// Frees the idle rows in the table of interfaces, except those that are still needed to match a late reply or to
+    /// keep the interface's next message in order.
     pub(super) fn sweep(&mut self) {
         let mut needed = BTreeSet::new();
         for connection in self.connections.values() {

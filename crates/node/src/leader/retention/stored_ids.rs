@@ -17,7 +17,7 @@ const ROWS_AT_ONCE: usize = 50_000;
 
 pub(super) struct IdSweeper {
     store: StateStore,
-    /// For each interface, the sequence through which the last complete sweep has removed the ids.
+    /// For each interface, the sequence through which the last complete sweep has removed the expired message ids.
     swept: BTreeMap<InterfaceId, Sequence>,
 }
 
@@ -91,8 +91,8 @@ impl IdSweeper {
         Ok(())
     }
 
-    /// Reads the next rows, and returns the resulting commands and the unfinished scans. Returns `None` if the read
-    /// fails; the store reports its failures itself.
+    /// Reads the next rows of stored message ids, and returns the commands that remove the expired ids, and the
+    /// unfinished scans. Returns `None` if the read fails; the store reports its failures itself.
     async fn read(&self, mut passes: Vec<IdScan>) -> Option<(Vec<Command>, Vec<IdScan>)> {
         let store = self.store.clone();
         let read = move || Some((next_commands(&store, &mut passes).ok()?, passes));

@@ -152,7 +152,7 @@ impl Criteria {
             })
     }
 
-    /// Returns true if `record` does not have the reply of some destination that the filters select.
+    /// Returns true if, for any destination that the filters select, `record` lacks the receiver's reply.
     pub(super) fn lacks_replies(
         &self,
         (config, destinations): (&InterfaceConfig, &[Destination]),

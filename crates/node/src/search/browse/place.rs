@@ -95,7 +95,8 @@ impl BrowseDirection {
         }
     }
 
-    /// Encodes a cursor that continues from `border` in this direction. Returns an empty string if there is no border.
+    /// Encodes a cursor that continues from the list position `border` in this direction. Returns an empty string if
+    /// `border` is `None`.
     pub(super) fn cursor(self, border: Option<&ListPosition>) -> String {
         let mark = match self {
             Self::Older => 'o',

@@ -43,7 +43,7 @@ pub(crate) struct OperatorActions {
 }
 
 impl OperatorActions {
-    /// Creates the operator for `request`, from its caller and metadata.
+    /// Creates the `OperatorActions` for `request`, from the request's caller and metadata.
     pub(crate) fn of<T>(reader: &StateReader, request: &Request<T>) -> Result<Self, Failure> {
         let instance = request.metadata().get(instance::METADATA).map(|value| {
             let text = String::from_utf8_lossy(value.as_encoded_bytes());

@@ -23,7 +23,8 @@ pub(super) struct SubscriptionGrant {
     /// The destination's checkpoint at the time of the grant, raised to the highest sequence that was acknowledged
     /// under the grant.
     pub(super) checkpoint: Sequence,
-    /// True if nothing more may be sent under this epoch, because a message was already acknowledged under another one.
+    /// True if nothing more may be sent under this epoch, because a message due to be sent was already acknowledged
+    /// under another epoch.
     pub(super) broken: bool,
     /// The applied log index at which the delivery attempt for the first unacknowledged message began: when that
     /// message was written to the stream, or when the previous one was acknowledged. 0 while no delivery is
@@ -40,8 +41,8 @@ pub(super) struct PendingAnswers {
 /// How one answer was handled: refused immediately, or proposed as a command.
 enum AnswerHandling {
     Refused(Box<Failure>),
-    /// The answer was proposed. The fields are the index of the reply with its result, which merged acks share, and the
-    /// answer's metric label.
+    /// The answer was proposed as a command. The fields are the index of the state machine's reply to that command,
+    /// which merged acks share, and the answer's metric label.
     Proposed(usize, &'static str),
 }
 

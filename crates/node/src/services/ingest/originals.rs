@@ -1,5 +1,5 @@
-//! Looks up what happened to the earlier messages that duplicates repeat: whether they were discarded or finally
-//! rejected, and which key they had.
+//! Looks up what happened to the earlier messages that duplicates repeat: whether they were discarded or got a final
+//! rejection, and which key they had.
 //!
 //! None of this affects apply, so the leader adds it to a duplicate's result after the replies have arrived. A frame
 //! with duplicates costs one query and at most one batch of reads, and as much again if an earlier message was moved to
@@ -52,10 +52,10 @@ pub(super) struct Duplicate {
 /// The outcome of a message's stages, as reported to its producer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum ProcessingOutcome {
-    /// No stage has finally rejected the message, or its history is no longer kept.
+    /// The message got no final rejection in a stage, or its history is no longer kept.
     #[default]
     NotRejected,
-    /// A stage has finally rejected the message, with this reason, and the rejection still applies.
+    /// The message got a final rejection in a stage, with this reason, and the rejection still applies.
     Rejected(String),
     /// An operator has reprocessed the message.
     Reprocessed,
@@ -73,14 +73,16 @@ pub(super) struct EarlierMessage {
     is_discarded: bool,
     /// The hash of the key that the producer gave the message; `None` until the message's slot or record is found.
     key: Option<KeyHash>,
-    /// True if the message is finally rejected or parked, in which case its events must be read to determine `fate`.
+    /// True if the message got a final rejection or is parked, in which case its events must be read to determine
+    /// `fate`.
     needs_events: bool,
     pub(super) fate: ProcessingOutcome,
 }
 
 pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), EarlierMessage>;
 
-/// Adds to each duplicate's result whether the earlier message was discarded or finally rejected, or had another key.
+/// Adds to each duplicate's result whether the earlier message was discarded, got a final rejection, or had another
+/// key.
 ///
 /// # Errors
 /// Fails if the node shuts down meanwhile. The producer then sends the messages again.
@@ -216,7 +218,7 @@ fn with_histories(store: &StateStore, mut originals: Originals) -> Originals {
     originals
 }
 
-/// Derives the outcome of a finally rejected or parked message from its events.
+/// Derives the outcome of a message from its events, if the message got a final rejection or was parked.
 fn fate_of(events: &[EventRow]) -> ProcessingOutcome {
     let last = |kind| events.iter().rfind(|event| event.kind == kind);
     if last(EventKind::Reprocessed).is_some() {

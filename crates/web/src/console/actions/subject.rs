@@ -60,7 +60,7 @@ pub(super) enum SubjectState {
     Key(Held),
     /// The message has a dead letter, and is not the cause of a key hold.
     DeadLetter(DeadLetter),
-    /// The message is the next one for a destination. The number counts the released messages that wait behind it.
+    /// The message is the next one for a destination. The `u64` counts the released messages that wait behind it.
     Head(DestinationState, u64),
     /// The message is not released yet, and has no dead letter.
     Unreleased(Message),

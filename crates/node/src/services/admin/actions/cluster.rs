@@ -10,7 +10,7 @@ use ordo_wire::v1;
 impl OperatorActions {
     pub(crate) async fn raise_level(&self) -> Result<v1::RaiseFeatureLevelResponse, Failure> {
         let context = &self.reader.context;
-        // A leader that is open to clients has applied any earlier raise of the level.
+        // A leader that accepts client calls has already applied any earlier command that raised the feature level.
         require_leadership(context).await?;
         let raise = |level| self.change(Command::RaiseLevel(RaiseLevel { level }));
         let previous = context.cluster.raise_level(raise).await?;

@@ -80,19 +80,20 @@ impl OrderVersions {
         self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON && self.fingerprints.len() > 1
     }
 
-    /// Returns the sequence of the finished version that `call` repeats, when the order is not open. Fails if the order
-    /// is unknown or the call conflicts with it.
+    /// Returns the sequence of the multipart order's finished version that `call` repeats, when the order is not open.
+    /// Fails if the order is unknown or the call conflicts with it.
     pub(super) fn repeated_by(&self, call: &OrderCall) -> Result<u64, Failure> {
         let order = self.order;
         let Some((Sequence(newest), fingerprint)) = self.fingerprints.first() else {
             return Err(Failure::from(&Refusal::UnknownOrder(order)));
         };
         if self.level < FeatureLevel::ORDER_CORRECTIONS {
-            // Below feature level 3 no fingerprint is stored, so any call counts as a repeat.
+            // Below feature level 3 no fingerprint of a finished multipart order is stored, so any call counts as a
+            // repeat of that order.
             return Ok(*newest);
         }
-        // A finish without a digest gives only the item count. That cannot distinguish a repeat from a new order with
-        // other items, which were abandoned or lost in a restore.
+        // A `finish` call without a digest gives only the item count. That cannot distinguish a repeat from a new
+        // multipart order whose items differ, and were abandoned or lost in a restore.
         let names_no_contents =
             matches!(call, OrderCall::Finish { sha256, .. } if sha256.is_empty());
         if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON
@@ -104,8 +105,8 @@ impl OrderVersions {
             );
             return Err(Failure::new(Reason::UnknownOrder, text));
         }
-        // Accept only a version that is in memory, if there is one. The order's other calls may have matched that
-        // version, so matching an older one here could acknowledge a mix of both.
+        // Accept only a version of the multipart order that is in memory, if there is one. The order's other calls may
+        // have matched that version, so matching an older one here could acknowledge a mix of both.
         let is_current =
             |sequence: &Sequence| self.in_memory.is_empty() || self.in_memory.contains(sequence);
         if let Some(repeated) = self.find(std::slice::from_ref(call)).filter(is_current) {
@@ -119,8 +120,8 @@ impl OrderVersions {
         Err(Failure::new(Reason::ConflictingItem, text))
     }
 
-    /// Finds the stored version that all `calls` of an order repeat, for apply's duplicate check. The order's digest
-    /// cannot be used for this, because it depends on the sequence in which the items arrived.
+    /// Finds the stored version of a multipart order that all `calls` repeat, for apply's duplicate check. The order's
+    /// digest cannot be used for this, because it depends on the arrival order of the items.
     pub(super) fn look_up(&self, calls: &[OrderCall]) -> Lookup {
         match self.find(calls) {
             Some(sequence) if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON => {
@@ -131,7 +132,7 @@ impl OrderVersions {
         }
     }
 
-    /// Returns the sequence of the newest version that all of `calls` repeat.
+    /// Returns the sequence of the multipart order's newest version that all of `calls` repeat.
     pub(super) fn find(&self, calls: &[OrderCall]) -> Option<Sequence> {
         let (sequence, _) = self.fingerprints.iter().find(|(_, fingerprint)| {
             calls
