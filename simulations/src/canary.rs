@@ -1,6 +1,6 @@
 //! The canary: a client whose steady messages show whether the cluster accepts, commits and delivers. Its traffic is
-//! not recorded in the run's history. If the canary's interface has stages, the canary also changes them live, and
-//! checks which stages each message passed.
+//! not recorded in the run's history. If the canary's interface has stages, the canary also changes them while messages
+//! flow, and checks which stages each message passed.
 
 use ordo_client::proto::{InterfaceConfig, StageConfig, UpdateInterfaceRequest};
 use ordo_client::{Admin, Answer, Cluster, Content, Delivery, Message, Outcome};
@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The name of the canary's host and interface.
+/// The name of the host and interface of the canary, a client whose steady messages probe the cluster.
 pub const NAME: &str = "canary";
-/// The lists of stages that the canary cycles through, with one letter per stage.
+/// The lists of stages that the canary, a client whose steady messages probe the cluster, cycles through on its
+/// interface. Each letter is a stage.
 const LISTS: [&str; 5] = ["a", "ba", "c", "ac", "ca"];
 const EVERY: Duration = Duration::from_millis(500);
 /// The size of an ordinary payload. It exceeds one packet, even if HTTP/2 writes the payload in two parts.
@@ -19,7 +20,8 @@ const PAYLOAD_BYTES: usize = 4_000;
 /// The size of a large payload, which takes several seconds to cross a bandwidth-limited link.
 pub const LARGE_PAYLOAD_BYTES: usize = 2 << 20;
 
-/// State shared between the canary and the scenario: what has arrived, and what to send next.
+/// State shared between the scenario and the canary, a client whose steady messages probe the cluster: what has
+/// arrived, and what to send next.
 #[derive(Default)]
 pub struct Canary {
     /// The send time of the most recently received message, in simulated milliseconds.
@@ -32,7 +34,8 @@ pub struct Canary {
     pub stages_max: Cell<u64>,
 }
 
-/// Runs the canary forever. With `has_stage`, also runs a worker and keeps changing the interface's stages.
+/// Runs the canary, a client whose steady messages probe the cluster, forever. With `has_stage`, also runs a worker and
+/// keeps changing the interface's stages.
 pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     if has_stage {
         canary
@@ -108,8 +111,9 @@ fn stages(letters: &str) -> Vec<StageConfig> {
     letters.char_indices().map(stage).collect()
 }
 
-/// Keeps changing the interface's stages live, and asserts that each received message passed the list that applied to
-/// its sequence. Each update is conditional on the version just read, so this function sees every list.
+/// Keeps changing the interface's stages while messages flow, and asserts that each received message passed the stages
+/// that applied to its sequence. Each update is conditional on the version just read, so this function sees every list
+/// of stages.
 async fn change_stages(admin: &Admin, passed: &RefCell<Vec<(u64, String)>>) {
     let mut lists = BTreeMap::new();
     loop {

@@ -141,7 +141,7 @@ async fn prepare(cluster: &Cluster, name: &str) {
         config.dedup_messages = ordo_core::limits::DEDUP_MESSAGES_DEFAULT - 1;
     }
     while admin.release_interfaces(release.clone()).await.is_err() {
-        // Ignore errors: the next release shows whether the interface exists.
+        // Ignore errors: the next `release_interfaces` call shows whether the interface exists.
         let _ = admin.create_interface(name, config.clone()).await;
         sleep(AGAIN).await;
     }

@@ -160,7 +160,8 @@ impl Rules for FaultyRules {
     }
 
     fn has_hold_expired(&self, until_ms: u64, time_ms: u64) -> bool {
-        // Nodes apply the same entry at different times, so the clock's parity makes them disagree.
+        // Nodes apply the same entry at different times, so a planted bug that depends on whether the clock is even
+        // makes them disagree.
         let misses = has(Bug::HoldEndsOnOneReplica) && CLOCK.get().is_multiple_of(2);
         !misses && Production.has_hold_expired(until_ms, time_ms)
     }
@@ -255,7 +256,7 @@ impl Rules for FaultyRules {
     }
 
     fn watch_resume_index(&self, cursor: u64, behind: u64) -> u64 {
-        // Spare a new watch (cursor 0), so that only a resumed watch shows the bug.
+        // Do not apply the planted bug to a new watch (cursor 0), so that only a resumed watch shows it.
         if has(Bug::WatchSkipsAhead) && cursor > 0 {
             behind.max(cursor)
         } else {
@@ -272,7 +273,7 @@ impl Rules for FaultyRules {
     }
 
     fn archive_resume_index(&self, archive_next: u64, committed: u64) -> u64 {
-        // Spare the first leader, so that only a leader change exposes the bug.
+        // Do not apply the planted bug to the first leader, so that only a leader change exposes it.
         if has(Bug::ArchiveSkipsAhead) && archive_next > 0 {
             archive_next.max(committed)
         } else {

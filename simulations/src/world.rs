@@ -305,7 +305,7 @@ fn timing(rng: &mut StdRng) -> RaftTiming {
         compare_interval_ms: 0,
         // Derive this value, because another random draw would change the rest of every run.
         batch_delay_ms: [0, 5, 20, 20][election_ms_min as usize % 4],
-        // `machines` applies this setting only to node 1, which is also the first leader.
+        // The function `machines` applies this setting only to node 1, which is also the first leader.
         avoid_leadership: election_ms_min % 5 == 0,
     }
 }
@@ -398,7 +398,8 @@ impl World<'_, Workload> {
                 .as_ref()
                 .map(SimAccessControl::config)
                 .unwrap_or_default();
-            // Only the first boot of the first node initializes the cluster.
+            // Only the first boot of the first node initializes the cluster, and so can start it at an earlier feature
+            // level.
             let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());
             sim.host(host.name.as_str(), move || {
                 let setup = NodeSetup {

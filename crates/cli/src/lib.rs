@@ -76,8 +76,8 @@ fn report_usage_error(error: &clap::Error) -> ExitCode {
         error.kind(),
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     ) {
-        // Parse again with the customized help, which prints the page and exits. Building it only here saves all other
-        // runs the cost.
+        // Parse again with the customized help, which prints the page and exits. That help is built only here, so that
+        // other invocations avoid the cost.
         help::for_terminal().get_matches();
     }
     // For a missing subcommand, clap shows help only if no option is set, but an environment variable such as `USER`

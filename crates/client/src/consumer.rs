@@ -402,7 +402,7 @@ struct TaskRequests {
     awaiting_position: Vec<(PositionStore, Arc<SubscriptionState>)>,
     check_positions: bool,
     unsubscribe: Vec<u32>,
-    /// Offers that the owner of a prefix has declined.
+    /// Offers of destinations that this consumer, as the owner of their prefix, has declined.
     yields: Vec<v1::Offer>,
     /// Subscriptions that were dropped while a delivery was in flight.
     lingering: Vec<Arc<SubscriptionState>>,

@@ -99,14 +99,14 @@ pub struct BreakerExtension {
     /// The failed messages that were provisionally listed as casualties of an outage when the breaker opened. They are
     /// tracked here until it is known whether there really was an outage.
     pub(crate) presumed_casualties: Vec<TriedMessage>,
-    /// True if a previously excused message has failed again while the breaker was closed, since the last presumed
-    /// casualty was added. That suggests bad messages rather than an outage.
+    /// True if a previously excused message has failed again while the breaker was closed, since a message was last
+    /// added to `presumed_casualties`. That suggests bad messages rather than an outage.
     pub(crate) has_bad_waiter: bool,
 }
 
 impl Breaker {
     /// Returns true if at least ten of the recent messages, and at least a quarter of them, have failed permanently or
-    /// were finally rejected, unless that is [one interface's burst](Self::is_confined).
+    /// got a final rejection, unless that is [one interface's burst](Self::is_confined).
     #[must_use]
     pub fn is_failing(&self, now: ClusterTime) -> bool {
         self.has_many_failures(now) && !self.is_confined()
@@ -146,8 +146,8 @@ impl Breaker {
         self.failures.casualties.iter().copied()
     }
 
-    /// Attributes the recent run of permanent failures to an outage with the given reason. Returns the messages that
-    /// are newly listed as casualties of an outage.
+    /// Attributes the current run of closely spaced permanent failures to an outage with the given reason. Returns the
+    /// messages that are newly listed as casualties of an outage.
     pub(crate) fn note_outage(&mut self, reason_hash: u64) -> Vec<TriedMessage> {
         self.failures
             .list_casualties(reason_hash, |message| self.evidence.has(message))
@@ -169,16 +169,16 @@ impl Breaker {
             .extend(listed.into_iter().take(room));
     }
 
-    /// Closes the breaker by dropping the evidence of an outage, after enough messages have passed to clear the
-    /// failures.
+    /// Closes the breaker by dropping the evidence of an outage, after enough messages have passed to show that the
+    /// failures are not an ongoing outage.
     pub(crate) fn close(&mut self) {
         self.evidence = OutageEvidence::default();
         self.review_casualties();
     }
 
     /// Withdraws the provisional attribution of failed messages to an outage if the messages that opened the breaker
-    /// turn out to be bad. That is the case if other messages have cleared their failures, none of them has passed, and
-    /// one has failed again.
+    /// turn out to be bad. That is the case if enough other messages have passed, while none of the excused messages
+    /// has passed and one has failed again.
     pub(crate) fn review_casualties(&mut self) {
         let extension = &mut self.extension;
         if extension.has_bad_waiter
@@ -192,8 +192,8 @@ impl Breaker {
         }
     }
 
-    /// Records that an excused message has passed, which proves that there was an outage. The permanent failures before
-    /// it are attributed to that outage, whichever interfaces they are on.
+    /// Records that a message with an excused failure has since passed, which proves that there was an outage. The
+    /// permanent failures before it are attributed to that outage, whichever interfaces they are on.
     pub(crate) fn confirm_outage(&mut self) {
         self.extension.presumed_casualties.clear();
         if let Some(reason_hash) = self.failures.last_reason() {

@@ -47,7 +47,7 @@ pub struct Violation {
     pub interface: String,
     /// The invariant's name.
     pub name: &'static str,
-    /// The invariant's sentence.
+    /// The invariant's condition, as a human-readable sentence.
     pub sentence: &'static str,
 }
 
@@ -363,7 +363,7 @@ struct TouchedMessages<'a> {
     dead_letters: SmallVec<[&'a DeadLetterSummary; 2]>,
 }
 
-/// The sentence of the invariant called `name`.
+/// Returns the human-readable sentence that states the invariant called `name`.
 #[must_use]
 pub fn sentence(name: &str) -> &'static str {
     find(name).map_or("a rule that this version does not know", |invariant| {

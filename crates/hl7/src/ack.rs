@@ -96,8 +96,9 @@ impl AckCode {
             .find(|known| known.as_str().as_bytes() == code)
     }
 
-    /// Translates a code from the common convention to the convention `codes`. The standard (version 2.5, section 2.9)
-    /// reserves CR for an unacceptable message type, version or processing id, none of which a gateway refuses.
+    /// Translates a code from the meaning that most systems give it to the convention `codes`. The standard (version
+    /// 2.5, section 2.9) reserves CR for an unacceptable message type, version or processing id, none of which a
+    /// gateway refuses.
     fn written_in(self, codes: ReplyCodes) -> Self {
         match (codes, self) {
             (ReplyCodes::Standard, Self::ApplicationError) => Self::ApplicationReject,
@@ -107,7 +108,7 @@ impl AckCode {
         }
     }
 
-    /// Returns the meaning of the code under the common convention, which is the same in original and enhanced mode.
+    /// Returns the meaning that most systems give the code, which is the same in original and enhanced mode.
     pub fn verdict(self) -> AckVerdict {
         match self {
             Self::ApplicationAccept | Self::CommitAccept => AckVerdict::Accept,
@@ -199,21 +200,22 @@ impl AckMode {
 /// The kind of error that an ERR segment reports, from HL7 table 0357.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCondition {
-    /// 100: the message's structure is at fault.
+    /// HL7 error code 100: the message's structure is at fault.
     SegmentSequence,
-    /// 101: a required field is missing.
+    /// HL7 error code 101: a required field is missing.
     RequiredFieldMissing,
-    /// 205: the key exists already.
+    /// HL7 error code 205: the key exists already.
     DuplicateKey,
-    /// 102: a value of the wrong type.
+    /// HL7 error code 102: a value of the wrong type.
     DataType,
-    /// 104: a value, or the message, is too long.
+    /// HL7 error code 104: a value, or the message, is too long.
     TooLong,
-    /// 204: something that the message names does not exist.
+    /// HL7 error code 204: something that the message names does not exist.
     UnknownKey,
-    /// 199: an error in the message for which HL7 has no code of its own.
+    /// HL7 error code 199: an error in the message for which HL7 has no code of its own.
     Other,
-    /// 207: a failure unrelated to the message. Never for a permanent refusal: senders take it for an outage.
+    /// HL7 error code 207: a failure unrelated to the message. Never used for a permanent refusal, because senders
+    /// interpret it as an outage.
     Internal,
 }
 
@@ -470,7 +472,7 @@ fn build(
     let expected = expected
         .map(|number| escaped(&number.to_string()))
         .unwrap_or_default();
-    // MSH-1 is the separator that `segment` writes anyway.
+    // Skip MSH-1, which is the field separator that `segment` writes anyway.
     out.segment(b"MSH", &header[1..]);
     // MSH-10 is echoed unchanged, even if it is blank, so that the sender recognizes its own control id.
     let code = code.as_str().as_bytes();

@@ -179,7 +179,8 @@ impl PageFetcher {
         page.messages_total = response.messages_total;
         page.messages_passed += response.messages_passed;
         page.withheld |= response.withheld;
-        // Every call examines the same interfaces, so take the maximum of the interface counts instead of their sum.
+        // Every call examines the same interfaces, so take the maximum of the calls' counts of incompletely searched
+        // interfaces instead of their sum.
         Gap::merge(&mut page.gaps, response.gaps, u64::max);
         page.notes = page.gaps.iter().map(Gap::sentence).collect();
         if request.header.is_some() && page.older_cursor.is_empty() {

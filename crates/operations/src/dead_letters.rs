@@ -165,7 +165,7 @@ impl DeadLetterCriteria {
     ) -> Result<(), CallError> {
         let is_affordable =
             !self.filter.group.is_empty() || summary.dead_letters <= READ_FOR_REASONS_MAX;
-        // Skip this second query if the filter has a key, because each query by key writes an audit row.
+        // Skip the query for exact reasons if the filter has a key, because each query by key writes an audit row.
         if is_affordable
             && self.filter.key.is_empty()
             && summary.groups.iter().any(|group| !group.is_exact)
@@ -335,7 +335,8 @@ impl Summary {
                     is_exact: false,
                     reasons: Vec::new(),
                     dead_letters: part.dead_letters,
-                    // A page's count omits an interface that is continued from the previous page, so it may be 0.
+                    // A response page does not count an interface that continues from the previous page, so its number
+                    // of interfaces may be 0.
                     interfaces: part.interfaces.max(1),
                     first_failed_at_ms: part.first_failed_at_ms,
                     last_failed_at_ms: part.last_failed_at_ms,

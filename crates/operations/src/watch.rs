@@ -75,8 +75,8 @@ impl WatchEvent {
         if self.may_come && self.kind == "skipped" {
             text.push_str("; it may still be delivered");
         }
-        // A failure or refusal that is not final leaves a dead letter, which sets `may_come`. This one must therefore
-        // be final.
+        // A failure or refusal that is not final leaves a dead letter, which sets `may_come`. Without `may_come`, the
+        // rejection must therefore be final.
         if !self.may_come && (self.kind == "failed" || self.reason == "refused") {
             text.push_str("; the rejection is final");
         }

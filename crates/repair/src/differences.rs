@@ -27,8 +27,9 @@ pub(super) struct Differences<'a> {
 }
 
 impl<'a> Differences<'a> {
-    /// Computes the verdict of a check. In `families`, the sequences of `check.runs` must be marked as selected.
-    /// `families` is `None` if there were too many to read, which gives an `Unknown` difference at every destination.
+    /// Computes the verdict of a check that compares a repair's result with its preview. In `families`, which groups
+    /// the versions by origin, the sequences of `check.runs` must be marked as selected. `families` is `None` if there
+    /// were too many to read, which gives an `Unknown` difference at every destination.
     pub(super) async fn find(
         snapshot: &'a RepairSnapshot,
         check: &RepairCheck,
@@ -56,8 +57,8 @@ impl<'a> Differences<'a> {
         differences.into_verdict()
     }
 
-    /// Finds the differences of one family. Must be called in descending order of origin, so that `later` holds exactly
-    /// the later origins.
+    /// Finds the differences from the repair's preview among the versions of one origin. Must be called in descending
+    /// order of origin, so that `later` holds exactly the later origins.
     fn compare(&mut self, family: &'a OriginFamily) {
         let mut gained = Vec::new();
         let mut rerouted = BTreeSet::new();
@@ -113,8 +114,9 @@ impl<'a> Differences<'a> {
                 }
             }
         }
-        // A copy that only gains a destination is not a difference, because the operator included that destination in
-        // the repair. The gain is reported only if the same copy has also lost a destination.
+        // A copy that only gains a destination does not count as a difference from the preview, because the operator
+        // included that destination in the repair. The gain is reported only if the same copy has also lost a
+        // destination.
         for (planned_as, difference) in gained {
             if rerouted.contains(&planned_as) {
                 self.add(difference);
@@ -230,7 +232,7 @@ fn was_bypassed(before: &[DestinationVersion<'_>]) -> bool {
 }
 
 /// Returns true if the last version before the repair was a dead letter or was parked. A copy that fails again is then
-/// an ordinary dead letter, not a difference.
+/// an ordinary dead letter, not a difference from the preview.
 fn had_failed(before: &[DestinationVersion<'_>], target: &DestinationSnapshot) -> bool {
     before.last().is_some_and(|earlier| {
         let member = earlier.member;
@@ -265,12 +267,13 @@ fn outcome_difference<'a>(
     let copy = *checked.iter().rfind(|copy| !copy.is_resend)?;
     let member = copy.member;
     let was_passed = was_bypassed(before);
-    // Canceling or discarding a replacement leaves the repair incomplete, and is a difference. A redriven message
-    // replaces nothing, so giving it up is an ordinary decision about a dead letter.
+    // Canceling or discarding a copy that replaces a delivered message leaves the repair incomplete, and counts as a
+    // difference from the preview. A redriven message replaces nothing, so giving it up is an ordinary decision about a
+    // dead letter.
     let is_replacement = member.details.resend_of.is_some();
-    // A message that is redriven, or that a stage had finally rejected, may be getting its route and key for the first
-    // time. Those count as differences only if the destination is held for this check, which shows that an operator
-    // wants to review the result.
+    // A message that is redriven, or that got a final rejection in a stage, may be getting its route and key for the
+    // first time. These count as differences from the repair's preview only if the destination has a repair hold, which
+    // shows that an operator wants to review the result.
     let was_rejected = before
         .last()
         .is_some_and(|earlier| earlier.member.is_rejected_in_stage());

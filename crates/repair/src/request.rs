@@ -160,8 +160,8 @@ fn check_options(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
     }
 }
 
-/// Checks that a redrive has one dead letter place for each sequence, and that no place exceeds the number of
-/// destinations.
+/// Checks that a redrive request names, for each sequence, the place (a stage or a destination) at which the message
+/// failed, and that no place's number exceeds the number of destinations.
 fn check_dead_letter_places(request: &v1::RepairMessagesRequest) -> Result<(), Failure> {
     if request.kind() == RepairKind::Redrive
         && request.dead_letter_places.len() != request.sequences.len()

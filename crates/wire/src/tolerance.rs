@@ -49,7 +49,7 @@ pub enum Obstacle {
     TooFewVoters,
     /// Too few of the remaining voters are healthy.
     TooFewHealthy,
-    /// The current voters have no quorum, and they too must commit a membership change.
+    /// The current voters have no quorum. A membership change needs a quorum of both the current and the new voters.
     NoQuorumNow,
     /// The learner to be promoted is not keeping up with the leader's log.
     LearnerBehind,
@@ -156,8 +156,8 @@ fn obstacle(
             return (!is_healthy).then_some(Obstacle::TooFewHealthy);
         }
         (PlannedMemberChange::Remove(_), Some(node)) if !votes(node, None) => return None,
-        // Judge the voter being removed without the liveness proof: a healthy voter may merely be the slowest to
-        // provide it.
+        // Judge the voter being removed without `proof`, the evidence of recent replication: a healthy voter may merely
+        // be the slowest to provide that evidence.
         (PlannedMemberChange::Remove(_), Some(node)) => {
             member(node, None).fault().is_some() || !stores(node, None)
         }
@@ -382,8 +382,8 @@ impl MemberEvidence<'_> {
         let mut problems = self.own.iter().flat_map(|status| &status.typed_problems);
         let reported = problems.find(|problem| problem.unreachable_node_id == to);
         let is_unproven = self.own.zip(self.proof).is_some_and(|(own, proof)| {
-            // Every node polls every other node's capacity once a second and expires old responses, so a missing `room`
-            // means a broken link.
+            // Every node polls every other node's capacity (`room`) once a second and expires old responses, so a
+            // missing value means a broken link.
             entry(own, to).is_none_or(|node| node.room.is_none()) || is_silent(own, to, proof)
         });
         let is_broken = is_unproven || self.self_report().unreached_node_ids.contains(&to);

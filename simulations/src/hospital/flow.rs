@@ -17,8 +17,8 @@ const BACKLOG: u64 = 10;
 /// The time allowed per lab order on top of the laboratory's filing time: the wait for an optional reply, round trips
 /// and commits.
 const OVERHEAD_MS: u64 = SILENCE_MS + 300;
-/// The maximum time between two filed orders, which allows for one wait for a reply that never comes. This is well
-/// below `affinity_ms`.
+/// The maximum time between two lab orders being filed, which allows for one wait for a reply that never comes. This is
+/// well below `affinity_ms`.
 const PAUSE_MS_MAX: u64 = 10 * SILENCE_MS + 1_500;
 /// The time that a large lab order takes on the slow link, which exceeds `ack_ms`.
 const LARGE_MS: u64 = 5_000;

@@ -1,4 +1,4 @@
-//! The clerk, a client that acts as the site's producer and operator.
+//! The clerk, a client that acts as the producer and operator in the outages scenario.
 
 use super::Site;
 use super::plan::{BUSIEST, Incident, name_of, number_of};
@@ -15,7 +15,7 @@ pub enum Task {
     CreateInterfaces,
     /// Sends a message to the interface with this index.
     Send(usize),
-    /// Bypasses the circuit breaker for a burst, declaring that the messages themselves are bad.
+    /// Bypasses the circuit breaker for a burst of failures, declaring that the messages themselves are bad.
     Bypass,
     ReadDeadLetters,
     /// Checks that the status has no problem of this severity or higher.
@@ -51,8 +51,8 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
     }
 }
 
-/// Builds a message for an interface. With final rejections, messages have a key, except on the first three interfaces.
-/// The busiest interface's bad messages therefore hold no key.
+/// Builds a message for an interface. If the run's incident is `FinalRejections`, messages have a key, except on the
+/// first three interfaces. The busiest interface is one of those, so its bad messages cause no key hold.
 fn message_for(site: &Site, interface: usize) -> Message {
     let message = Message::new("order");
     if site.plan.incident == Incident::FinalRejections && interface > BUSIEST {

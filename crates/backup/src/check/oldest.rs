@@ -11,17 +11,17 @@ use crate::limits::PAGE_OBJECTS;
 use crate::manifest::Manifest;
 use crate::segment::ArchiveSegment;
 
-/// The budget that each check adds, in thirds of a request. `BUDGET_SLOW` applies in a bucket while the result is up to
-/// date, and `BUDGET_FAST` otherwise.
+/// The budget that each repository check adds to the search for the oldest restorable point, in thirds of a request.
+/// `BUDGET_SLOW` applies if the repository is a bucket and the result is up to date, and `BUDGET_FAST` otherwise.
 const BUDGET_FAST: i64 = 60;
 const BUDGET_SLOW: i64 = 1;
 
 /// The start of the period that can be restored without a gap.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldestRestorePoint {
-    /// The id of the backup with which the period begins.
+    /// The id of the backup with which the restorable period begins.
     pub backup_id: String,
-    /// The wall time at which the period begins, in milliseconds since 1970.
+    /// The wall time at which the restorable period begins, in milliseconds since 1970.
     pub time_ms: u64,
     /// True if an earlier point used to be restorable, and has since been pruned or lost.
     pub had_earlier: bool,
@@ -30,9 +30,9 @@ pub struct OldestRestorePoint {
 /// An incremental search for the oldest restorable point. Each pass walks the backups from newest to oldest.
 #[derive(Debug, Default)]
 pub(super) struct OldestPointSearch {
-    /// The oldest restorable point found by the last complete pass.
+    /// The oldest restorable point found by the last complete pass over the backups.
     pub(super) found: Option<OldestRestorePoint>,
-    /// True if a pass has finished since the list of backups last changed.
+    /// True if a pass over the backups has finished since the list of backups last changed.
     is_current: bool,
     backups: Vec<Manifest>,
     pass: Option<BackwardPass>,
@@ -62,7 +62,8 @@ impl OldestPointSearch {
         }
     }
 
-    /// Continues the search as far as the budget allows, and returns the result of the last complete pass.
+    /// Continues the search for the oldest restorable point as far as the request budget allows, and returns the result
+    /// of the last complete pass over the backups.
     pub(super) async fn advance(
         &mut self,
         directory: &ClusterDirectory,
@@ -93,8 +94,8 @@ impl OldestPointSearch {
             self.found = Some(OldestRestorePoint {
                 backup_id: oldest.id.clone(),
                 time_ms: oldest.time_ms(),
-                // A backup taken before archiving was turned on could restore only its own point, so the gap after it
-                // is no loss.
+                // A backup taken before archiving was turned on could restore only its own point, so a gap in the
+                // archived log after it loses no restorable point.
                 had_earlier: earlier.map_or(oldest.number > 1, |earlier| earlier.archive.is_some()),
             });
             (self.pass, self.is_current) = (None, true);

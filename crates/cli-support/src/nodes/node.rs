@@ -32,7 +32,7 @@ pub struct LocalNode {
     pub config: PathBuf,
     /// The file that collects the node's standard output and error, across restarts.
     pub log: PathBuf,
-    /// The node's process. `None` before the start, and after the process was taken to be stopped.
+    /// The node's process. `None` before the node is started, and once a caller has taken the process out to stop it.
     pub process: Option<Process>,
 }
 

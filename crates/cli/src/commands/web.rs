@@ -101,7 +101,8 @@ fn configure(global: &Global, args: &Args) -> Result<Config> {
     config.timeout = global.call_timeout();
     let mut global = global.clone();
     if !config.cluster.is_empty() {
-        // Use the file's cluster addresses, so that a stored context applies only if it is for the same cluster.
+        // Use the cluster addresses in the configuration file, so that a saved CLI context applies only if it is for
+        // the same cluster.
         global.cluster.clone_from(&config.cluster);
     }
     let connection = global.connection()?;

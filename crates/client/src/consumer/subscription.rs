@@ -78,8 +78,8 @@ impl Subscription {
             .await
     }
 
-    /// Waits for the next delivery or change of a relay's standing, and converts it with `delivered` or `changed`. A
-    /// change that `changed` maps to `None` is skipped.
+    /// Waits for the next delivery or change in the state of a relay's grant or destination, and converts it with
+    /// `delivered` or `changed`. A change that `changed` maps to `None` is skipped.
     async fn next_item<T>(
         &mut self,
         delivered: fn(Delivery) -> T,

@@ -289,7 +289,7 @@ async fn dedup_messages(admin: Admin, interface: &str) -> DedupQueryResult {
         );
     })?;
     Ok(found.config.map(|config| match config.dedup_messages {
-        // 0 stands for the cluster's default.
+        // A `dedup_messages` of 0 stands for the cluster's default.
         0 => 1000,
         known => known,
     }))

@@ -52,7 +52,8 @@ struct SendQueue {
     /// Maximum number of messages in flight, derived from the interface's `dedup_messages`; `None` while that is
     /// unknown.
     limit: Option<usize>,
-    /// A second limit on the messages in flight, which a refusal lowers and each accepted message raises by one.
+    /// A limit on the messages in flight, in addition to `limit`. A refusal lowers it, and each accepted message raises
+    /// it by one.
     allowance: usize,
     /// The sequence of the most recently accepted message, sent in every batch to tell the node that the producer has
     /// the results of all earlier messages. This is not necessarily the highest sequence seen, because a recreated
@@ -92,8 +93,8 @@ pub(super) struct SendQueues {
     ready: VecDeque<u32>,
     /// The messages in flight, each with the index of its queue, in the order sent. Results arrive in the same order.
     in_flight: VecDeque<(u32, PendingIngest)>,
-    /// Closed queues that have nothing in flight and only wait for their pause to end: a min-heap of (end of pause,
-    /// queue index).
+    /// Queues paused by a refusal that have nothing in flight and only wait for their pause to end: a min-heap of (end
+    /// of pause, queue index).
     pausing: BinaryHeap<Reverse<(Instant, u32)>>,
     /// Number of messages without a result, whether in flight or not.
     unanswered: usize,
@@ -380,7 +381,7 @@ impl SendQueues {
         }
         for index in 0..self.queues.len() {
             self.queues[index].latest_refusal = 0;
-            // A closed queue keeps its pause, and refused messages stay ahead of waiting ones.
+            // A queue that a refusal has paused stays paused, and refused messages stay ahead of waiting ones.
             self.mark_ready(u32::try_from(index).expect("queues are numbered in u32"));
         }
     }
@@ -428,8 +429,8 @@ impl SendQueues {
         let _ = entry.reply.send(result);
     }
 
-    /// Schedules the reopening of a closed queue once it has no message in flight. Must be called whenever the queue's
-    /// in-flight count drops.
+    /// Schedules the reopening of a queue that a refusal has paused, once it has no message in flight. Must be called
+    /// whenever the queue's in-flight count drops.
     fn pause_when_drained(&mut self, index: u32) {
         let queue = &self.queues[index as usize];
         if let Some(until) = queue.closed_until

@@ -72,7 +72,8 @@ impl InterfaceContext<'_> {
         let reason = format!("the receiver has stored only position {stored}");
         let last = self.destination(number).last_acknowledged;
         if stored >= last {
-            // Nothing is missing. The delivery named as its predecessor a message that was canceled while in flight.
+            // The receiver is missing no message. It reported being behind because the delivery named, as its
+            // predecessor, a message that was canceled while in flight.
             return self.suspend_destination(
                 number,
                 COMPARE_AGAIN_MS,
@@ -134,8 +135,8 @@ impl InterfaceContext<'_> {
         if is_needless {
             return self.acknowledge(number, head, Decider::StoredPosition, None);
         }
-        // The head may be a redrive or an edit of an earlier origin, which a repair places before the copies. Cancel
-        // the unneeded copies behind the head.
+        // The head may be a redrive or an edit of an earlier origin, which a repair places before the resent copies.
+        // Behind the head, cancel the copies of messages that the receiver has regained.
         let last = self.interface.watermark.0.min(head.0 + SCREENED_AHEAD);
         for sequence in (head.0..=last).map(Sequence) {
             if self.interface.slot(sequence).is_some_and(is_regained) {
@@ -184,8 +185,8 @@ impl InterfaceContext<'_> {
         );
     }
 
-    /// Marks a destination's gap as resent and resumes delivery, after a repair has appended copies of all messages
-    /// that the receiver had lost.
+    /// Marks a receiver's lost messages (the destination's gap) as resent and resumes delivery, after a repair has
+    /// appended copies of all of them.
     pub(super) fn mark_gap_resent(&mut self, number: DestinationNumber) {
         if let Some(gap) = self.destination(number).extension.gap {
             self.destination(number).last_acknowledged = gap.stored;
@@ -206,7 +207,7 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         match destination.extension.gap {
             // Keep `last_acknowledged`, which comes from the backup. An operator's decision about the messages lost in
-            // the restore does not invalidate it.
+            // the restore does not invalidate that value.
             None if destination.is_acknowledged_before_restore => {}
             None
             | Some(ReceiverGap {
@@ -234,7 +235,8 @@ impl InterfaceContext<'_> {
 
     fn deliver_after_gap(&mut self, number: DestinationNumber) {
         if self.level >= FeatureLevel::GAP_ATTEMPT_REMOVED {
-            // Remove the try that reported the gap, or the status would mistake it for an ongoing outage.
+            // Remove the delivery try that reported the receiver's missing messages, or the status would mistake it for
+            // an ongoing outage.
             self.destination(number)
                 .change_details(|details| drop(details.tries.pop()));
         }

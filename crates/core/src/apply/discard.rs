@@ -80,8 +80,8 @@ impl InterfaceContext<'_> {
         self.allow_correction(dead_letter.body.origin());
     }
 
-    /// Keeps a message's id known to deduplication for a day after the message was discarded, canceled or finally
-    /// rejected, however long ago it finished. Otherwise a producer's replay could bring the message back.
+    /// Keeps a message's id known to deduplication for a day after the message was discarded, was canceled or got a
+    /// final rejection, however long ago it finished. Otherwise a producer's replay could bring the message back.
     pub(super) fn retain_id(&mut self, origin: Sequence) {
         if self.level < FeatureLevel::RETAINED_IDS {
             return;

@@ -75,8 +75,8 @@ impl CommandContext<'_> {
         {
             context.hold_behind(number, incarnation, sequence);
         } else if context.is_earlier_incarnation(incarnation)
-            // After two restores, a standby may present a position from an older incarnation. That position must not
-            // replace a newer one that an operator has already decided about.
+            // After two restores, a standby consumer may present a position from an older incarnation. That position
+            // must not replace a newer one on which an operator has already made a decision.
             && destination.extension.receiver.ahead.is_none_or(|ahead| ahead.incarnation <= incarnation)
         {
             let before = (

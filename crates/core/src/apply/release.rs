@@ -2,7 +2,7 @@
 //!
 //! For example, the watermark is 6, message 7 is still in a stage, 8 is ready, 9 has failed and 10 is ready. When 7
 //! completes its last stage, the watermark moves to 10 under the failure policy `skip`, and 9 becomes a skip marker.
-//! Under `halt` the watermark stops at 8 until an operator decides about 9.
+//! Under `halt` the watermark stops at 8 until an operator decides what to do with 9.
 //!
 //! A release runs within the command that ends the wait, so it needs no further round of consensus unless the step
 //! budget (`steps.rs`) runs out. A release can finish messages, free capacity among the dead letters or append
@@ -38,8 +38,8 @@ impl InterfaceContext<'_> {
                 }
                 self.finish_messages();
             }
-            // Screening for held keys may append messages at the tail, and a checkpoint that moves may finish messages
-            // or allow more screening. In both cases the loop must run again.
+            // Screening the destinations' upcoming messages for held keys may append messages at the tail, and a
+            // checkpoint that moves may finish messages or allow more screening. In both cases the loop must run again.
             let has_screened = self.screen_destinations();
             if !self.acknowledge_received() && !has_screened {
                 break;

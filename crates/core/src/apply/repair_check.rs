@@ -88,8 +88,8 @@ impl InterfaceContext<'_> {
         Ok(is_new)
     }
 
-    /// Turns an unfinished repair that has not changed any message yet back into a stored one. Returns false if there
-    /// is no such repair.
+    /// Turns a repair that has begun, but has not changed any message yet, back into a stored request that waits to be
+    /// run. Returns false if there is no such repair.
     ///
     /// Ending the repair and storing it again would take two log entries. In between, the status would not show the
     /// repair, and the holds that it took over from an operator would end.
@@ -203,7 +203,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Requests a repair check if the late rejection that is about to be dismissed belongs to a copy that a repair may
-    /// have appended. Only the leader can read from the store whether a repair did.
+    /// have appended. Only the leader can find out for certain, by reading the store.
     pub(super) fn note_dismissal(&mut self, sequence: Sequence) {
         if self.interface.rejected_messages.is_copy(sequence)
             && !self.interface.repairs.finished.is_empty()
@@ -226,8 +226,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Opens a repair check or invalidates the verdict of the open one. The leader computes a new verdict once the
-    /// sequence `waits_for` is released.
+    /// Opens a check of a repair's result against its preview, or invalidates the verdict of the open check. The leader
+    /// computes a new verdict once the sequence `waits_for` is released.
     fn invalidate_check(&mut self, waits_for: Sequence) -> &mut RepairCheck {
         self.take_over_holds();
         self.outdated_checks.insert(self.interface.id);
@@ -261,7 +261,8 @@ impl InterfaceContext<'_> {
     }
 
     /// Puts a repair hold on every destination while a repair is unfinished. Otherwise ends each repair hold, unless it
-    /// is waiting for a stored repair, a verdict or the resolution of a difference.
+    /// is waiting for a stored repair to run, for the result to be checked against the preview, or for a difference
+    /// from the preview to be resolved.
     pub(super) fn update_repair_holds(&mut self) {
         for number in self.interface.all_destinations().numbers() {
             let repairs = &self.interface.repairs;

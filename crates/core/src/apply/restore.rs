@@ -76,7 +76,8 @@ impl CommandContext<'_> {
         }
         let row = Row::Restores(state.restores.clone());
         state.mutations.push(Mutation::Put(Key::Restores, row));
-        // Reset the run position, because the new cluster's Raft terms may be lower than the old cluster's.
+        // Reset the term and number of the last applied proposal, because the new cluster's Raft terms may be lower
+        // than the old cluster's.
         state.clock.position = RunPosition::default();
         let detail = format!(
             "cluster {} through log entry {}, from incarnation {current} to {given}; interfaces held: {}",
@@ -238,8 +239,8 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Gives a new interface the restore holds of its template. The restore may have lost an interface of the same
-    /// name, whose sender has to resend before anything new is accepted or delivered. The new interface has no earlier
+    /// Gives a new interface the restore holds in `template`. The restore may have lost an interface of the same name,
+    /// whose sender has to resend before anything new is accepted or delivered. The new interface has no earlier
     /// incarnation, so it gets no branch point.
     pub(super) fn copy_restore_holds(&mut self, template: &RestoreState) {
         let now = self.clock.cluster_time;
@@ -283,8 +284,8 @@ impl InterfaceContext<'_> {
         self.put(Key::Restored(self.interface.id), row);
     }
 
-    /// Returns true if `received`, the last response that a producer session reports with its new message `sequence`,
-    /// comes from a history lost in a restore.
+    /// Returns true if `received` comes from a history lost in a restore. `received` is the sequence in the last
+    /// response that the producer session got, as reported with its new message `sequence`.
     ///
     /// A producer that survived the restore keeps reporting that response until it gets a new one. The value is
     /// recognizable only while it is at or beyond the message's own sequence. The value is therefore remembered,

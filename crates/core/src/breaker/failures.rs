@@ -76,8 +76,8 @@ impl OutcomeWindow {
 }
 
 impl PermanentFailures {
-    /// Counts messages that have passed, and ends the current run of failures if more than `GAP_MAX` have passed since
-    /// the last failure.
+    /// Counts messages that have passed, and ends the current run of closely spaced failures if more than `GAP_MAX`
+    /// have passed since the last failure.
     pub(crate) fn count_passes(&mut self, messages: u64, now: ClusterTime) {
         self.periods.count(messages, 0, now);
         self.outcomes += messages;
@@ -133,7 +133,8 @@ impl PermanentFailures {
         self.last.iter().rev().map(|(message, _)| *message)
     }
 
-    /// Attributes the current run of failures to an outage, and returns the messages that become casualties.
+    /// Attributes the current run of closely spaced failures to an outage, and returns the messages that now count as
+    /// its casualties.
     ///
     /// The attribution starts at the first failure that has the outage's reason or is still evidence in the breaker.
     /// Earlier failures in the run are taken to be ordinary invalid messages.
@@ -159,8 +160,8 @@ impl PermanentFailures {
         self.run.back().map(|(_, reason_hash)| *reason_hash)
     }
 
-    /// Removes a message from the recent failures, the current run and the casualties. Returns false if it was in none
-    /// of them.
+    /// Removes a message from the recent failures, the current run of closely spaced failures and the outage's
+    /// casualties. Returns false if it was in none of them.
     pub(crate) fn forget(&mut self, message: TriedMessage) -> bool {
         let listed = |lists: &Self| lists.last.len() + lists.run.len() + lists.casualties.len();
         let before = listed(self);

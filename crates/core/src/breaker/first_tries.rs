@@ -37,8 +37,9 @@ impl FirstTries {
         self.passed_on[0] = Some((interface, now));
     }
 
-    /// Counts a failed first try. If later messages overtook the failed one, the try counts as a success in the failure
-    /// rate. It stands in for those later messages, which may have passed too early to be counted.
+    /// Counts a message's failed first try. If later messages passed before it failed (`is_overtaken`), the try counts
+    /// as a success in the failure rate: it stands in for those messages, which may have passed too early to be
+    /// counted.
     pub(crate) fn count_failure(
         &mut self,
         interface: InterfaceId,
@@ -57,8 +58,8 @@ impl FirstTries {
             let recent = self.failed_bits & ((1 << RECENT_MIN) - 1);
             u64::from(recent.count_ones()) >= ALARM_FAILURES_MIN
         });
-        // Without any failure on record, the rate is unknown: first tries were not tracked before the feature level was
-        // raised.
+        // Without any failure on record, the failure rate is unknown: first tries were not tracked before the feature
+        // level was raised.
         !are_many && !self.failed_on.is_empty()
     }
 

@@ -62,9 +62,9 @@ pub struct PresentPosition {
     pub interface: InterfaceId,
     /// The destination.
     pub destination: DestinationNumber,
-    /// The position's incarnation.
+    /// The incarnation of the position that the receiver has stored.
     pub incarnation: Incarnation,
-    /// The position's sequence.
+    /// The sequence of the position that the receiver has stored.
     pub sequence: Sequence,
     /// The destination's epoch and last acknowledged sequence at the time when the leader asked the grant holder for
     /// the position. A low position proves that the receiver has lost messages only if both values are still current.
@@ -125,19 +125,19 @@ pub enum AnswerKind {
     Retry {
         /// The delay before the message is sent again, in milliseconds.
         after_ms: u64,
-        /// The reason.
+        /// The reason for the transient failure.
         reason: String,
     },
     /// The receiver has permanently rejected the message.
     Reject {
-        /// The reason.
+        /// The reason for the rejection.
         reason: String,
     },
     /// The receiver's stored position is below the last acknowledged message. Since feature level 7.
     Behind {
-        /// The position's incarnation.
+        /// The incarnation of the position that the receiver has stored.
         incarnation: crate::ids::Incarnation,
-        /// The position's sequence.
+        /// The sequence of the position that the receiver has stored.
         stored: Sequence,
     },
     /// The receiver is unreachable. This answer does not count as an attempt.
@@ -147,7 +147,7 @@ pub enum AnswerKind {
         after_ms: u64,
         /// True if the message may have reached the receiver, in which case the next send counts as a repeat.
         sent: bool,
-        /// The reason.
+        /// The reason why the receiver is unreachable.
         reason: String,
     },
 }
@@ -302,9 +302,11 @@ pub struct ReplyChanges {
 /// The fields that feature level 8 added to [`ReplyChanges`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReplyChangesExtension {
-    /// The consumer's hash of the receiver to which the reply habits apply, if the consumer identifies that receiver.
+    /// The consumer's hash of the receiver whose way of replying `habits` describes, if the consumer identifies that
+    /// receiver.
     pub receiver_hash: Option<u64>,
-    /// Updates to the receiver's reply habits. A field that is `None` leaves the stored value unchanged.
+    /// Updates to what is known about how the receiver replies. A field that is `None` leaves the stored value
+    /// unchanged.
     pub habits: crate::ReplyHabits<Option<bool>>,
     /// A grace period in milliseconds. The replies just closed show that the receiver is making progress, so replies to
     /// later messages do not become overdue within this time.

@@ -38,7 +38,7 @@ pub struct Restore {
 /// Ends the restore holds of some interfaces. Interfaces that are unknown or not held are skipped.
 #[derive(Clone, Debug)]
 pub struct ReleaseInterfaces {
-    /// At most [`RELEASED_AT_ONCE`](crate::limits::RELEASED_AT_ONCE) interfaces.
+    /// The interfaces whose holds end, at most [`RELEASED_AT_ONCE`](crate::limits::RELEASED_AT_ONCE).
     pub interfaces: Vec<InterfaceId>,
     /// Whether to end the hold on ingest, so that the interfaces accept new messages and multipart orders.
     pub ingest: bool,

@@ -1,8 +1,9 @@
 //! The preconditions for updating and deleting an interface.
 //!
 //! The checks are separate from apply, so that a dry run can make exactly the same checks. Messages and dead letters
-//! refer to stages and destinations by number, so changing those numbers needs a drained interface. A live change of
-//! stages preserves the numbers (`stage_lists.rs`), and so does the removal of a destination (`removed.rs`).
+//! refer to stages and destinations by number, so changing those numbers needs a drained interface. A change of stages
+//! without draining (`live`) preserves the numbers (`stage_lists.rs`), and so does the removal of a destination
+//! (`removed.rs`).
 
 use super::{Destination, Interface};
 use crate::command::{DeleteInterface, UpdateInterface};
@@ -49,8 +50,8 @@ impl Interface {
         }
     }
 
-    /// Returns true if the update must preserve the stage numbers. That is the case for a live change of stages, and
-    /// for every update after one.
+    /// Returns true if the update must preserve the stage numbers. That is the case if it changes the stages without
+    /// draining the interface (`live`), and for every update after such a change.
     pub(crate) fn keeps_stage_lists(&self, command: &UpdateInterface) -> bool {
         self.stage_lists.changed_at().is_some()
             || command.live && !self.has_stages(&command.config.stages)

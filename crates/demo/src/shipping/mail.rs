@@ -46,8 +46,8 @@ impl Mailer {
         }
     }
 
-    /// Handles a delivery from either interface: sends an email for a shipping notice, and just acknowledges an order
-    /// or a skip marker.
+    /// Handles a delivery from either of the shop's two interfaces: sends an email for a shipping notice, and just
+    /// acknowledges an order or a skip marker.
     pub async fn receive(&self, delivery: &Delivery) -> Answer {
         if delivery.interface() != SHIPPED || delivery.message().is_none() {
             return Answer::Ack;

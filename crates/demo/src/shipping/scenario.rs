@@ -132,8 +132,8 @@ impl ShippingScenario<'_> {
             faults::wait_placed(self.board, orders.div_ceil(3)).await?;
             faults::kill_the_leader(self.cluster, nodes, day, self.screen).await
         };
-        // Run concurrently with the leader kill, so that the last orders meet the closed carrier however long the node
-        // takes to restart.
+        // Close the shipping carrier concurrently with the leader kill, so that the last orders find it closed however
+        // long the killed node takes to restart.
         let closing = async {
             faults::wait_placed(self.board, (2 * orders).div_ceil(3)).await?;
             faults::close_the_carrier(self.cluster, self.carrier, day, self.screen).await

@@ -104,7 +104,7 @@ impl StageWait {
     }
 
     /// Waits until the messages of one frame have left the stage. Returns (index in the frame, reason) for each message
-    /// that was finally rejected. Does not wait if the stage has recently timed out.
+    /// that got a final rejection. Does not wait if the stage has recently timed out.
     pub(super) async fn rejections(
         self: &Arc<Self>,
         messages: &[AwaitedInboundMessage<'_>],
@@ -141,7 +141,7 @@ impl StageWait {
     }
 
     /// Waits for messages of one interface with a single call. Returns (index in the frame, reason) for each message
-    /// that was finally rejected.
+    /// that got a final rejection.
     async fn rejections_among(
         &self,
         messages: &[&AwaitedInboundMessage<'_>],

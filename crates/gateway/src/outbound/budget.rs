@@ -9,9 +9,9 @@ const RESERVED: usize = 256;
 /// Returns the connection limit for each prefix with `connections = "each"`, given the process's `limit` of file
 /// descriptors.
 ///
-/// Listeners, webhooks and single interfaces are reserved first, but at least a quarter of `limit` remains for
-/// prefixes. Pools get their configured size from that, and the other prefixes share the rest equally. Fails if the
-/// pools do not fit.
+/// Descriptors for listeners, webhooks and single interfaces are reserved first, but at least a quarter of `limit`
+/// remains for prefixes. Prefixes with a connection pool get the pool's configured size from that, and the other
+/// prefixes share the rest equally. Fails if the pools do not fit.
 pub(crate) fn connections_per_prefix(
     config: &GatewayConfig,
     limit: usize,

@@ -51,8 +51,8 @@ pub(crate) struct Gate {
     wall: WallClock,
     metrics: Arc<Metrics>,
     pub(super) view: watch::Sender<AccessSnapshot>,
-    /// True if a caller is waiting for the leader to confirm this node's copy, which makes the node ask for a
-    /// confirmation sooner.
+    /// True if a caller is waiting for the leader to confirm that this node's copy of the tokens and grants is current,
+    /// which makes the node ask for a confirmation sooner.
     is_confirmation_requested: AtomicBool,
     usage: Arc<IdentityUsage>,
     failures: Mutex<FailedAuthentications>,
@@ -149,8 +149,8 @@ impl Gate {
         confirmed_at.is_some_and(|at| at.elapsed() < CURRENT_FOR)
     }
 
-    /// Requests an early confirmation, and waits until this node has applied every change that the cluster acknowledged
-    /// before `at`.
+    /// Asks the leader for an early confirmation that this node's tokens and grants are current, and waits until this
+    /// node has applied every change that the cluster acknowledged before `at`.
     pub(crate) async fn confirmed_since(&self, at: Instant) {
         self.is_confirmation_requested
             .store(true, Ordering::Relaxed);
@@ -159,8 +159,8 @@ impl Gate {
         let _ = view.wait_for(|view| view.confirmed_at >= Some(at)).await;
     }
 
-    /// Returns true if a caller has requested an early confirmation since this method was last called, and clears the
-    /// request.
+    /// Returns true if a caller has requested that the leader confirm this node's tokens and grants early, since this
+    /// method was last called, and clears the request.
     pub(crate) fn take_confirmation_request(&self) -> bool {
         self.is_confirmation_requested
             .swap(false, Ordering::Relaxed)
@@ -177,7 +177,8 @@ impl Gate {
         let Credential::Jwt(hash, token) = credential else {
             return credential;
         };
-        // The first admin's secret is chosen by the operator, so an ordinary token may look like a JSON Web Token.
+        // The first admin's secret is chosen by the operator, so one of Ordo's own tokens may happen to look like a
+        // JSON Web Token.
         let is_configured = self
             .first_admins
             .iter()

@@ -22,14 +22,14 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-/// Timeout of the first read of the mark, which delays the node's startup.
+/// Timeout of the first read of the repository's superseded mark. The node's startup waits for that read.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_EVERY: Duration = Duration::from_secs(2);
-/// Interval at which a follower reads the mark from an S3 bucket. Followers poll less often, because requests cost
-/// money and only the leader accepts and delivers messages.
+/// Interval at which a follower reads the superseded mark from an S3 bucket. Followers poll less often, because
+/// requests cost money and only the leader accepts and delivers messages.
 const FOLLOWER_READS_BUCKET_EVERY: Duration = Duration::from_secs(10);
-/// How long reads of the mark may keep failing before a problem is reported.
+/// How long reads of the superseded mark may keep failing before a problem is reported.
 const FAILING_MAX: Duration = Duration::from_secs(60);
 
 impl Marker for SupersededMark {
@@ -40,13 +40,13 @@ pub(crate) struct MarkWatcher {
     context: Arc<Context>,
     status: Arc<BackupStatus>,
     uploader: Uploader,
-    /// The mark that is saved in the data directory.
+    /// The superseded mark that is saved in the data directory.
     saved: Option<SupersededMark>,
 }
 
 impl MarkWatcher {
-    /// Reads and applies the mark before the node starts serving. `saved` is the mark from the data directory. Returns
-    /// `None` if there is no `[backup]` section, in which case a saved mark stays in effect.
+    /// Reads and applies the superseded mark before the node starts serving. `saved` is the mark from the data
+    /// directory. Returns `None` if there is no `[backup]` section, in which case a saved mark stays in effect.
     pub(crate) async fn start(
         context: &Arc<Context>,
         saved: Option<SupersededMark>,
@@ -93,11 +93,12 @@ impl MarkWatcher {
         }))
     }
 
-    /// Polls for the mark and applies it until the node stops.
+    /// Polls the repository for the superseded mark and applies it, until the node stops.
     pub(crate) async fn run(mut self) -> Result<(), ServeError> {
         let context = &self.context;
         let reading = keep_reading(context, &self.status, &mut self.uploader);
-        // A separate loop, so that a mark reported by another node takes effect even while the repository hangs.
+        // A separate loop, so that a superseded mark reported by another node takes effect even while the repository
+        // hangs.
         let obeying = async {
             let mut throttle = LogThrottle::default();
             loop {
@@ -157,8 +158,8 @@ async fn read(
     Ok(())
 }
 
-/// Applies the newest known mark, and then saves it to the data directory. The order matters: a failing disk must not
-/// keep the node serving.
+/// Applies the newest known superseded mark, and then saves it to the data directory. The order matters: a failing disk
+/// must not keep the node serving.
 async fn apply_newest_mark(
     context: &Context,
     status: &BackupStatus,

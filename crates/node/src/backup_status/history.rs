@@ -37,8 +37,9 @@ impl BackupStatus {
 }
 
 impl State {
-    /// Switches to the history in another node's `report` if that history is later. Returns false if the report is
-    /// about an earlier history, and then removes the check result from the report.
+    /// Switches to the cluster history (the line of backups since a fork) that another node's backup `report` names, if
+    /// that history is later. Returns false if the report is about an earlier history, and then removes the repository
+    /// check's result from the report.
     pub(super) fn learn_history(&mut self, report: &mut BackupReport) -> bool {
         self.enter_history(report.history, report.fork.clone());
         if self.report.fork.is_empty() {

@@ -40,7 +40,7 @@ const OWN_PHRASES: [(&str, Option<NextWord>); 19] = [
     (gateway::SHARED_PAUSE, Some(NextWord::InterfaceName)),
 ];
 
-/// The kind of word that completes one of the gateway's phrases.
+/// The kind of word, such as an address, that must follow a fixed phrase in a gateway's description of an outage.
 #[derive(Clone, Copy)]
 enum NextWord {
     TimeSpan,

@@ -60,8 +60,8 @@ impl KeySet {
     /// Verifies a token's signature. The caller must have checked that the algorithm is allowed. Keys embedded in the
     /// token are ignored.
     pub(crate) fn verify(&self, token: &[u8], header: &Header) -> SignatureVerdict {
-        // Validate only the signature. `OidcTokenClaims::check` and the gate check the claims, using the node's own
-        // clock.
+        // Validate only the signature. `OidcTokenClaims::check` and the authenticating `Gate` check the claims, using
+        // the node's own clock.
         let mut signature_only = Validation::new(header.alg);
         signature_only.required_spec_claims.clear();
         (signature_only.validate_exp, signature_only.validate_aud) = (false, false);

@@ -69,8 +69,8 @@ pub(crate) struct DeliveryQueue {
     pub(super) is_changed: bool,
     /// The destination's totals of (delivered, skipped) messages when they were last added to the metrics.
     pub(super) last_counts: (u64, u64),
-    /// The destination's turn at the last wakeup from the receiver's wait queue (see `probes.rs`). The destination does
-    /// not wait again in that turn.
+    /// The destination's turn when it was last woken from the queue of destinations that wait for the receiver's outage
+    /// to end (see `probes.rs`). The destination does not wait again in that turn.
     pub(super) woken_in_turn: Option<Turn>,
     /// When the destination was last in use, which starts the idle timeout; `None` if there has been nothing to
     /// deliver.
@@ -124,7 +124,8 @@ pub(super) struct EpochProgress {
     probe: Option<Sequence>,
     /// The destination's [`last_try`] when this epoch began.
     initial_last_try: Option<(Sequence, usize, WallTime)>,
-    /// The value taken from `DeliveryQueue::answered_head` when that head was sent again under this epoch.
+    /// The head that was sent again under this epoch although all its earlier deliveries were answered, if any. The
+    /// value is taken from `DeliveryQueue::answered_head`.
     answered_before: Option<Sequence>,
     pub(super) relay: Option<Box<RelayExchange>>,
 }

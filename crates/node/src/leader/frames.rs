@@ -103,7 +103,7 @@ pub struct Assignment {
     pub message: MessageRef,
     /// The interface's name.
     pub interface: Arc<str>,
-    /// The incarnation in which the message's origin was accepted, or the contents were last edited.
+    /// The incarnation in which the message's origin was accepted, or in which its contents were last edited.
     pub incarnation: Incarnation,
     /// The stage's name.
     pub stage: Arc<str>,
@@ -122,7 +122,8 @@ pub struct Assignment {
     pub header_rows: u64,
     /// Length of the lease, in milliseconds.
     pub lease_ms: u32,
-    /// The stage's generation. A worker's `unavailable` report counts only under the current generation.
+    /// The stage's generation, which counts its suspensions, resumptions and failed probes. A worker's `unavailable`
+    /// report counts only under the current generation.
     pub stage_generation: u32,
     /// The message's rarely used fields, such as its key and defer state.
     pub details: Option<Box<MessageDetails>>,
@@ -140,7 +141,8 @@ const _: () = assert!(
 pub struct ChainedStage {
     /// The stage's name.
     pub name: Box<str>,
-    /// The stage's generation. A worker's `unavailable` report counts only under the current generation.
+    /// The stage's generation, which counts its suspensions, resumptions and failed probes. A worker's `unavailable`
+    /// report counts only under the current generation.
     pub generation: u32,
 }
 
@@ -198,7 +200,7 @@ pub struct SubscribeEvent {
     pub interface: String,
     /// The destination's name.
     pub destination: String,
-    /// The consumer's identity.
+    /// The consumer's id.
     pub consumer: ConsumerId,
     /// The consumer's human-readable name.
     pub name: String,
@@ -251,14 +253,14 @@ pub struct ClaimEvent {
 pub enum DeliverPush {
     /// Another consumer holds the grant.
     Waiting {
-        /// The subscription's number.
+        /// The number that identifies the subscription on the consumer's stream.
         number: u32,
         /// The holder's name.
         holder: String,
     },
     /// The consumer now holds the grant, under a new epoch.
     Granted {
-        /// The subscription's number.
+        /// The number that identifies the subscription on the consumer's stream.
         number: u32,
         /// The grant's epoch.
         epoch: Epoch,
@@ -277,9 +279,9 @@ pub enum DeliverPush {
     },
     /// A batch of queries for the receiver's positions.
     PositionQueries(Vec<ordo_wire::v1::PositionQuery>),
-    /// The consumer owns the prefix.
+    /// Tells the consumer that it owns the prefix to which it subscribed.
     Owned {
-        /// The subscription's number.
+        /// The number that identifies the subscription on the consumer's stream.
         number: u32,
         /// How the receiver replies, as learned by the destinations under the prefix; `None` unless the consumer asked
         /// for this.
@@ -298,7 +300,7 @@ pub enum DeliverPush {
     Update(ordo_wire::v1::RelayUpdate),
     /// The subscription is over.
     Ended {
-        /// The subscription's number.
+        /// The number that identifies the subscription on the consumer's stream.
         number: u32,
         /// Why the subscription ended.
         reason: Reason,
@@ -307,7 +309,7 @@ pub enum DeliverPush {
     },
     /// Deliveries of released messages and skip markers, in sequence order.
     Deliveries {
-        /// The subscription's number.
+        /// The number that identifies the subscription on the consumer's stream.
         number: u32,
         /// The grant's epoch.
         epoch: Epoch,
@@ -328,7 +330,7 @@ pub struct Delivery {
     /// The destination's previous message, whether already acknowledged or still in flight; 0 if none is known. A
     /// receiver whose stored position is lower has lost messages.
     pub last_acknowledged: Sequence,
-    /// The range of messages that the receiver had lost, while their copies are being delivered.
+    /// The range of messages that the receiver had lost. Set only while their copies are being delivered.
     pub resent: Option<Box<ordo_core::ReceiverGap>>,
     /// The message's id.
     pub message_id: MessageId,

@@ -14,15 +14,16 @@ use ordo_core::{ClusterTime, Sequence, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Maximum number of interfaces for which one search may fail to find a worker. The search then resumes in the next
-/// round.
+/// Maximum number of interfaces for which one search may fail to find a worker for an isolated message. The search then
+/// resumes in the leader loop's next round.
 const FAILED_TRIES_MAX: usize = 64;
 
 /// The workers of one pool, as candidates for isolated messages.
 struct PoolCandidates {
     /// Number of available workers that have credits, whether or not they are busy.
     count: usize,
-    /// Number of workers in `count` that already hold an isolated message.
+    /// Number of the available workers (`count`) that already hold an isolated message, that is, one that has lost a
+    /// worker before.
     isolated: usize,
     /// True if one of the pool's workers is reserved for an isolated message.
     reserved: bool,
@@ -79,7 +80,7 @@ impl PoolCandidates {
     }
 }
 
-/// The candidates computed so far in one pass, by (queue index, interface prefix).
+/// The candidate workers computed so far in one pass over the isolated messages, by (queue index, interface prefix).
 type CandidateCache = BTreeMap<(usize, Arc<str>), PoolCandidates>;
 
 impl Dispatcher {
@@ -109,9 +110,9 @@ impl Dispatcher {
         self.reserved.len() < before
     }
 
-    /// Runs the pending searches for isolated messages, and assigns those that find a worker. A round calls this twice.
-    /// The first pass sets `others_first`, and leaves ordinary messages their share of the workers. The second pass
-    /// uses any worker that is still idle.
+    /// Runs the pending searches for isolated messages, and assigns those that find a worker. Each round of the leader
+    /// loop calls this twice. The first pass sets `others_first`, and leaves ordinary messages their share of the
+    /// workers. The second pass uses any worker that is still idle.
     pub(super) fn assign_isolated(&mut self, state: &State, now: Now, others_first: bool) {
         let mut seen = CandidateCache::new();
         let touched = std::mem::take(&mut self.isolated_searches);
@@ -119,8 +120,8 @@ impl Dispatcher {
             let at = (queue, &*prefix);
             let rest =
                 self.assign_isolated_of(state, at, from.clone(), &mut seen, now, others_first);
-            // After the first pass, the second repeats the whole search. After the second, only a search that hit its
-            // limit remains.
+            // After the first pass (`others_first`), keep the starting position so that the second pass repeats the
+            // whole search. After the second pass, keep only a search that stopped at its limit.
             if let Some(from) = if others_first { Some(from) } else { rest } {
                 self.isolated_searches.insert((queue, prefix), from);
             }
@@ -159,7 +160,8 @@ impl Dispatcher {
             after = if self.assign_one(state, queue, &isolated, seen, now, others_first) {
                 (IsolatedCursor::At(name), isolated.message.sequence)
             } else {
-                // Skip the interface's other messages, which would have the same workers to choose from.
+                // No worker was found. Skip the interface's other messages, which would have the same workers to choose
+                // from.
                 in_vain += 1;
                 (IsolatedCursor::After(name), Sequence::ZERO)
             };

@@ -79,7 +79,7 @@ impl LeaderView<'_> {
     }
 
     /// Returns a counter that grows with each operator action, and with each repair check that ends under this leader.
-    /// A change invalidates the cached survey.
+    /// A change invalidates the cached status survey of all interfaces.
     pub(crate) fn decision_count(&self) -> u64 {
         let checks = self.loops.map_or(0, |(_, releaser)| {
             releaser.continuations.repair_checks_ended
@@ -109,8 +109,8 @@ impl LeaderView<'_> {
             )
     }
 
-    /// Returns the current time and the receiver's pace, which together decide whether a destination's replies are
-    /// overdue.
+    /// Returns the current time and the receiver's progress in sending the replies that it owes, which together decide
+    /// whether a destination's replies are overdue.
     pub(crate) fn reply_clock(
         &self,
         destination: &ordo_core::Destination,

@@ -43,8 +43,8 @@ impl Leases {
         self.held += 1;
     }
 
-    /// Uncounts one of the messages that were added for time `at`. The entry stays until the bucket's count reaches
-    /// zero.
+    /// Decrements the count of held messages whose lease check is at time `at`. The message itself stays listed until
+    /// that count reaches zero.
     pub(crate) fn remove(&mut self, at: ClusterTime) {
         let Entry::Occupied(mut listed) = self.by_time.entry(at) else {
             return;

@@ -34,10 +34,10 @@ pub(crate) enum StageProgress {
     Delayed,
     /// The message is pending, and the wait was refused because [`AWAITED_MAX`] was reached.
     Busy,
-    /// The message has left the stage, and has not been finally rejected.
+    /// The message has left the stage, and did not get a final rejection.
     Done,
-    /// The message was finally rejected, parked, moved or finished, so the outcome must be read from the message's
-    /// history.
+    /// The message got a final rejection, or was parked, moved or finished, so the outcome must be read from the
+    /// message's history.
     InHistory,
     /// Neither the awaited stage nor an earlier one has `on_reject = final`, or the interface has no such stage.
     NotFinal,
@@ -45,14 +45,14 @@ pub(crate) enum StageProgress {
     Unknown,
 }
 
-/// The open waits of a leader.
+/// The calls that are waiting on this leader for the outcomes of messages at a stage.
 #[derive(Default)]
 pub(super) struct OutcomeWaits {
     /// Each open wait, with the number of leading entries in `sequences` that are no longer awaited.
     open: BTreeMap<WaitKey, (OutcomeWait, usize)>,
     /// Total number of messages of all waits in `open`.
     awaited: usize,
-    /// The waits to check in the next round.
+    /// The open waits for stage outcomes that the leader loop checks in its next round.
     due: BTreeSet<WaitKey>,
 }
 
@@ -91,7 +91,7 @@ impl OutcomeWaits {
         let _ = wait.done.send(progress);
     }
 
-    /// Marks the waits of these interfaces to be checked in the next round.
+    /// Marks the open waits for stage outcomes on these interfaces to be checked in the leader loop's next round.
     pub(super) fn mark_due(&mut self, interfaces: impl Iterator<Item = InterfaceId>) {
         if self.is_empty() {
             return;
@@ -102,7 +102,7 @@ impl OutcomeWaits {
         }
     }
 
-    /// Marks every wait to be checked in the next round.
+    /// Marks every open wait for a stage outcome to be checked in the leader loop's next round.
     pub(super) fn mark_all_due(&mut self) {
         self.due.extend(self.open.keys());
     }

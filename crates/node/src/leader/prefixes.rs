@@ -4,7 +4,8 @@
 //! becomes the owner through the log. Ownership has the same timeouts as a grant (guarantee 6).
 //!
 //! A claim is narrowed to the consumer's roles, and can then be in several queues. For example, two consumers claim
-//! `in/`, one with a role on `in/north` and one on `in/south`. Each owns its own part, and neither stands by.
+//! `in/`, one with a role on `in/north` and one on `in/south`. Each owns the prefix of its role, and neither waits for
+//! the other.
 
 use super::deadlines::Deadlines;
 use super::delivery_queue::Subscriber;
@@ -24,10 +25,10 @@ use tokio::time::Instant;
 
 /// Maximum number of (prefix, destination) pairs that have an owner or a claim.
 const CLAIM_QUEUES_MAX: usize = 10_000;
-/// Maximum number of claim queues that one round examines. A change of owner can cost a pass over the prefix's
-/// interfaces.
+/// Maximum number of prefixes whose queues of would-be owners are examined in one round of the leader loop. A change of
+/// owner can cost a pass over the prefix's interfaces.
 const CLAIM_QUEUES_AT_ONCE: usize = 4;
-/// Shown to standbys in place of the owner's name while existing grants keep a prefix from getting an owner.
+/// Shown to waiting consumers in place of the owner's name, while existing grants keep a prefix from getting an owner.
 const OLDER_RELAY: &str = "an earlier or older gateway, which subscribes to each interface";
 
 /// All prefix subscriptions (claims), and the queues in which they wait for ownership.
@@ -51,7 +52,7 @@ pub(super) struct PrefixClaim {
     pub(super) keys: Vec<PrefixKey>,
     pub(super) yielded: BTreeSet<InterfaceId>,
     wants_habits: bool,
-    /// True if the consumer was last told that it is an owner.
+    /// True if the last notice to the consumer said that it owns a prefix.
     is_announced: bool,
 }
 
@@ -67,7 +68,8 @@ pub(super) struct ClaimQueue {
     /// The time at which a disconnected owner loses the prefix, unless it reconnects first.
     kept_until: Instant,
     is_proposing: bool,
-    /// A destination whose grant prevents every claim from becoming the owner (see `succession.rs`).
+    /// A destination whose existing grant prevents every consumer in this queue from becoming the prefix's owner (see
+    /// `succession.rs`).
     pub(super) blocker: Option<DestinationKey>,
 }
 
@@ -107,8 +109,8 @@ impl Prefixes {
         self.queues.is_empty()
     }
 
-    /// Returns the claim queue of the longest prefix that covers a destination, skipping prefixes whose owner has
-    /// yielded the interface.
+    /// Returns the claim queue of the longest prefix that covers a destination, skipping prefixes whose owning consumer
+    /// has given up this interface.
     pub(super) fn queue_for(
         &self,
         interface: &Interface,
@@ -264,8 +266,9 @@ impl Prefixes {
         let Some(claim) = self.claims.get_mut(&subscription) else {
             return;
         };
-        // Delay the choice of an owner when a claim is extended. Other consumers that gained the same role extend their
-        // claims with their next heartbeats, and the active consumer should win.
+        // Delay the choice of an owner when an existing claim gains prefixes through a new role. Other consumers that
+        // gained the same role extend their claims with their next heartbeats, and the consumer that is already active
+        // should win.
         let settled_at = if claim.keys.is_empty() {
             now
         } else {
@@ -483,7 +486,8 @@ impl Releaser {
     }
 }
 
-/// Merges what the destinations under a claim's prefixes have learned about how the claim's receiver replies.
+/// Merges what the destinations under a prefix subscription (`claim`) have learned about how that consumer's receiver
+/// replies.
 fn habits_under(state: &State, claim: &PrefixClaim) -> ReceiverHabits {
     let receiver = receiver_hash(&claim.subscriber.receiver);
     let destinations = claim

@@ -14,16 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 use std::ops::RangeInclusive;
 
-/// Number of waiters that are woken each time a message passes through their dependency.
+/// Number of waiting messages, stages or destinations that are woken each time a message passes through their
+/// dependency.
 const WOKEN_BY_PASS: usize = 3;
-/// Maximum number of waiters that one round handles.
+/// Maximum number of waiting messages, stages and destinations that one round of the leader loop handles.
 const WAITERS_AT_ONCE: usize = 1_024;
 
 /// An entry in a dependency's wait queue: a waiter, and the time limits for the next try.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WaitQueueEntry {
     pub(super) waiter: Waiter,
-    /// The end of the waiter's own pause or backoff. The waiter is not tried earlier, even if woken.
+    /// The end of the waiting message's, stage's or destination's own pause or backoff. No try is made earlier, even
+    /// after a wake-up.
     pub(super) not_before: ClusterTime,
     /// The longest time between probes, in milliseconds.
     pub(super) probe_ms_max: u64,
@@ -169,7 +171,8 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         woken
     }
 
-    /// Returns the earliest time at which a timer can let this waiter be tried; `None` if the key is not waiting.
+    /// Returns the earliest time at which a timer can allow another try of the message, stage or destination `key`;
+    /// `None` if it is not waiting.
     pub(super) fn earliest_try(&self, key: K) -> Option<ClusterTime> {
         let waiting = self.waiting.get(&key)?;
         let probe = self.timers.get(&waiting.waiter.dependency);
@@ -177,7 +180,7 @@ impl<K: Ord + Copy + Hash> Probes<K> {
         Some(at.max(waiting.not_before))
     }
 
-    /// The waiters in a range of keys.
+    /// Returns the keys in this range whose messages, stages or destinations are waiting for a dependency.
     pub(super) fn within(&self, keys: RangeInclusive<K>) -> Vec<K> {
         self.waiting.range(keys).map(|(key, _)| *key).collect()
     }

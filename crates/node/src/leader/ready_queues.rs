@@ -25,10 +25,10 @@ use std::sync::Arc;
 const QUANTUM: u64 = 64 * 1024;
 /// Fixed cost of an assignment, in bytes, which is added to the payload size.
 const BASE_COST: u64 = 1_024;
-/// Cap on the cost of one message, in bytes, so that a large message does not wait for many turns.
+/// Cap on the cost of one message, in bytes, so that a large message does not wait for many round-robin turns.
 const COST_MAX: u64 = 16 * QUANTUM;
-/// Number of consecutive turns that assign nothing, after which a message is assigned regardless of cost. Otherwise, if
-/// all messages are large, the first would wait until every interface had had many turns.
+/// Number of consecutive round-robin turns that assign nothing, after which a message is assigned regardless of cost.
+/// Otherwise, if all messages are large, the first one would wait until every interface had taken many turns.
 const EMPTY_TURNS_MAX: usize = 64;
 
 const _: () = assert!(BASE_COST <= QUANTUM && COST_MAX.div_ceil(QUANTUM) < EMPTY_TURNS_MAX as u64);
@@ -56,11 +56,11 @@ pub(crate) struct ReadyQueues {
 /// A position among interfaces with isolated messages, which are ordered by name.
 #[derive(Clone, Debug)]
 pub(crate) enum IsolatedCursor {
-    /// Before the first interface.
+    /// The position before the first interface.
     Start,
-    /// Within this interface.
+    /// A position within the interface with this name.
     At(Arc<str>),
-    /// After this interface.
+    /// The position after the interface with this name.
     After(Arc<str>),
 }
 
@@ -70,7 +70,7 @@ struct FairQueue {
     name: Arc<str>,
     /// Sequences that were ready when they were added. They may be stale, so each is checked again when taken.
     ready: SequenceSet,
-    /// The interface's position in the service order; `None` while not listed there.
+    /// The interface's position in the round-robin order of interfaces; `None` while not listed there.
     position: Option<u64>,
     /// Messages that have lost a worker and must be assigned in isolation, each with that worker's id if known to this
     /// leader.
@@ -90,13 +90,13 @@ enum AssignVerdict {
 /// Which of an interface's messages may currently be assigned in one stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AssignableRange {
-    /// Every message that is ready.
+    /// Every message that is ready may be assigned.
     All,
-    /// Only this message, which is the probe of the suspended stage.
+    /// Only this message may be assigned, as the probe of the suspended stage.
     Probe(Sequence),
-    /// Only messages above this sequence. Used to search for the next probe.
+    /// Only messages above this sequence may be assigned. Used to search for the next probe.
     After(Sequence),
-    /// No message: the interface is paused or quarantined, or the stage is suspended.
+    /// No message may be assigned: the interface is paused or quarantined, or the stage is suspended.
     Nothing,
 }
 
@@ -137,8 +137,8 @@ impl ReadyQueues {
         }
     }
 
-    /// Adds a worker. The first worker with a given prefix creates that prefix's service order, in which interfaces
-    /// keep the positions that they already have. Returns the number of interfaces examined for that.
+    /// Adds a worker. The first worker with a given prefix creates that prefix's round-robin order of interfaces, in
+    /// which interfaces keep the positions that they already have. Returns the number of interfaces examined for that.
     pub(crate) fn join(&mut self, state: &State, prefix: &Arc<str>, session: SessionId) -> u64 {
         let queues = &self.queues;
         let mut steps = 0;
@@ -156,8 +156,8 @@ impl ReadyQueues {
         steps
     }
 
-    /// Adds a ready message. Returns true if this added the interface to the service order, in which case the caller
-    /// must wake the workers.
+    /// Adds a ready message. Returns true if this added the interface to the round-robin order of interfaces, in which
+    /// case the caller must wake the workers.
     pub(crate) fn push(&mut self, interface: &Interface, sequence: Sequence) -> bool {
         let queue = queue_of(&mut self.queues, interface);
         if queue.ready.insert(sequence) {
@@ -168,8 +168,8 @@ impl ReadyQueues {
             && queue.join_service_order(interface.id, &mut self.pools)
     }
 
-    /// Adds ready messages of a stage that is not suspended. Returns true if this added the interface to the service
-    /// order, in which case the caller must wake the workers.
+    /// Adds ready messages of a stage that is not suspended. Returns true if this added the interface to the
+    /// round-robin order of interfaces, in which case the caller must wake the workers.
     pub(crate) fn push_all(&mut self, interface: &Interface, sequences: Vec<Sequence>) -> bool {
         let queue = queue_of(&mut self.queues, interface);
         for sequence in sequences {
@@ -181,7 +181,8 @@ impl ReadyQueues {
             && queue.join_service_order(interface.id, &mut self.pools)
     }
 
-    /// Adds an isolated message. If `lost_by` is `None`, a worker that was recorded earlier is kept.
+    /// Adds an isolated message, that is, one that has lost a worker. `lost_by` is that worker. If it is `None`, a
+    /// worker that was recorded earlier is kept.
     pub(crate) fn push_isolated(
         &mut self,
         interface: &Interface,
@@ -211,7 +212,7 @@ impl ReadyQueues {
         true
     }
 
-    /// Removes a paused or suspended interface from the service order and from `isolated`. The interface's messages
+    /// Removes a paused or suspended interface from the round-robin order and from `isolated`. The interface's messages
     /// stay queued.
     pub(crate) fn unlist_interface(&mut self, id: InterfaceId) {
         if let Some(queue) = self.queues.get_mut(&id) {
@@ -285,7 +286,7 @@ impl ReadyQueues {
         taken
     }
 
-    /// Returns true if a message that was taken earlier may still be assigned.
+    /// Returns true if a message that was taken from the ready queues earlier may still be assigned.
     pub(super) fn may_assign(&self, check: &AssignContext<'_>, message: MessageRef) -> bool {
         self.assignable_interface(check, message.interface)
             .is_some_and(|(interface, share)| {
@@ -308,8 +309,9 @@ impl ReadyQueues {
         (share != AssignableRange::Nothing).then_some((interface, share))
     }
 
-    /// Takes messages from the first interface in the service order, until its turn ends or `taken` has `max` messages.
-    /// An interrupted turn continues with the next call. If `is_due`, the first message is taken regardless of cost.
+    /// Takes messages from the first interface in the round-robin order, until its turn ends or `taken` has `max`
+    /// messages. An interrupted turn continues with the next call. If `is_due`, the first message is taken regardless
+    /// of cost.
     fn serve(
         &mut self,
         check: &AssignContext<'_>,
@@ -489,7 +491,8 @@ impl ReadyQueues {
 }
 
 impl FairQueue {
-    /// Adds the interface to the back of the service order. Returns false if the interface is already listed.
+    /// Adds the interface to the back of the round-robin order of interfaces. Returns false if the interface is already
+    /// listed.
     fn join_service_order(&mut self, id: InterfaceId, pools: &mut WorkerPools) -> bool {
         let stands = self.position.is_some();
         if !stands {

@@ -30,8 +30,8 @@ const OPEN_TRIES_EXAMINED: usize = 20;
 const REFUSED_STAGE: &str = "refused";
 
 /// The kinds that a dependency's problem can have, in ascending priority. The problem takes the highest kind that
-/// applies on any interface. That is `Unspecified`, meaning no problem, while messages have waited or been listed only
-/// briefly.
+/// applies on any interface. The kind is `Unspecified`, meaning no problem, if messages have only just begun to wait,
+/// or final rejections have only just been listed.
 const KINDS: [ProblemKind; 5] = [
     ProblemKind::Unspecified,
     ProblemKind::ManyRejections,
@@ -57,22 +57,23 @@ struct Casualty {
     is_current: bool,
 }
 
-/// The extra data of a finding about a dependency's outage.
+/// Additional data for one interface's entry in the status problem about a dependency's outage.
 #[derive(Clone, Debug)]
 pub(super) struct OutagePart {
     pub(super) dependency: DependencyId,
     /// The failure reason of each message, with a flag that is true if the reason describes how the dependency is
     /// failing now.
     pub(super) reasons: Vec<(FindingReason, bool)>,
-    /// The messages that wait for the circuit breaker. They are added to the finding's `members` if the dependency is
-    /// failing.
+    /// The messages that wait for the circuit breaker. They are added to the interface's list of affected messages
+    /// (`members`) if the dependency is failing.
     excused: Vec<AffectedMessage>,
-    /// Number of listed final rejections. There can be a million, so they are not among the finding's `members`.
+    /// Number of final rejections that are listed for an operator. There can be a million, so they are not kept in the
+    /// interface's list of affected messages (`members`).
     pub(super) rejections: u64,
     /// Number of messages parked behind keys that are held by messages which failed in this outage.
     pub(super) parked: u64,
-    /// The kind of problem that the waiting and finally rejected messages indicate. This kind takes effect only if no
-    /// interface has tries in flight that could disprove the outage.
+    /// The kind of problem that the waiting messages and the final rejections indicate. This kind takes effect only if
+    /// no interface has tries in flight that could disprove the outage.
     presumed_kind: ProblemKind,
     /// True while first tries that began before the failures are still in flight. If they pass, the failed messages
     /// were bad and there is no outage.
@@ -153,8 +154,8 @@ impl OutageFindings {
 }
 
 impl InterfaceExamination<'_> {
-    /// Returns one finding for each dependency for which this interface has waiting, failed or finally rejected
-    /// messages.
+    /// Returns one finding for each dependency for which this interface has messages that are waiting, have failed or
+    /// got a final rejection.
     pub(super) fn outages(&self) -> impl Iterator<Item = InterfaceFinding> {
         let interface = self.interface;
         let mut parts = OutageFindings::default();
@@ -288,8 +289,8 @@ impl InterfaceExamination<'_> {
         }
     }
 
-    /// Adds the interface's listed final rejections. A new listing is not reported yet, because it is withdrawn if the
-    /// tries that were in flight pass.
+    /// Adds the interface's final rejections that are listed for an operator. Rejections that were only just listed are
+    /// not reported yet, because the listing is withdrawn if the tries that were in flight pass.
     fn add_rejections(&self, parts: &mut OutageFindings) {
         let config = &self.interface.config;
         for (dependency, alarm) in &self.interface.final_rejections.alarms {

@@ -1,4 +1,4 @@
-//! Filters and sorts the interfaces of a survey.
+//! Filters and sorts the rows of the status survey, which has one row per interface.
 
 use super::cause::ProblemId;
 use super::survey::SurveyRow;

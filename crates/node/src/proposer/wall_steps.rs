@@ -39,7 +39,7 @@ pub(crate) struct WallTimes {
     /// When this node became the leader, in milliseconds on the present wall clock.
     began_ms: u64,
     /// True if apply records the leader's time even after the clock steps back. Otherwise recorded times never
-    /// decrease, so a time in the future may be recent.
+    /// decrease, so a recorded time that lies in the future may belong to a recent event.
     follows_back: bool,
 }
 
@@ -84,8 +84,8 @@ impl WallSteps {
 }
 
 impl ClockStretch {
-    /// Returns by how many milliseconds a later reading is ahead of what the clock would show if it had not stepped
-    /// since this stretch.
+    /// Returns by how many milliseconds the later reading `wall_ms` is ahead of what the wall clock would show if it
+    /// had not jumped since this stretch of steady readings.
     fn shift_ms(&self, wall_ms: u64, at: Instant) -> i64 {
         let passed_ms = i64::try_from((at - self.last_at).as_millis()).unwrap_or(i64::MAX);
         let moved_ms = wall_ms.wrapping_sub(self.last_ms).cast_signed();
@@ -109,8 +109,8 @@ impl WallTimes {
         };
         let translated_ms = match self.stretches.iter().rfind(|(stretch, _)| has(stretch)) {
             Some((_, shift_ms)) => at_ms.saturating_add_signed(*shift_ms),
-            // The time comes from an earlier leader, whose clock probably matched either this leader's initial clock or
-            // its present one.
+            // The recorded time comes from an earlier leader, whose clock probably matched this leader's clock either
+            // before its first jump or at present.
             None => [at_ms.saturating_add_signed(*first_shift_ms), at_ms]
                 .into_iter()
                 .filter(|ms| *ms <= self.began_ms + CLOCK_TOLERANCE_MS)

@@ -33,7 +33,8 @@ enum DescriptionPurpose {
     One,
     /// The hits of a search. Messages that are no longer kept are skipped.
     Hits,
-    /// The rows of a list, with only the kept headers and a shortened history. No body is read.
+    /// The rows of a message list, with only the headers that the message's record keeps, and a shortened history. No
+    /// body is read.
     Rows,
 }
 

@@ -58,9 +58,9 @@ struct LocalStorage {
 #[derive(Default)]
 struct State {
     findings: Findings,
-    /// The findings as last written to the file CONFLICTS.
+    /// The findings about log conflicts and reverted disks, as last written to the file CONFLICTS.
     stored: Findings,
-    /// When the latest conflict was added, or else when the stored findings were loaded.
+    /// When the latest log conflict was added, or else when the stored findings about conflicts were loaded.
     noticed_at: Option<Instant>,
     /// The ids of peers that started with a lower log position than they had earlier shown to this node.
     reverted_nodes: BTreeSet<u64>,
@@ -103,9 +103,9 @@ impl Histories {
         }
     }
 
-    /// Attaches this node's storage and loads the stored findings, before Raft starts. `recalled` is a peer's id and
-    /// the highest log position that the peer remembers of this node. If the disk has less, this node is marked as an
-    /// older copy.
+    /// Attaches this node's storage and loads the stored findings about log conflicts, before Raft starts. `recalled`
+    /// is a peer's id and the highest log position that the peer remembers of this node. If the disk is behind that
+    /// position, this node is marked as running on an older copy of its data.
     pub(crate) fn open(
         &self,
         log: Log,
@@ -197,8 +197,8 @@ impl Histories {
             self.compare(disk, from, history)
         };
         let mut account = self.report_for(from)?;
-        // Add the conflict just found explicitly, because a conflict with a caller that is a member only in the other
-        // history is not stored.
+        // Add the conflict just found to the response explicitly, because a conflict is not stored if the caller is a
+        // cluster member only in its own log history.
         account.conflicts.extend(found.map(Conflict::to_proto));
         Some(account)
     }
@@ -224,8 +224,8 @@ impl Histories {
         }
     }
 
-    /// Marks this node as an older copy if its disk has less than the log positions that the peer `from` remembers of
-    /// it.
+    /// Marks this node as running on an older copy of its data, if its disk is behind the log positions that the peer
+    /// `from` remembers of this node.
     fn check_own_past(
         &self,
         disk: &LocalStorage,
@@ -233,8 +233,8 @@ impl Histories {
         remembered: &[proto::ShownByProcess],
     ) {
         let findings = &mut self.lock().findings;
-        // If this node already conflicts with that peer, this node has begun another history. Stopping now is too late,
-        // and that history may depend on this node.
+        // If this node's log already conflicts with the peer `from`, this node has begun a diverging history. It is too
+        // late to stop this node, on which that history may depend.
         if findings.involves(from) {
             return;
         }
@@ -256,16 +256,17 @@ impl Histories {
                     has_run: true,
                 });
             }
-            // Any process that made contact after this one belongs to a clone.
+            // Stop at the current process: any process that contacted the peer later under this node's name belongs to
+            // a clone.
             if is_this {
                 break;
             }
         }
     }
 
-    /// Processes the history report of a trusted peer: records whether the peer was reverted, merges the conflicts and
-    /// outsiders that the peer knows, and checks this node's own disk. Returns the conflict between the two nodes, if
-    /// the report reveals one.
+    /// Processes the history report of a trusted peer: records whether the peer was reverted, merges the log conflicts
+    /// and the conflicting non-members that the peer knows of, and checks this node's own disk. Returns the conflict
+    /// between the two nodes, if the report reveals one.
     fn process_trusted_report(
         &self,
         disk: &LocalStorage,
@@ -300,8 +301,8 @@ impl Histories {
             }
             self.add(disk, conflict);
         }
-        // A non-member that is in no conflict is trusted too, because a former member may be the only node that an
-        // outsider can reach.
+        // Also trust a node outside the membership if its log conflicts with none, because a former member may be the
+        // only node that a conflicting non-member can reach.
         let is_witness = is_member || !self.involves(from);
         self.learn_outsiders(disk, is_witness, &history.outsiders);
         self.check_own_past(disk, from, &history.shown);
@@ -357,7 +358,7 @@ impl Histories {
     }
 
     /// Records the operator's decision to abandon the conflicting log of the non-member `node_id`. Fails if no such
-    /// outsider is known.
+    /// node is known.
     pub(crate) fn give_up_outsider(&self, node_id: u64) -> Result<(), String> {
         if self.lock().findings.outsiders.give_up(node_id) {
             return Ok(());
@@ -439,7 +440,8 @@ impl Histories {
         });
     }
 
-    /// Writes the findings to the file CONFLICTS if they have changed, and logs the new ones.
+    /// Writes the findings about log conflicts and reverted disks to the file CONFLICTS if they have changed, and logs
+    /// the new ones.
     pub(crate) fn store(&self) -> Result<(), IdentityError> {
         let findings = self.lock().findings.clone();
         if findings == self.lock().stored {
@@ -459,8 +461,8 @@ impl Histories {
         self.lock().findings.exclusion()
     }
 
-    /// Fails if the member `node_id` may have the only copy of a conflicting history. Keeps a replacement or rebuild
-    /// from destroying that data as a side effect.
+    /// Fails if the cluster member `node_id` may have the only copy of a conflicting history. Keeps a replacement or
+    /// rebuild from destroying that data as a side effect.
     pub(crate) fn check_dispensable(&self, node_id: u64) -> Result<(), String> {
         let findings = &self.lock().findings;
         let mut at_stake = findings

@@ -24,7 +24,8 @@ pub(super) async fn check(
     });
     let running: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
     let mut ids: BTreeSet<u64> = running.iter().map(|(node_id, _)| *node_id).collect();
-    // Under joint consensus there are two sets of voters. A majority of either set is reason enough to refuse.
+    // Under joint consensus there are two sets of voters. A running majority of either set is reason enough to refuse
+    // the recovery.
     let is_quorum = |ids: &BTreeSet<u64>| {
         let mut sets = membership.get_joint_config().iter();
         sets.any(|voters| 2 * voters.intersection(ids).count() > voters.len())

@@ -12,15 +12,15 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::ops::RangeInclusive;
 
-/// Cost of one message, in the work units of a `Walk`. One slice thus covers 8,000 messages.
+/// Cost of one message, in the work units of a `Walk`. One time slice on the machine thread thus covers 8,000 messages.
 const MESSAGE_WORK: usize = 4;
 /// A call responds once it has read this many records.
 const READ_PER_CALL: usize = 50_000;
-/// For a range of at least this many records, the first and last record are read first, so that a range outside all
-/// periods can be skipped.
+/// For a range of at least this many records, the first and last record are read first, so that a range outside all the
+/// requested time periods can be skipped.
 const PROBED_MIN: usize = 100;
 
-/// A count of messages per time period that is in progress.
+/// The state of an ongoing count of messages per time period.
 struct PeriodCounter {
     boundaries_ms: Vec<u64>,
     now: WallTime,
@@ -28,8 +28,8 @@ struct PeriodCounter {
     /// Ranges of finished sequences whose records must still be read, each with its interface's id and
     /// [`Interface::time_disorder_ms`].
     unread: Vec<(InterfaceId, RangeInclusive<u64>, u64)>,
-    /// Failed messages, each with the index of its period. Their histories must still be read to see whether they were
-    /// finally rejected.
+    /// Failed messages, each with the index of its period. Their histories must still be read to see whether they got a
+    /// final rejection.
     failed: Vec<(InterfaceId, Sequence, usize)>,
     read: usize,
 }

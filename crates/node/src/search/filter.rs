@@ -32,7 +32,8 @@ pub(crate) struct DeadLetterMatcher {
     pub(super) through: Option<Sequence>,
     /// Excludes dead letters with this origin or a later one. Set only internally, never by a request.
     pub(super) origin_before: Option<Sequence>,
-    /// Whether to match only the dead letters that the group's problem counts, which excludes those whose key is held.
+    /// Whether to match only the dead letters that the status counts in their group's problem, which excludes those
+    /// whose key is held.
     as_counted: bool,
 }
 
@@ -115,8 +116,8 @@ impl DeadLetterMatcher {
         self.group().is_none_or(|id| {
             let groups = interface.dead_letter_groups();
             if self.as_counted && groups.len() > DEAD_LETTER_GROUPS_LISTED {
-                // The status survey lumps the smaller groups together in a separate problem, so only the largest groups
-                // count here.
+                // The status combines an interface's smaller dead letter groups in a separate problem, so only the
+                // largest groups count here.
                 groups
                     .take(DEAD_LETTER_GROUPS_LISTED)
                     .any(|group| group.id == id)

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 /// A call responds once it has read this many rows.
 pub(super) const ROWS_PER_CALL: usize = 20_000;
-/// Cost of one row to be read, in the work units of a `Walk`. It is high enough that all rows found in one slice can be
-/// converted in one further slice.
+/// Cost of one dead letter row to be read, in the work units of a `Walk`. It is high enough that all rows found in one
+/// time slice on the machine thread can be converted in one further slice.
 pub(super) const ROW_WORK: usize = 32;
 /// Cost of resolving a filter's names for one interface, in the work units of a `Walk`.
 const FILTER_WORK: usize = 24;
@@ -85,7 +85,8 @@ pub(super) struct CandidateRows {
     pub(super) all: Vec<DeadLetterCandidates>,
     /// Number of stored dead letter rows that were read.
     count: usize,
-    /// The walk position just before the first unread row, or `None` if all rows were read.
+    /// The position in the walk over the interfaces that lies just before the first unread dead letter row, or `None`
+    /// if all rows were read.
     rest: Option<WalkPosition>,
 }
 
@@ -136,7 +137,7 @@ impl StateReader {
     }
 }
 
-/// The dead letter candidates that one slice of a walk collects.
+/// The dead letters that may match a filter, as collected by one slice of a walk over the interfaces.
 pub(super) struct DeadLetterScan {
     filter: v1::DeadLetterFilter,
     candidates: Vec<DeadLetterCandidates>,
@@ -166,8 +167,8 @@ impl DeadLetterScan {
         filter.has_group_in(interface).then_some(filter)
     }
 
-    /// Collects an interface's candidates. Returns the last completed sequence if the slice's budget runs out within
-    /// the interface.
+    /// Collects the interface's dead letters that may match `filter`. Returns the last fully examined sequence if the
+    /// work budget of `visit` runs out within the interface.
     pub(super) fn add(
         &mut self,
         interface: &Interface,
@@ -187,8 +188,8 @@ impl DeadLetterScan {
         through
     }
 
-    /// Reads the candidates' rows, and adds the number read to `rows`. Stops once more than `wanted` match, and then
-    /// rewinds the walk to the first unread row.
+    /// Reads the stored rows of the dead letters that may match, and adds the number read to `rows`. Stops once more
+    /// than `wanted` match, and then rewinds `walk` to the first unread row.
     pub(super) async fn read(
         self,
         walk: &mut Walk,

@@ -42,7 +42,8 @@ struct LastRestartCheck {
     checked: RestartCheckResult,
 }
 
-/// Runs the checks until `stop` is canceled.
+/// Periodically checks this node's settings, its ability to restart, and the state's wall time, until `stop` is
+/// canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let both = join(watch_files(&context), watch_log_time(&context));
     stop.run_until_cancelled(both).await;

@@ -35,7 +35,8 @@ pub(super) struct ClientStreamState {
     pub(super) session: SessionId,
     pub(super) leadership: watch::Receiver<LeadershipStatus>,
     pub(super) run: RunId,
-    /// The first run of the period of leadership in which this stream opened. See [`LeadershipStatus::first_run`].
+    /// The id of the first series of proposals in the period of leadership in which this stream opened. See
+    /// [`LeadershipStatus::first_run`].
     first_run: RunId,
     /// The number of events that this stream has sent since last waiting for the machine thread to catch up.
     unawaited_events: usize,

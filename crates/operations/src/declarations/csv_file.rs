@@ -163,7 +163,8 @@ impl CsvLayout {
         for (line, row) in titles {
             let name = first.name_in(row).trim_start_matches('\'');
             let is_like_others = match NameStyle::of(name) {
-                // Rows such as `RIS/PACS` and `Updated,2026-01-05` must count as titles, not as interfaces.
+                // Rows above the header such as `RIS/PACS` and `Updated,2026-01-05` must count as the sheet's titles,
+                // not as interfaces.
                 NameStyle::Path => first.has_settings(row) || name.starts_with(char::is_lowercase),
                 NameStyle::Capitalized => false,
                 look => usual.has(look) && first.has_settings(row),

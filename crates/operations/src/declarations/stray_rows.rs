@@ -28,7 +28,8 @@ const AGGREGATES: [&str; 7] = ["count", "average", "avg", "mean", "median", "min
 pub(super) struct RowFeatures {
     pub(super) style: NameStyle,
     pub(super) has_settings: bool,
-    /// True if an empty row precedes this row, with no name in between that has the style of the file's first name.
+    /// True if an empty row lies somewhere above this row, and no row between the two has a name in the same style as
+    /// the file's first name.
     pub(super) is_apart: bool,
     /// True if the next row is a header.
     pub(super) is_above_header: bool,
@@ -39,17 +40,17 @@ pub(super) struct RowFeatures {
 /// The spelling style of a name, which helps to distinguish interface names from titles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum NameStyle {
-    /// Contains a slash, like `lab/north`, and is therefore taken for an interface name.
+    /// A name that contains a slash, like `lab/north`, and is therefore taken for an interface name.
     Path,
-    /// One capitalized word, like `Radiology`.
+    /// A name that is one capitalized word, like `Radiology`.
     Capitalized,
-    /// Contains no letters, like `2026-01-05` or `---`.
+    /// A name that contains no letters, like `2026-01-05` or `---`.
     NoLetters,
-    /// Only uppercase letters, like `RAD`.
+    /// A name with only uppercase letters, like `RAD`.
     Upper,
-    /// Only lowercase letters, like `rad`.
+    /// A name with only lowercase letters, like `rad`.
     Lower,
-    /// Any other style, like `rad-2`.
+    /// A name in any other style, like `rad-2`.
     #[default]
     Mixed,
 }

@@ -33,7 +33,7 @@ enum TomlValue {
     Table(Table),
 }
 
-/// Reads the templates and interfaces in one part of a TOML file.
+/// Reads the templates and interfaces in one separately parsed part of a TOML file.
 struct TomlPartReader<'a, 'b> {
     lines: &'a LineIndex<'a>,
     document: &'a TomlPartDocument,

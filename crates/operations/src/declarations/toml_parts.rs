@@ -29,7 +29,8 @@ pub(super) struct TomlParts {
 /// Byte ranges of a file that together form one TOML document.
 #[derive(Default)]
 pub(super) struct TomlPart {
-    /// The byte ranges, in ascending order. An interface has several if a template lies between its tables.
+    /// The part's byte ranges in the file, in ascending order. An interface has several ranges if a template lies
+    /// between its TOML tables.
     ranges: Vec<Range<usize>>,
     /// The number of tables, keys and array items, estimated from the punctuation.
     pub(super) items: usize,
@@ -51,7 +52,7 @@ enum TomlSection {
     Root,
     /// The value of `interface = [...]`.
     InlineArray,
-    /// A table that belongs to the most recent interface.
+    /// A TOML table that belongs to the most recently declared interface.
     Interface,
     OtherTable,
 }

@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub struct OrderPlan {
     /// Seed from which the orders are derived. Must stay the same when the actor restarts.
     pub seed: u64,
-    /// The interfaces that receive the orders, round-robin.
+    /// The interfaces that receive the multipart orders, round-robin.
     pub interfaces: Vec<Name>,
     /// Number of orders to build.
     pub orders: u64,

@@ -21,8 +21,9 @@ impl Drill {
             within(&self.plan, "sending while held", sender.send_next()).await?;
             sender.rewind(loss)?;
             if let Some(ahead) = self.inspect(&sender.interface).await? {
-                // Resent messages regain their old sequences, so the receiver's whole position is valid. If new
-                // messages overtake them, only the part that the cluster can vouch for (`through_sequence`) is valid.
+                // The lost messages that the producer sends again regain their old sequences, so the receiver's whole
+                // position is valid. If new messages overtake them, the position is valid only up to
+                // `through_sequence`, as far as the cluster can confirm it.
                 let through = if sender.is_overtaken {
                     ahead.through_sequence
                 } else {
@@ -33,8 +34,8 @@ impl Drill {
         }
         self.release_all(InterfaceEvent::ReleasingIngest).await?;
         let senders = self.catch_up(senders).await?;
-        // Let the withheld reports on lost messages arrive now, when their sequences are in use again. The cluster must
-        // refuse them.
+        // Now that the sequences of the messages lost in the restore are in use again, let the workers send the reports
+        // that they have withheld for those messages. The cluster must refuse the reports.
         self.resume_work();
         for (name, sequence) in decisions {
             let mark = || self.admin.mark_received(&name, "", sequence);

@@ -58,9 +58,9 @@ impl InterfaceHistory<'_> {
         }
     }
 
-    /// Assigns placeholder ids to corrections that only their producer observed. These are sends that were accepted
-    /// with a different sequence and payload than the original message, which is at `first` or at the lowest accepted
-    /// sequence.
+    /// Assigns placeholder ids to corrections (new payloads under a discarded message's id) that only their producer
+    /// observed. These are sends that were accepted with a different sequence and payload than the original message,
+    /// which is at `first` or at the lowest accepted sequence.
     fn assign_placeholder_ids(
         &mut self,
         sent_as: &Uuid,

@@ -63,8 +63,8 @@ impl Rules for WithoutAlarms {
     }
 }
 
-/// Selects the bench's rules: `WithoutAlarms` if the model is compared at every feature level, otherwise the step
-/// limit.
+/// Selects the bench's rules: `WithoutAlarms` if the model is compared at every feature level, otherwise `steps`, which
+/// limits the work per command.
 fn rules_of(steps: &FewSteps, models_every_level: bool) -> &dyn Rules {
     if models_every_level {
         &WithoutAlarms
@@ -153,8 +153,9 @@ impl Bench {
                     .released
                     .entry((interface.id, sequence))
                     .or_insert(outcome);
-                // One change is allowed: a ready message becomes cancelled when the last of its destinations is removed
-                // with a backlog. The comparison with the model checks exactly when that happens.
+                // One change of a released outcome is allowed: a ready message becomes cancelled when the last of its
+                // destinations is removed with a backlog. The comparison with the model checks exactly when that
+                // happens.
                 let is_unwanted = interface
                     .numbered_destinations()
                     .all(|(number, it)| it.since >= sequence || !first.2.contains(number));

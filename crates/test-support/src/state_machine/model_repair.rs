@@ -213,7 +213,8 @@ impl InterfaceModel {
         })
     }
 
-    /// Derives an unused id from `old` for a copy of the message. The search continues from the counter `redrives`.
+    /// Derives an unused id from `old` for a copy of the message. The id also depends on the counter `redrives`, which
+    /// is raised until the id is unused.
     pub fn derived_id(&mut self, old: MessageId) -> MessageId {
         loop {
             self.redrives += 1;

@@ -58,7 +58,7 @@ impl Scenario {
         events.collect::<Vec<_>>().join(", ")
     }
 
-    /// Lists the sequences that the index has for the search term of a `find` line.
+    /// Lists the sequences that the index has for the search term of a scenario's `find` line.
     pub fn find(&self, words: &Words<'_>) -> String {
         let interface = self.interface();
         let (kind, value) = words.at(1).split_once('=').expect("find KIND=VALUE");

@@ -15,7 +15,8 @@ pub struct LeaderVisibleState {
     watermarks: BTreeMap<InterfaceId, Sequence>,
     versions: BTreeMap<InterfaceId, u64>,
     destinations: BTreeMap<(InterfaceId, DestinationNumber), DestinationEffectInputs>,
-    /// The generation and the probing sequence of each stage that has had an outage.
+    /// For each stage that has had an outage: its `generation`, which counts suspensions, resumptions and failed
+    /// probes, and the sequence of its probe, if any.
     stages: BTreeMap<(InterfaceId, StageNumber), (u32, Option<Sequence>)>,
 }
 

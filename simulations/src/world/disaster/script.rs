@@ -54,7 +54,7 @@ impl RescueMethod {
         }
     }
 
-    /// Returns the name of the counter for this kind of rescue.
+    /// Returns the name of the counter for this kind of restore or recovery.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Restore => "restores",
@@ -70,11 +70,12 @@ impl RescueMethod {
 pub(super) struct Script {
     /// The run's disasters, in order.
     pub(super) rescues: Vec<RescueMethod>,
-    /// Whether the bucket is down for longer than the first cluster keeps its log, which leaves a gap in the archive.
+    /// Whether the bucket is down for longer than the original cluster keeps its log, which leaves a gap in the
+    /// archive.
     pub(super) has_gap: bool,
     /// Whether nodes of the old cluster come back after each release of the restore holds.
     pub(super) old_nodes_return: bool,
-    /// Whether the first cluster begins at feature level 2.
+    /// Whether the original cluster, before any disaster, begins at feature level 2.
     pub(super) founds_earlier: bool,
     pub(super) backup: BackupConfig,
     pub(super) load: DrillPlan,

@@ -196,7 +196,7 @@ impl BackupKeyArgs {
 }
 
 /// Maps the first backup repository error in the cause chain to an exit status. Returns `None` if there is no such
-/// error, or if its cause should decide.
+/// error, or if that error's own cause should determine the exit status.
 pub fn exit_of(error: &anyhow::Error) -> Option<Exit> {
     let cause = error
         .chain()

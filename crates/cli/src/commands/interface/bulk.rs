@@ -74,7 +74,8 @@ impl InterfaceSelectionArgs {
         ])
     }
 
-    /// Switches each selected interface back if `is_back`, and otherwise over. A dry run only previews the change.
+    /// Switches each selected interface back to the other system if `is_back`, and otherwise over to Ordo. A dry run
+    /// only previews the change.
     pub async fn switch(&self, admin: &Admin, output: Output, is_back: bool) -> Result<()> {
         if let Some(name) = self.single() {
             let answer = self

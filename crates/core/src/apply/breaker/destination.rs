@@ -136,8 +136,8 @@ impl InterfaceContext<'_> {
     fn head_excused_at(&mut self, number: DestinationNumber) -> Option<ClusterTime> {
         let now = self.clock.cluster_time;
         let standing = &self.destination(number).extension.standing;
-        // An operator's retry removes the waiter and with it the time of the last try, so fall back to the current
-        // time.
+        // An operator's retry removes the record of the head's wait, which holds the time of the last try, so fall back
+        // to the current time.
         let tried_at = standing.waiter.map_or(now, |waiter| waiter.tried_at);
         standing.excused.is_some().then_some(tried_at)
     }

@@ -102,8 +102,8 @@ impl Reporter {
 
     async fn run(self, mut queue: Queue) {
         let mut backlog = LookupSchedule::default();
-        // The `[[send]]` tasks end at the abort and may queue their last replies then, so the reporter runs slightly
-        // longer.
+        // The `[[send]]` tasks end when the gateway's shutdown timeout expires, and may queue their last replies then,
+        // so this reporting task runs slightly longer.
         let aborted = async {
             self.abort.cancelled().await;
             sleep(SHUTDOWN_GRACE).await;
@@ -173,8 +173,9 @@ impl Reporter {
             let are_done = join_all(reports).await;
             let batch = std::mem::take(&mut backlog.batch);
             for (mut queued, is_done) in batch.into_iter().zip(are_done) {
-                // Most replies that a listener receives and that match nothing at once are ordinary messages in
-                // transit. The listener therefore waits for only one lookup, or for a few if the reply is a rejection.
+                // If an HL7 reply that arrives on a listener has no immediate match, it is usually an ordinary message
+                // to be passed on. The listener therefore waits for only one lookup, or for a few if the reply is a
+                // rejection.
                 if !queued.late.reply.ack.is_rejection() || queued.lookups >= LOOKUPS_SETTLED {
                     queued.listener = None;
                 }
@@ -260,8 +261,9 @@ impl Reporter {
         true
     }
 
-    /// Counts a late reply against its candidate messages, and records in the cluster which waits it ends or makes
-    /// doubtful. `habits` is recorded with each wait that ends.
+    /// Records in the cluster which of a late reply's candidate messages no longer await a reply, and which may or may
+    /// not have been answered. `habits`, what the reply reveals about the receiver, is recorded with each wait that
+    /// ends.
     async fn update_waits(
         &self,
         reply: &MllpReply,
@@ -363,8 +365,9 @@ impl Reporter {
     }
 }
 
-/// Returns the habits that a late reply shows of the receiver `to`, if any. Only a plain acceptance shows habits, and
-/// only if all candidates in `messages`, which must not be empty, went to that receiver's address.
+/// Returns what a late reply reveals about the kinds of replies that the receiver `to` sends, if anything. Only a plain
+/// acceptance reveals this, and only if all candidates in `messages`, which must not be empty, went to that receiver's
+/// address.
 fn infer_habits<'a>(
     late: &LateReply,
     to: &SendConfig,

@@ -1,5 +1,5 @@
-//! Adds a problem's final rejections to the list of its messages. The survey only counts the rejections that are listed
-//! for an operator, so each page reads them from the state.
+//! Adds a problem's final rejections to the list of its messages. The status survey only counts the rejections that are
+//! listed for an operator, so each page reads them from the state.
 
 use super::StateReader;
 use crate::calls::leadership::stopped;
@@ -10,19 +10,21 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// The messages of one interface that may go on a page.
+/// The messages of one interface that may go on a page of a problem's affected messages.
 pub(super) struct PageCandidates {
     pub(super) interface: InterfaceId,
     pub(super) members: Vec<AffectedMessage>,
-    /// The stage or receiver whose listed final rejections must still be added to `members`.
+    /// The stage or receiver whose final rejections, as listed for operators, must still be added to the affected
+    /// messages in `members`.
     pub(super) rejected_by: Option<DependencyId>,
-    /// The last listed final rejection that has been read. Reading continues after it.
+    /// The last final rejection that has been read from the list kept for operators. Reading continues after it.
     pub(super) after: Option<DeadLetterKey>,
 }
 
 impl StateReader {
-    /// Merges the listed final rejections into the candidates' members, and returns all members in order. If there are
-    /// more than `limit` rejections, the list ends with the first excess one, and the returned flag is true.
+    /// Merges the final rejections that are listed for an operator into the affected messages (`members`) of
+    /// `candidates`, and returns all these messages in order. If there are more than `limit` rejections, the list ends
+    /// with the first excess one, and the returned flag is true.
     pub(super) async fn with_rejections(
         &self,
         candidates: Vec<PageCandidates>,
@@ -102,7 +104,8 @@ impl StateReader {
     }
 }
 
-/// Describes a listed final rejection, using the time and reason of the alarm for its stage or receiver.
+/// Describes a final rejection that is listed for an operator, using the time and reason of the alarm for its stage or
+/// receiver.
 pub(super) fn describe(
     interface: &Interface,
     at: DeadLetterKey,

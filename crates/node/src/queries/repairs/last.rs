@@ -115,7 +115,7 @@ impl StateReader {
     }
 
     /// Returns the number of reprocessed copies that were compared with their sources, all unchanged. Returns `None` as
-    /// soon as a copy has changed, or a part does not begin with a reprocessed copy.
+    /// soon as a copy has changed, or one interface's part of the repair does not begin with a reprocessed copy.
     async fn count_unchanged(
         &self,
         parts: &[InterfaceRepairShare],

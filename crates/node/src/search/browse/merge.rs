@@ -26,10 +26,10 @@ use tokio::sync::OwnedSemaphorePermit;
 /// Number of merge steps after which the thread that reads the store is released, so that a call stops if its caller
 /// has disconnected.
 const STEPS_AT_ONCE: usize = 256;
-/// Initial scan window, in messages, of each interface when several are merged.
+/// Number of messages that the first scan step examines on each interface, when several interfaces are merged.
 const FIRST_WINDOW: usize = 4;
-/// Maximum number of scan steps that an interface takes right when it is opened, if the filters select rare messages.
-/// One step each for the slots, the records and the dead letters usually shows that there is no match.
+/// Maximum number of scan steps taken on an interface as soon as its scan is opened, if the filters select rare
+/// messages. One step each for the slots, the records and the dead letters usually shows that there is no match.
 const OPENING_STEPS: usize = 3;
 
 /// The parameters of one `BrowseMessages` call.
@@ -68,15 +68,17 @@ pub(super) struct BrowseMerge {
     /// One input per interface, sorted by name.
     pub(super) streams: Vec<MergeInput>,
     outcomes_indexed_after: Option<ClusterTime>,
-    /// Indexes of the streams that have unexamined sequences, keyed by the position of the next such sequence.
+    /// Indexes into `streams` of the interfaces that have unexamined sequences, keyed by the list position of the next
+    /// such sequence.
     queue: BTreeMap<DirectedPosition, usize>,
-    /// The first matches found so far, each with the index of its stream. At most one more than fits on a page.
+    /// The first matches found so far, each with the index of its interface in `streams`. Holds at most one more than
+    /// fits on a page.
     pub(super) found: BTreeMap<DirectedPosition, usize>,
-    /// Indexes of the streams that the current pass has yet to visit, in reverse order so that the next one can be
-    /// popped.
+    /// Indexes into `streams` of the interfaces that the current pass over all interfaces has yet to visit, in reverse
+    /// order so that the next one can be popped.
     left: Vec<usize>,
-    /// Streams that are waiting for data from the machine thread, as (stream index, request, former key in `queue`).
-    /// The key is `None` for a stream taken from `left`.
+    /// Interfaces that are waiting for data from the machine thread, as (index in `streams`, request, former key in
+    /// `queue`). The key is `None` for an interface taken from `left`.
     waiting: Vec<(usize, MachineRequest, Option<DirectedPosition>)>,
     /// The remaining work budget.
     work: usize,
@@ -90,13 +92,14 @@ pub(super) struct BrowseMerge {
 type Steps = fn(&mut BrowseMerge, &StateStore) -> Result<bool, StoreError>;
 
 impl BrowseMerge {
-    /// Copies what the in-memory state knows about the walk's interfaces, and finds the sequences of the requested time
-    /// range in each.
+    /// Copies what the in-memory state knows about the interfaces that `walk` visits, and finds the sequences of the
+    /// requested time range in each.
     pub(super) async fn begin(walk: &mut Walk, query: BrowseQuery) -> Result<Self, Failure> {
         let query = Arc::new(query);
         let mut sources = Vec::new();
         while walk.next.is_some() {
-            // Pass in the last source again, since its interface may continue in this slice.
+            // Pass the last result into the next slice of the walk over the interfaces, because that slice may continue
+            // the same interface.
             let slice = (
                 Arc::clone(&query),
                 sources.pop().into_iter().collect::<Vec<_>>(),
@@ -171,8 +174,8 @@ impl BrowseMerge {
         Ok((merge, is_exact))
     }
 
-    /// Runs `steps` on the thread that reads the store until it is done. In between, the machine thread supplies the
-    /// data that the steps have requested.
+    /// Calls `steps` repeatedly on the thread that reads the store, until no work is left. Between calls, the machine
+    /// thread supplies the data that `steps` has requested.
     async fn run(mut self, reader: &StateReader, steps: Steps) -> Result<Self, Failure> {
         loop {
             let read = move |store: &StateStore| steps(&mut self, store).map(|done| (self, done));
@@ -205,7 +208,7 @@ impl BrowseMerge {
         self.waiting.is_empty()
     }
 
-    /// Runs `step` for a batch of the streams in `left`. Returns true if none remain.
+    /// Runs `step` for a batch of the interfaces that are still to be visited (`left`). Returns true if none remain.
     fn step_streams(
         &mut self,
         store: &StateStore,
@@ -286,9 +289,9 @@ impl BrowseMerge {
             let stream = &mut self.streams[*next.get()];
             let surplus = self.found.len().checked_sub(wanted);
             let last = surplus.and_then(|surplus| self.found.keys().nth_back(surplus));
-            // A page can end only at the position of an actual message, so a stream whose head is just a bound is
-            // always opened. An open stream pauses while one with an earlier head waits for the machine thread, so that
-            // the budget is spent where it extends the page.
+            // A page can end only at the position of an actual message, so an interface is always scanned while its
+            // next position is just a bound. Once that position is known, the scan pauses while an interface with an
+            // earlier position waits for the machine thread, so that the budget is spent where it extends the page.
             let pauses = stream.is_placed && (self.work == 0 || !self.waiting.is_empty());
             if pauses || last.is_some_and(|last| last < next.key()) {
                 return Ok(true);
@@ -397,11 +400,11 @@ impl MergeInput {
         Ok(overlap(&self.range, &side))
     }
 
-    /// Opens the stream, or examines its next window. Returns the matches and the position of the next unexamined
-    /// sequence. Safe to repeat after a [`MachineRequest`] has been answered.
+    /// Opens the scan of this interface, or examines the scan's next range of sequences. Returns the matches and the
+    /// position of the next unexamined sequence. Safe to repeat after a [`MachineRequest`] has been answered.
     ///
-    /// Opening is not charged to the call's work budget, because every call has to open the streams again and must
-    /// still get further than the previous call.
+    /// Opening is not charged to the call's work budget, because every call has to open the scans again and must still
+    /// get further than the previous call.
     fn advance(
         &mut self,
         query: &BrowseQuery,

@@ -4,7 +4,7 @@ use super::PREFIX_BYTES;
 use bytes::Bytes;
 use std::mem;
 
-/// Size in bytes at which a block stops growing and a new block is started.
+/// Size in bytes at which one block of an incomplete message's buffer stops growing, and a new block is started.
 const BLOCK_BYTES: usize = 32 * 1024;
 
 /// The bytes received so far of an incomplete gRPC message, stored in blocks. A single buffer would be copied as it

@@ -1,4 +1,5 @@
-//! Encodes and decodes the fields of feature level 6, which precede an older row under the version [`WITH_LEVEL_6`].
+//! Encodes and decodes the row fields that feature level 6 added. They are stored after the version byte
+//! [`WITH_LEVEL_6`] and before the row's older encoding.
 
 use super::{WITH_LEVEL_6, decode_plain, details_mut, details_of, prepend_fields};
 use ordo_core::{ConfigHistory, InterfaceConfig, Key, Row};

@@ -1,4 +1,5 @@
-//! Encodes and decodes the fields of feature level 8, which precede an older row under the version [`WITH_LEVEL_8`].
+//! Encodes and decodes the row fields that feature level 8 added. They are stored after the version byte
+//! [`WITH_LEVEL_8`] and before the row's older encoding.
 
 use super::{WITH_LEVEL_8, decode_below_level_8, prepend_fields};
 use ordo_core::{
