@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The maximum number of interfaces for which the per-interface checks run after every apply batch. With up to twice as
 /// many, the checks run after every second batch, and so on. This is sound because the checked rules hold between any
-/// two points.
+/// two points in the log.
 const INTERFACES_AT_ONCE: usize = 100;
 /// The interval, in log indexes, at which the replicas' whole in-memory state is compared. The interval grows by this
 /// much for every [`INTERFACES_AT_ONCE`] interfaces.

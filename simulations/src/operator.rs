@@ -37,7 +37,8 @@ pub enum Job {
     Ask(MembershipRequestKind, u64),
     /// Request once that the member `node_id` be replaced by the node with the same id on another machine.
     ReplaceBy { node_id: u64, machine: u64 },
-    /// Run `ordo status --check` for the canary's interface.
+    /// Run `ordo status --check` for the interface of the canary, the client whose steady traffic shows whether the
+    /// cluster works.
     Status,
 }
 
@@ -213,8 +214,8 @@ impl SimOperator {
                 for problem in problems {
                     self.notes.line(format_args!("status: {}", problem.kind));
                 }
-                // Ignore the warning about expiring tokens. The access actor's tokens expire within seconds, so it
-                // appears in a healthy cluster too.
+                // Ignore the warning about expiring tokens. The actor that tests access control uses tokens that expire
+                // within seconds, so the warning appears in a healthy cluster too.
                 let status = status.map(|mut status| {
                     status.problems.retain(|it| it.kind != "token_expires");
                     status.severity = status.problems.first().map(|worst| worst.severity);

@@ -51,7 +51,8 @@ pub struct Shape {
     pub chains: bool,
     /// Whether the canary runs: a client that sends and receives continuously, to show whether the cluster delivers.
     pub canary: bool,
-    /// Whether the canary's interface has stages, which the canary itself serves.
+    /// Whether the interface of the canary (the client whose steady traffic shows whether the cluster works) has
+    /// stages. The canary is then also their worker.
     pub canary_has_stage: bool,
 }
 
@@ -113,7 +114,7 @@ impl Shape {
     }
 
     /// In two seeds out of five, chains about three quarters of the stages that can be chained. This draws nothing from
-    /// the run's random generator, so the other runs are unaffected.
+    /// the run's random generator, so the runs of the other seeds are unaffected.
     pub fn chain_stages(&mut self, seed: u64) {
         self.chains = matches!(seed % 5, 0 | 4) && self.level_raised_after.is_none();
         if !self.chains {

@@ -358,7 +358,7 @@ impl SimHost {
         Ok(storage.last_log_id())
     }
 
-    /// Crashes the machine and determines which writes survive, unless a trap has already done so.
+    /// Crashes the machine and determines which writes survive, unless a trap (an injected crash) has already done so.
     pub fn crash(&self, down: NodeCrashKind) {
         let mut state = self.lock();
         state.running = None;
@@ -486,21 +486,22 @@ impl SimHost {
         Duration::from_millis(self.lock().suspended_ms)
     }
 
-    /// Returns the trap that crashed the node, if any. The next boot clears it.
+    /// Returns the trap (an injected crash at a chosen point in the code) that crashed the node, if any. The next boot
+    /// clears it.
     pub fn triggered(&self) -> Option<Trap> {
         self.lock().triggered
     }
 
-    /// Returns true if boot number `boot` is over, because a trap has crashed the node or the node has restarted. That
-    /// boot's tasks must then have no effect.
+    /// Returns true if boot number `boot` is over, because an injected crash has stopped the node or the node has
+    /// restarted. That boot's tasks must then have no effect.
     #[must_use]
     pub fn is_dead(&self, boot: u64) -> bool {
         let state = self.lock();
         state.triggered.is_some() || state.boots != boot
     }
 
-    /// Notes that the node has reached a crash point, and triggers a matching trap if one is due. Returns true if the
-    /// node has crashed.
+    /// Notes that the node has reached a crash point, and triggers a matching trap (an injected crash) if one is due.
+    /// Returns true if the node has crashed.
     pub fn reach_crash_point(&self, point: NodeCrashPoint) -> bool {
         let mut state = self.lock();
         if state.triggered.is_some() {

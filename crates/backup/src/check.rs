@@ -105,7 +105,7 @@ impl RestorabilityChecker {
         let mut checked = self.check_newest(directory, expected, now_ms).await?;
         if let Some(chain) = &self.chain {
             // Until the archive has caught up with the newest backup, the entries not yet archived would look like a
-            // gap, so keep the previous result.
+            // gap, so keep the previously found oldest restorable point.
             checked.oldest = if expected.archived_index >= Some(chain.manifest.snapshot.index) {
                 self.oldest.advance(directory, chain).await?
             } else {
@@ -306,8 +306,8 @@ impl RestorabilityChecker {
 }
 
 impl RestoreChain {
-    /// Returns true if the cached chain still matches the directory, as far as check number `turn` examines it. Each
-    /// check covers the newest segments, and one page each of the files and of the older segments.
+    /// Returns true if the cached backup and segments still match the directory, as far as check number `turn` examines
+    /// them. Each check covers the newest segments, and one page each of the backup's files and of the older segments.
     async fn is_unchanged(&mut self, directory: &ClusterDirectory, turn: usize) -> Result<bool> {
         let is_thorough = !directory.store.is_metered() || turn.is_multiple_of(THOROUGH_EVERY);
         if is_thorough && !self.has_its_oldest_objects(directory).await? {
@@ -316,8 +316,8 @@ impl RestoreChain {
         let manifest = &self.manifest;
         let (file, segment) = &mut self.cursors;
         let tried = manifest.files.get(turn % manifest.files.len());
-        // Every check includes the newest segments, since those are the ones that a rollback or an unmounted share
-        // loses.
+        // Every check includes the newest segments, since those are the ones that go missing if the repository is
+        // rolled back or its network share is unmounted.
         let (older, newest) =
             (self.segments).split_at(self.segments.len().saturating_sub(PAGE_OBJECTS / 2));
         Ok(directory.has_files(manifest, file).await?

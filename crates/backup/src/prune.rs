@@ -48,7 +48,8 @@ pub struct PruneSummary {
 #[derive(Default)]
 struct ObjectsInUse {
     objects: BTreeSet<String>,
-    /// The content names of the files of pending backups. A pending backup may reuse any upload of such a file.
+    /// The object name prefixes (`content_name`) of the files of pending backups. A pending backup may reuse any upload
+    /// of such a file.
     contents: BTreeSet<String>,
     /// The lowest log index of any finished backup that is kept.
     finished_index: Option<u64>,
@@ -230,8 +231,8 @@ fn ages_ms(backups: &[Manifest], interval_ms: Option<u64>, now_ms: u64) -> Vec<u
         let time_ms = time_ms.unwrap_or(later_ms);
         let between_ms = later_ms.saturating_sub(time_ms);
         sum_ms = sum_ms.saturating_add(match interval_ms {
-            // An overlong interval may be a clock jump. The two latest intervals then count as 0: the newest backup got
-            // its time from the same clock as `now_ms`, so it does not confirm that clock.
+            // An overlong interval may be a clock jump. If it is one of the two latest intervals, it counts as 0: the
+            // newest backup got its time from the same clock as `now_ms`, so it does not confirm that clock.
             Some(interval_ms) if between_ms > interval_ms.saturating_add(LATE_MS_MAX) => {
                 if place < 2 { 0 } else { interval_ms }
             }

@@ -78,7 +78,7 @@ pub struct RunPosition {
     /// Identifies one series of consecutive proposals within the term. A leader numbers its runs from
     /// `(node_id << 32) + 1`.
     pub run: u64,
-    /// The number of this proposal within the run, from 1.
+    /// The number of this proposal within its run (series of consecutive proposals), from 1.
     pub n: u64,
 }
 

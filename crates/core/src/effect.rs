@@ -42,7 +42,7 @@ pub enum Effect {
     Order {
         /// The interface.
         interface: InterfaceId,
-        /// The order.
+        /// The multipart order's id.
         order: MessageId,
     },
     /// The interface is new or deleted, or its configuration changed.

@@ -95,7 +95,8 @@ impl IdIndex {
         bucket.map_or(0, |bucket| bucket.overflow_count.into())
     }
 
-    /// Adds a message to the index. `id_of` must return the message id at any indexed place, including the new `place`.
+    /// Adds a message to the index. `id_of` must return the message id at any indexed place (the low 32 bits of a
+    /// sequence), including the new `place`.
     pub(crate) fn insert(
         &mut self,
         id: MessageId,
@@ -119,7 +120,7 @@ impl IdIndex {
         }
     }
 
-    /// Empties the table at index `at`, and returns its entries as (id, place).
+    /// Empties the table at index `at`, and returns its entries as (id, low 32 bits of the sequence).
     fn take(
         &mut self,
         at: usize,
@@ -155,7 +156,7 @@ impl IdIndex {
     }
 
     /// Merges and shrinks the tables after messages were removed. `id_of` must return the message id at any indexed
-    /// place.
+    /// place (the low 32 bits of a sequence).
     pub(crate) fn release_memory(&mut self, id_of: impl Fn(u32) -> Option<MessageId>) {
         while self.tables.len() > 1 && self.len < (self.tables.len() - 1) * TABLE / 2 {
             self.merge(&id_of);
@@ -227,7 +228,7 @@ impl IdTable {
         }
     }
 
-    /// Empties the table, and returns its entries as (id, place).
+    /// Empties the table, and returns its entries as (id, low 32 bits of the sequence).
     fn take(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) -> Vec<(MessageId, u32)> {
         let old = std::mem::take(self);
         let all = old
@@ -289,7 +290,8 @@ impl IdTable {
             return false;
         };
         let mut here = bucket.places.iter().zip(&bucket.tags);
-        // Places are unique, so the place and tag identify the entry without comparing ids.
+        // A place (the low 32 bits of a sequence) is unique, so together with the hash byte it identifies the entry
+        // without comparing ids.
         match here.position(|entry| entry == (&place, &tag(hash))) {
             Some(position) => {
                 bucket.tags[position] = 0;

@@ -15,23 +15,24 @@ use std::fmt;
 pub struct FeatureLevel(pub u32);
 
 impl FeatureLevel {
-    /// Entries in data format 1. They are replayed with their original meaning, and never written.
+    /// The level of log entries in data format 1. Such entries are replayed with their original meaning, and never
+    /// written.
     pub const V1: Self = Self(1);
-    /// Data format 2, the last of version 0.1.
+    /// The level of data format 2, the last format of Ordo 0.1.
     pub const V2: Self = Self(2);
-    /// Version 0.2.
+    /// The level introduced by Ordo 0.2.
     pub const V3: Self = Self(3);
-    /// Version 0.3.
+    /// The level introduced by Ordo 0.3.
     pub const V4: Self = Self(4);
-    /// Version 0.4.
+    /// The level introduced by Ordo 0.4.
     pub const V5: Self = Self(5);
-    /// Version 0.5.
+    /// The level introduced by Ordo 0.5.
     pub const V6: Self = Self(6);
-    /// Version 0.6.
+    /// The level introduced by Ordo 0.6.
     pub const V7: Self = Self(7);
-    /// Version 0.7.
+    /// The level introduced by Ordo 0.7.
     pub const V8: Self = Self(8);
-    /// Version 0.8.
+    /// The level introduced by Ordo 0.8.
     pub const V9: Self = Self(9);
     /// The level of a cluster that has never been raised.
     pub const BASE: Self = Self::V2;
@@ -66,8 +67,8 @@ impl FeatureLevel {
     pub const DESTINATION_START: Self = Self::V2;
     /// Below this level, an interface does not count consecutive failures.
     pub const FAILURES_IN_A_ROW: Self = Self::V2;
-    /// Below this level, a producer session accepts any confirmation, keeps half of `dedup_messages` unconfirmed
-    /// responses, and forgets the expired ones all at once.
+    /// Below this level, a producer session accepts any sequence as confirmation of received responses, keeps up to
+    /// half of `dedup_messages` unconfirmed responses, and forgets the expired ones all at once.
     pub const SESSION_LIMITS: Self = Self::V2;
 
     /// Below this level, the state stores no tokens, role grants or audit retention.
@@ -76,8 +77,8 @@ impl FeatureLevel {
     pub const DESTINATION_POLICIES: Self = Self::V3;
     /// Below this level, the audit row of a recorded action has no field for the interface.
     pub const AUDIT_INTERFACES: Self = Self::V3;
-    /// Below this level, every audit row rewrites the row of the whole chain, instead of a small row with the chain's
-    /// head.
+    /// Below this level, writing an audit row also rewrites the row with the hash chain's whole state, instead of a
+    /// small row with only the latest number and hash.
     pub const AUDIT_HEAD_ROW: Self = Self::V3;
     /// Below this level, a copy does not keep its payload for its own retention time.
     pub const KEPT_BODIES_OF_COPIES: Self = Self::V3;
@@ -107,7 +108,8 @@ impl FeatureLevel {
     /// Below this level, the copy of a finished message has no key, so a resend can overtake a held message with that
     /// key.
     pub const KEYS_OF_COPIES: Self = Self::V3;
-    /// Below this level, a worker or consumer whose access has ended is charged with a loss like any other.
+    /// Below this level, a worker or consumer whose access has ended causes a loss that counts toward `max_losses`,
+    /// like any other disappearance.
     pub const EXCUSED_LOSSES: Self = Self::V3;
     /// Below this level, an operator cannot end the wait of a delayed message.
     pub const RETRY_DELAYED: Self = Self::V3;
@@ -118,8 +120,8 @@ impl FeatureLevel {
     pub const SETTINGS_CHECKED_IN_APPLY: Self = Self::V4;
     /// Below this level, a message's history lacks the delivery attempts that got no answer.
     pub const UNANSWERED_ATTEMPTS: Self = Self::V4;
-    /// Below this level, recorded times never decrease, so after a leader's clock was fast they stand still until that
-    /// time.
+    /// Below this level, recorded times never decrease. After a leader's clock has run ahead, they therefore stand
+    /// still until the real time catches up.
     pub const CLOCK_SET_BACK: Self = Self::V4;
     /// Below this level, a search cannot find finished messages by their outcomes in the index.
     pub const OUTCOME_INDEX: Self = Self::V4;
@@ -140,12 +142,13 @@ impl FeatureLevel {
 
     /// Below this level, the state does not record who decided a delivery, or what the receiver replied.
     pub const SETTLEMENTS: Self = Self::V5;
-    /// Below this level, a late rejection is only a note in the message's history.
+    /// Below this level, a late rejection is only an informational event in the message's history.
     pub const LATE_REJECTIONS: Self = Self::V5;
     /// Below this level, an interface keeps no originals, so a message cannot be reprocessed or redriven from its first
     /// stage.
     pub const ORIGINALS: Self = Self::V5;
-    /// Below this level, a bridge's lock does not record when it lost its holder.
+    /// Below this level, a destination that serves as the JMS bridge's lock does not record when it lost its grant
+    /// holder.
     pub const BRIDGE_LOCK_VACANCY: Self = Self::V5;
     /// Below this level, a duplicate is recognized only if its headers are in the same order.
     pub const UNORDERED_HEADER_DIGESTS: Self = Self::V5;
@@ -164,20 +167,23 @@ impl FeatureLevel {
     /// Below this level, a late rejection ends when a copy of its message is appended, instead of when the copy is
     /// delivered.
     pub const REJECTIONS_CLOSED_ON_DELIVERY: Self = Self::V6;
-    /// Below this level, a delivery note does not record where the receiver's code ends and its text begins.
+    /// Below this level, the event for a receiver's late reply does not record where the receiver's code ends and its
+    /// text begins.
     pub const NOTE_CODE_LENGTH: Self = Self::V6;
     /// Below this level, rejections that match no message are not counted.
     pub const UNMATCHED_REJECTIONS: Self = Self::V6;
     /// Below this level, the stages of an interface can change only when it is drained.
     pub const LIVE_STAGE_CHANGES: Self = Self::V6;
-    /// Below this level, an update does not record how far back the stages and the expiry of records are known.
+    /// Below this level, a configuration update does not record from which version on the stage names are known, or up
+    /// to which time records may have expired.
     pub const UPDATE_HISTORY: Self = Self::V6;
     /// Below this level, an update replaces an interface's whole configuration.
     pub const UPDATE_MASKS: Self = Self::V6;
     /// Below this level, a restore after a revert or a clone cannot set position holds.
     pub const FORK_RESTORES: Self = Self::V6;
 
-    /// Below this level, an idle cluster records no time, and audit rows expire only when another row is written.
+    /// Below this level, an idle cluster does not record the passing of time, and audit rows expire only when another
+    /// row is written.
     pub const IDLE_RETENTION: Self = Self::V7;
     /// Below this level, the cluster does not keep how receivers reply, or which replies they owe.
     pub const AWAITED_REPLIES: Self = Self::V7;
@@ -187,8 +193,8 @@ impl FeatureLevel {
     pub const REPROCESSED_EDITS: Self = Self::V7;
     /// Below this level, a late rejection does not keep its message from expiring.
     pub const KEPT_LATE_REJECTIONS: Self = Self::V7;
-    /// Below this level, a numbered producer's repeat of its last number is not compared with the contents of the first
-    /// message.
+    /// Below this level, when a producer reuses its last producer sequence number, the contents are not compared with
+    /// those first sent under that number.
     pub const PRODUCER_DIGESTS: Self = Self::V7;
     /// Below this level, an id is known only while it is in memory, because ids are not stored and looked up.
     pub const STORED_IDS: Self = Self::V7;
@@ -202,8 +208,8 @@ impl FeatureLevel {
     /// is purged.
     pub const STORED_LINEAGE: Self = Self::V7;
 
-    /// Below this level, a relay's learned habits do not belong to the receiver's address, and the pace of replies,
-    /// implied replies and missing replies are not recorded.
+    /// Below this level, the reply habits that a relay has learned are not tied to the receiver's address. The pace of
+    /// replies, implied replies and missing replies are not recorded either.
     pub const RECEIVER_HABITS: Self = Self::V8;
     /// Below this level, there is no circuit breaker, and reports, answers and grants do not say which dependency they
     /// concern.
@@ -211,18 +217,19 @@ impl FeatureLevel {
     /// Below this level, only the position of the active consumer counts, and position stores are not checked in the
     /// background.
     pub const POSITION_CHECKS: Self = Self::V8;
-    /// Below this level, the attempt that reported a receiver's gap stays in the destination's list after delivery has
-    /// resumed.
+    /// Below this level, the delivery attempt that reported a receiver's lost messages stays in the destination's list
+    /// of attempts after delivery has resumed.
     pub const GAP_ATTEMPT_REMOVED: Self = Self::V8;
     /// Below this level, a consumer cannot subscribe to all interfaces under a prefix.
     pub const PREFIX_SUBSCRIPTIONS: Self = Self::V8;
     /// Below this level, a removed destination leaves no placeholder, so removing it needs a drained interface without
     /// dead letters.
     pub const DESTINATION_PLACEHOLDERS: Self = Self::V8;
-    /// Below this level, a redrive repeats the later messages of its key even if it fails again.
+    /// Below this level, a repair resends the later messages with a redriven message's key even if the redrive fails
+    /// again.
     pub const CONDITIONAL_REPEATS: Self = Self::V8;
     /// Below this level, giving up a repair's failed copy always invalidates the repair's preview, even after the
-    /// check.
+    /// repair's result has been checked.
     pub const WITHDRAWALS_AFTER_CHECK: Self = Self::V8;
     /// Below this level, a deferral does not reset a message's attempts.
     pub const DEFER_RESETS_ATTEMPTS: Self = Self::V8;
@@ -231,11 +238,11 @@ impl FeatureLevel {
     pub const PROCESSING_TIME_FILTERS: Self = Self::V8;
     /// Below this level, `ChangeInterfaces` cannot hold or resume deliveries.
     pub const BATCHED_HOLDS: Self = Self::V8;
-    /// Below this level, the copy of a template does not get the template's operator holds.
+    /// Below this level, an interface that is created from a template does not get the template's operator holds.
     pub const COPIED_OPERATOR_HOLDS: Self = Self::V8;
 
-    /// Below this level, a circuit breaker counts every retry of a bad message as a sign of an outage, and the alarm for
-    /// a failing dependency does not ask whether first tries fail, or on which interfaces.
+    /// Below this level, a circuit breaker counts every retry of a bad message as a sign of an outage, and the alarm
+    /// for a failing dependency does not consider whether first tries fail, or on which interfaces.
     pub const CLEARED_FAILURES: Self = Self::V9;
     /// Below this level, no stage or destination can have `on_reject = final`.
     pub const FINAL_REJECTIONS: Self = Self::V9;
@@ -245,7 +252,7 @@ impl FeatureLevel {
     /// Below this level, a message that an operator skips or cancels while a relay writes it does not count as sent, and
     /// the reason of a skipped message does not say that the receiver may have it.
     pub const WITHDRAWN_WRITES: Self = Self::V9;
-    /// Below this level, the copy of a template does not get the template's restore holds.
+    /// Below this level, an interface that is created from a template does not get the template's restore holds.
     pub const COPIED_RESTORE_HOLDS: Self = Self::V9;
 }
 

@@ -81,7 +81,7 @@ pub enum Key {
     /// The marker that retains an origin's payloads for a delivered copy, keyed by that origin.
     KeptBody(InterfaceId, Sequence),
     Payload(InterfaceId, BodyId),
-    /// Payload of an order's item.
+    /// The payload of one item of a multipart order.
     OrderPart(InterfaceId, MessageId, u32),
     /// One header row of a body. Row 0 has the ingested headers, and row n has the headers that the n-th stage set.
     /// Later rows take precedence.
@@ -206,7 +206,7 @@ pub enum Row {
     DeniedSerial,
     /// A dependency's circuit breaker, with the recent outcomes at that dependency. Since feature level 8.
     Breaker(Box<Breaker>),
-    /// The consumer that owns a prefix. Since feature level 8.
+    /// The consumer that owns a prefix of interface names. Since feature level 8.
     PrefixOwner(GrantHolder),
     /// The outage and circuit breaker state of one stage.
     Stage(Box<StageState>),
@@ -237,7 +237,7 @@ pub enum Row {
     KeptBody(KeptBody),
     /// A message's payload.
     Payload(PayloadRow),
-    /// The payload of an order's item.
+    /// The payload of one item of a multipart order.
     OrderPart(Bytes),
     /// Headers of a message, as ingested or as set by one stage (see [`merge_headers`]).
     Headers(Vec<Header>),
@@ -258,7 +258,7 @@ pub enum Row {
     StoredId(Sequence),
     /// The message outcomes that one log entry decided, for watches.
     Watch(WatchRow),
-    /// An operator's action.
+    /// The audit record of an operator's action.
     Audit(Box<AuditRow>),
 }
 
@@ -332,7 +332,8 @@ pub struct ConfigRow {
     /// Facts about earlier configurations that queries need to interpret old records. Since feature level 6.
     #[serde(skip)]
     pub history: ConfigHistory,
-    /// The current and former stage lists, after a live change of stages. Since feature level 6.
+    /// The current and former stage lists, once the stages have been changed without draining the interface. Since
+    /// feature level 6.
     #[serde(skip)]
     pub stage_lists: StageLists,
 }
@@ -483,7 +484,7 @@ impl Record {
         was_offered && self.settlement(destination).is_none()
     }
 
-    /// True if a stage has finally rejected the message.
+    /// True if the message got a final rejection in a stage.
     #[must_use]
     pub fn is_finally_rejected(&self) -> bool {
         let details = self.details.as_deref();

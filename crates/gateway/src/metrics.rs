@@ -259,8 +259,8 @@ impl Metrics {
         self.0.all_refusals.inc();
     }
 
-    /// Counts a message that is refused because a stage has finally rejected it. Such messages do not count among the
-    /// gateway's own refusals.
+    /// Counts a message that is refused because it got a final rejection in a stage. Such messages do not count among
+    /// the gateway's own refusals.
     pub(crate) fn stage_rejection(&self, interface: &str) {
         let labels = [self.interface(interface)];
         self.0.stage_rejections.get_or_create(&labels).inc();
@@ -527,7 +527,8 @@ impl Drop for ConnectionGauge {
     }
 }
 
-/// A guard that keeps a wait in the gauge `waiting_seconds` until the guard is dropped.
+/// A guard that makes a sender's or a message's waiting time count in the gauge `waiting_seconds` until the guard is
+/// dropped.
 #[derive(Debug)]
 pub(crate) struct WaitGaugeGuard {
     metrics: Metrics,
@@ -535,12 +536,14 @@ pub(crate) struct WaitGaugeGuard {
 }
 
 impl WaitGaugeGuard {
-    /// Stops counting the wait once `time` has passed, unless [`Self::keep_counting`] is called.
+    /// Stops counting the wait in the gauge `waiting_seconds` once `time` has passed, unless [`Self::keep_counting`] is
+    /// called.
     pub(crate) fn ends_after(&self, time: Duration) {
         self.set_until(Some(Instant::now() + time));
     }
 
-    /// Cancels an expiry set by `ends_after`, so that the wait counts until the guard is dropped.
+    /// Cancels an expiry set by `ends_after`, so that the wait counts in the gauge `waiting_seconds` until the guard is
+    /// dropped.
     pub(crate) fn keep_counting(&self) {
         self.set_until(None);
     }

@@ -70,7 +70,8 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
     let config = openraft::Config {
         cluster_name: "ordo".to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
-        // A node that avoids leadership gets the longest election timeout, so that the others stand first.
+        // A node that avoids leadership gets the longest election timeout, so that the other nodes become candidates
+        // first.
         election_timeout_min: if timing.avoid_leadership {
             timing.election_ms_max - 1
         } else {
@@ -99,8 +100,8 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
         // to vote for other candidates forever. The pause covers that follower's leader lease and election timeout,
         // with a margin.
         quorum_loss_probe_interval: Some(2 * timing.election_ms_max + 3 * timing.heartbeat_ms),
-        // With this option, a restarted leader would stand for election without a Pre-Vote, and could depose its
-        // successor.
+        // If this option were enabled, a restarted leader would stand for election without a Pre-Vote, and could depose
+        // its successor.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         backoff: Some("100ms 200ms ...1000ms".to_owned()),

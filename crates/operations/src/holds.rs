@@ -127,8 +127,8 @@ impl HoldSelection {
                     holds.omitted += 1;
                 }
             }
-            // There can be a million final rejections, so take the number omitted from the problem's count instead of
-            // reading them all.
+            // There can be a million final rejections, so derive the number of omitted holds from the problem's count
+            // instead of reading them all.
             if holds.omitted > 0 && holds.problem.final_rejections > 0 && self.reason_id.is_empty()
             {
                 let unread = holds.problem.count.saturating_sub(holds.held.len() as u64);

@@ -1,6 +1,6 @@
-//! The operations that Ordo's command line, HTTP API and console share. This crate plans and runs bulk changes, words
-//! problems, and converts the cluster's responses to tables and JSON. Scripts read the JSON, so its field names are
-//! permanent.
+//! The operations that Ordo's command line, HTTP API and console share. This crate plans and runs bulk changes,
+//! describes problems, and converts the cluster's responses to tables and JSON. Scripts read the JSON, so its field
+//! names are permanent.
 
 pub mod access;
 pub mod activity;

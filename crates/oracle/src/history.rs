@@ -64,7 +64,7 @@ pub enum EventBody {
         /// Digest of the payload.
         digest: Digest,
         /// The message's position in this producer's sending order on this interface. `None` if no order is guaranteed,
-        /// as for a repeat or for a second producer of the same program.
+        /// as for a message that is sent again or for a second producer of the same program.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         order: Option<u64>,
         /// The producer name and producer sequence, if the producer numbers its messages.
@@ -130,7 +130,7 @@ pub enum EventBody {
     /// A producer is about to build a multipart order. The order becomes a message only when the producer finishes it,
     /// which is recorded as a `Send`.
     Order {
-        /// The order's interface.
+        /// The multipart order's interface.
         interface: Name,
         /// The order id, which becomes the message id.
         message_id: Uuid,

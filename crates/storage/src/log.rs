@@ -144,7 +144,7 @@ pub struct RecordHead {
 }
 
 impl RecordHead {
-    /// An empty head.
+    /// A record head with no bytes.
     pub const EMPTY: Self = Self {
         length: 0,
         bytes: [0; HEAD_BYTES_MAX],

@@ -369,8 +369,9 @@ pub fn report_of(
     })
 }
 
-/// Truncates a chain once its payloads exceed `CHAIN_BYTES_TARGET`, where a current client library would have stopped.
-/// Outcomes are dropped only from the end, because apply may stop after any stage and then needs that stage's payload.
+/// Truncates a report's chain of outcomes once its payloads exceed `CHAIN_BYTES_TARGET`, which is where a current
+/// client library would have ended the chain. Outcomes are dropped only from the end, because apply may stop after any
+/// stage and then needs that stage's payload.
 fn truncate_large_chain(report: &mut v1::WorkReport) {
     let mut bytes = match &report.outcome {
         Some(work_report::Outcome::Complete(complete)) => {
@@ -397,7 +398,8 @@ fn chain_of(
 ) -> Vec<ChainedOutcome> {
     let mut chain = Vec::with_capacity(reported.len().min(config.stages.len()));
     for next in reported.into_iter().take(STAGES_MAX) {
-        // After the stages were changed on a live interface, only apply knows which stage comes next for a message.
+        // Once the stages have been changed without draining the interface, only apply knows which stage comes next for
+        // a message.
         let may_follow = |number| number == stage.next() || !config.numbered_stages.is_empty();
         let Some((number, _)) = config.all_stages().find(|(number, stage)| {
             may_follow(*number) && stage.chained && stage.name == next.stage
@@ -579,7 +581,7 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
     })
 }
 
-/// Returns the answer of a consumer whose receiver has only stored messages up to `stored`.
+/// Returns the answer of a consumer whose receiver has stored messages only up to `stored`.
 #[must_use]
 pub const fn behind_at(stored: &crate::v1::Position) -> AnswerKind {
     AnswerKind::Behind {

@@ -35,8 +35,9 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             copy.ack();
             let start = hospital.unasked.borrow().get(&order).copied();
             if start < latest_start {
-                // The network delayed the last packet of an earlier gateway process until after a later order. The ward
-                // asked for no reply, so no order between the two is guaranteed. Exclude this order from the checks.
+                // The network delayed the last packet of an earlier gateway process until after a later lab order. The
+                // ward asked for no reply, so the two may arrive either way round. Exclude this lab order from the
+                // checks.
                 filed.retain(|number| *number != order.1);
                 arrived.retain(|number| *number != order.1);
             } else {
@@ -49,8 +50,8 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
                 .results
                 .remove(0);
             if result.state() == DeliveryState::Cancelled {
-                // Require a counted send only for the ignored order. The gateway may have begun to send any other order
-                // while the cancellation was being committed.
+                // Require the cluster to have counted a send only for the lab order that the laboratory never answers.
+                // The gateway may have begun to send any other order while the cancellation was being committed.
                 let has_arrived = arrived.contains(&order.1) && order.1 == IGNORED;
                 hospital.check(
                     "every_copy_is_counted",
@@ -66,8 +67,8 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             let is_reported = if hospital.plan.is_ambiguous() {
                 states.iter().any(is_flagged)
             } else if hospital.plan.lab.manner == LabReplyStyle::CommitsFirst(LabReplyRoute::Own) {
-                // A reply that a gateway's listener has committed cannot be lost. But a resent reply that names no ward
-                // counts as unmatched.
+                // A reply that a gateway's listener has acknowledged (CA) cannot be lost. But if the laboratory sends a
+                // reply again and the reply names no ward, it counts as an unmatched rejection.
                 !hospital.plan.addresses_replies && states[ward].unmatched_rejections > 0
             } else {
                 states[ward].overdue_replies > 0
@@ -128,8 +129,8 @@ fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_re
         copies <= result.times_sent as usize,
     );
     let shows_rejected = result.reply() == ReplyKind::Rejected;
-    // Excuse replies that look exactly like another order's. Guarantee 21 lists this as a case that no sender can
-    // prevent.
+    // Tolerate a lost or mismatched reply if it looks exactly like the reply to another lab order. Guarantee 21 lists
+    // this as a case that no sender can prevent.
     let is_confusable = lab.confusable.borrow().contains(&number);
     if lab.rejected.borrow().contains(&order) {
         check(

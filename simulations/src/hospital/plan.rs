@@ -115,8 +115,8 @@ impl Habits {
             LabReplyStyle::Always => "replies = 'always'",
             LabReplyStyle::AsRequested => "replies = 'as_requested'",
             LabReplyStyle::Never => "replies = 'never'",
-            // Declare the filing order too. Until the first delayed reply arrives, a newly started gateway has no other
-            // way to know that no reply was lost with a connection.
+            // Also declare that the laboratory files lab orders in commit order. Until the first delayed reply arrives,
+            // a newly started gateway has no other way to know that no reply was lost with a connection.
             LabReplyStyle::CommitsFirst(LabReplyRoute::Own) if self.reply_delay_ms > 0 => {
                 "application_replies = true\nfiles_in_commit_order = true"
             }
@@ -265,8 +265,9 @@ impl HospitalPlan {
                 }
             );
         }
-        // Without this setting, the gateway waits for such a laboratory only as long as replies are matched to orders
-        // in time. Faults can prevent that, and so can two gateways that count ambiguous replies concurrently.
+        // Without `files_in_commit_order = false`, the gateway keeps waiting for this laboratory's replies only as long
+        // as replies are matched to orders in time. Faults can prevent that, and so can two gateways that count
+        // ambiguous replies concurrently.
         if habits.manner == LabReplyStyle::CommitsFirst(LabReplyRoute::Own)
             && habits.filing == FilingDiscipline::ByConnection
             && (!self.is_calm || self.is_ambiguous())

@@ -1,4 +1,5 @@
-//! The seed's random choices for the site and its incident.
+//! The seed's random choices for the outages scenario: the simulated interfaces, their shared dependency, and the
+//! incident that affects them.
 
 use crate::bugs::{self, Bug};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig, OnReject, StageConfig};
@@ -10,7 +11,7 @@ use std::ops::Range;
 pub const BYSTANDER: usize = 0;
 /// The index of the interface with `max_attempts = 1`.
 pub const ONE_ATTEMPT: usize = 1;
-/// The index of the first ordinary interface, which is the busiest and receives the bursts.
+/// The index of the first ordinary interface, which is the busiest and receives the bursts of bad messages.
 pub const BUSIEST: usize = 2;
 /// The value of the setting `breaker_failures`.
 pub const FAILURES: usize = 5;
@@ -20,10 +21,11 @@ pub const ATTEMPTS: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dependency {
     Stage,
-    /// A stage whose workers subscribe by interface prefix. The bystander has a stage of the same name under another
-    /// prefix.
+    /// A stage whose workers subscribe by interface prefix. The bystander interface, which the outage must not affect,
+    /// has a stage of the same name under another prefix.
     StageWithPrefix,
-    /// A receiver that two consumers identify by name. One of these consumers also serves the bystander.
+    /// A receiver that two consumers identify by name. One of these consumers also serves the bystander interface,
+    /// which the outage must not affect.
     NamedReceiver,
     UnnamedReceiver,
 }
@@ -72,8 +74,8 @@ pub struct Batch {
 pub enum BadMessageLayout {
     /// Each message is bad with a probability of one in this many.
     Scattered(u32),
-    /// The tenth of the batch with this index (0 to 9) is bad. Only used for stages, since a destination cannot try the
-    /// messages behind such a block.
+    /// The index (0 to 9) of the one tenth of the batch whose messages are all bad. Only used for stages, since a
+    /// destination cannot try the messages behind such a block.
     Block(usize),
 }
 
@@ -210,7 +212,7 @@ impl Plan {
         BUSIEST..BUSIEST + count
     }
 
-    /// Returns the mean time between two ordinary messages.
+    /// Returns the mean time between two messages of the background traffic.
     pub fn interval_ms(&self) -> u64 {
         match self.traffic {
             SiteTraffic::Busy => 83,

@@ -102,8 +102,8 @@ impl DisasterRun<'_> {
                 self.learner = Some(self.add_node(&[], Job::Learn));
             }
             let (directory, index) = self.settle()?;
-            // The first restore must not go back before the drill's interfaces were created. Later clusters have the
-            // interfaces from the start.
+            // The first restore must not go back before the disaster drill's interfaces were created. Later clusters
+            // have the interfaces from the start.
             let earliest_index = if number == 0 { index } else { 0 };
             if number == 0 && self.script.has_gap {
                 self.cause_gap(&directory)?;

@@ -290,8 +290,8 @@ impl MessageSink {
         let (what, reason) = match (answer, self) {
             (Answer::Ack, Self::Print(_)) => return Ok(()),
             (Answer::Ack, Self::Directory(_, output) | Self::Program(_, output)) => {
-                // Flatten the I/O error to text, so that a closed pipe counts as a failure. Only a reader of printed
-                // payloads closes the pipe to ask the consumer to stop.
+                // Flatten the I/O error to text, so that a closed pipe counts as a failure. A closed pipe is a request
+                // to stop only when the payloads themselves are printed.
                 return print_summary(*output, delivery)
                     .map_err(|error| anyhow!("standard output: {error}"));
             }

@@ -77,7 +77,8 @@ fn needs_level(level: FeatureLevel, feature: &str) -> CallError {
     CallError::Refused(Box::new(refusal))
 }
 
-/// Words the error of a node that lacks a call like the refusal of a cluster below `level`.
+/// Returns an error mapper that turns an older node's `Unimplemented` error into the refusal that a cluster below
+/// `level` would give.
 pub(super) fn on_older_nodes(
     level: FeatureLevel,
     feature: &str,

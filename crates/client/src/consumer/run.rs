@@ -24,8 +24,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Code;
 
-/// Heartbeat interval while the lease does not allow starting deliveries. The interval is short because a newly elected
-/// leader may not answer the first heartbeats.
+/// Heartbeat interval while the consumer's lease on its grants does not allow it to start deliveries. The interval is
+/// short because a newly elected leader may not answer the first heartbeats.
 const HEARTBEAT_WITHOUT_LEASE: Duration = Duration::from_millis(200);
 /// Initial timeout after which the consumer abandons a node that answers no heartbeat. The value leaves time to reach
 /// another node before deliveries in flight must be aborted.
@@ -155,7 +155,8 @@ impl ConsumerTask {
                 if subscription.stream_ended() {
                     self.interrupted.insert(subscription.number);
                 }
-                // Retry the handover on the next stream, because the `unsubscribe` may have been lost with this one.
+                // Retry returning the grant on the next stream, because the `unsubscribe` may have been lost with this
+                // one.
                 if subscription.state().is_handing_over {
                     self.handing_over.insert(subscription.number);
                 }
@@ -173,8 +174,8 @@ impl ConsumerTask {
         self.shared.lease.end();
     }
 
-    /// Returns the deadline until which a closing consumer keeps trying to return its interrupted grants; `None` if
-    /// there are none or the deadline has passed.
+    /// Returns the deadline until which a closing consumer keeps trying to return the grants that it held when a stream
+    /// ended; `None` if there are none or the deadline has passed.
     fn return_deadline(&mut self, now: Instant) -> Option<Instant> {
         let by = *self
             .return_by
@@ -303,13 +304,13 @@ impl ConsumerTask {
     fn process_requests(&mut self, now: Instant) {
         let wanted = mem::take(&mut *self.shared.requests());
         for number in wanted.unsubscribe {
-            // `Consumer::run` drops its subscriptions when the consumer closes. Keep those with interrupted grants, so
-            // that `leave` can return the grants on a new stream.
+            // `Consumer::run` drops its subscriptions when the consumer closes. Keep those that held a grant when their
+            // stream ended, so that `leave` can return the grants on a new stream.
             if self.shared.is_closing() && self.interrupted.contains(&number) {
                 continue;
             }
-            // Defer while a relay's message may have reached the receiver. Returning the grant now would tell the
-            // leader that the message was not sent.
+            // Defer the unsubscribe while a relay's message may have reached the receiver. Returning the grant now
+            // would tell the leader that the message was not sent.
             if self
                 .subscriptions
                 .get(&number)
@@ -382,7 +383,7 @@ impl ConsumerTask {
         }
     }
 
-    /// Returns the grant of each subscription in `handing_over` once its deliveries have finished and been answered.
+    /// Gives back the grant of each subscription in `handing_over` once its deliveries have finished and been answered.
     fn hand_over(&mut self) {
         self.handing_over.retain(|number| {
             let Some(subscription) = self.subscriptions.get(number) else {
@@ -467,8 +468,8 @@ impl ConsumerTask {
                 "a subscription was refused for a limit; retrying"
             );
         }
-        // Save the position before the end of the subscription wakes the handler, which may accept the next offer at
-        // once.
+        // Save the position first, because the end of the subscription wakes the handler, which may accept the next
+        // offered destination at once.
         if matches!(&state.state, Some(State::Ended(ended)) if ended.reason() == Reason::Unspecified)
         {
             self.shared.remember_position(subscription);
@@ -480,7 +481,8 @@ impl ConsumerTask {
             }
             Some(State::Granted(granted)) => {
                 subscription.on_granted(&granted);
-                // Overwrite any remembered position from before a restore, because the cluster has now seen it.
+                // Overwrite any remembered position from before a restore, because the cluster has now seen that
+                // position.
                 self.shared.remember_position(subscription);
                 self.checkpoints
                     .notify(&subscription.to, granted.checkpoint);

@@ -78,8 +78,8 @@ pub(super) struct SubscriptionInner {
     /// start at the grant's checkpoint.
     received: u64,
     acked: u64,
-    /// Receivers' replies to handled deliveries that the node has not confirmed yet, as (sequence, note, whole reply)
-    /// in ascending order. The subscription's credits bound their number.
+    /// Receivers' replies to handled deliveries that the node has not confirmed yet, as (sequence, reply code and text,
+    /// whole reply) in ascending order. The subscription's credits bound their number.
     replies: VecDeque<(u64, AnswerAck, Option<ReceiverReply>)>,
     /// An answer other than an acknowledgment that is waiting to be sent: the sequence, the answer, and the receiver's
     /// reply.
@@ -88,7 +88,8 @@ pub(super) struct SubscriptionInner {
     pub(super) in_flight: usize,
     /// True if the `Subscription` handle was dropped. The grant is returned once no delivery is in flight.
     pub(super) dropped: bool,
-    /// If this subscription was made from an offer, the number of the prefix subscription that got the offer.
+    /// If this subscription was made because the leader offered the destination, the number of the prefix subscription
+    /// that got the offer.
     pub(super) offered_by: Option<u32>,
     /// True if the prefix subscription whose offer created this subscription was dropped, and the grant must still be
     /// returned for the prefix's next owner.
@@ -124,9 +125,10 @@ pub(super) enum SubscriptionEndAction {
 /// may resume it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeldMessageStatus {
-    /// This consumer holds a later grant, and the message is the next one to be delivered.
+    /// This consumer holds a newer grant than the one under which it answered with a hold, and the held message is the
+    /// next one to be delivered.
     Next,
-    /// The grant that follows the hold is not known yet.
+    /// It is not known yet which consumer gets the next grant after the hold.
     Unknown,
     /// The message is done or no longer this consumer's to deliver, so there is nothing to resume.
     Gone,
@@ -325,15 +327,16 @@ impl SubscriptionState {
         if handled.is_some() {
             state.handled = Some(grant.position(through));
             state.position_before_restore = None;
-            // A relay's acknowledgment is always queued as a reply, which keeps the position before this message until
-            // the acknowledgment is recorded. If the position acknowledged the message instead, the cluster would not
-            // count the relay's send.
+            // A relay's acknowledgment is always queued in `replies`, so that the position sent when subscribing stays
+            // before this message until the acknowledgment is recorded. If that position acknowledged the message
+            // instead, the cluster would not count the relay's send.
             if note.is_some() || reply.is_some() || self.to.is_relay {
                 state
                     .replies
                     .push_back((through, note.unwrap_or_default(), reply));
             }
-            // Drop queued copies, because a later grant may have redelivered these sequences in the meantime.
+            // Drop queued deliveries up to `through`, because a later grant may have redelivered these sequences in the
+            // meantime.
             while state
                 .queue
                 .pop_front_if(|next| next.wire.sequence <= through)
@@ -559,8 +562,8 @@ impl SubscriptionState {
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Connecting;
-        // The grant was returned for a prefix handover. Resubscribe after a pause; if the prefix has another owner by
-        // then, the leader ends the new subscription too.
+        // The grant was returned so that the next owner of the interface prefix can get it. Resubscribe after a pause;
+        // if the prefix has another owner by then, the leader ends the new subscription too.
         if std::mem::take(&mut state.is_handing_over) && reason == Reason::Unspecified {
             return SubscriptionEndAction::ResubscribeLater;
         }
@@ -581,8 +584,8 @@ impl SubscriptionState {
             return SubscriptionEndAction::ResubscribeNow;
         }
         // `Epoch`: this consumer missed its heartbeats, for example on a suspended machine. `Replaced`: an abandoned
-        // stream reached the leader late, and was taken for the newest. Another consumer cannot be the cause, because
-        // each has its own random id.
+        // stream reached the leader late, and was mistaken for this consumer's newest stream. Another consumer cannot
+        // be the cause, because each has its own random id.
         let was_late = matches!(reason, Reason::Epoch | Reason::Replaced);
         if was_late || refusal.is_transient() {
             return SubscriptionEndAction::ResubscribeLater;
@@ -620,8 +623,9 @@ impl SubscriptionInner {
         self.prefix.as_ref().is_some_and(|prefix| prefix.is_owned)
     }
 
-    /// Returns true if a queued delivery may be passed to the handler. During a prefix handover, the only one allowed
-    /// is a delivery that a relay has begun and must still answer.
+    /// Returns true if a queued delivery may be passed to the handler. While the grant is being returned for the next
+    /// owner of the interface prefix, the only delivery allowed is a delivery that a relay has begun and must still
+    /// answer.
     pub(super) fn has_next(&self) -> bool {
         !self.queue.is_empty() && (!self.is_handing_over || self.is_under_way())
     }
@@ -655,7 +659,7 @@ impl SubscriptionInner {
     }
 
     /// Returns the highest sequence that can be acknowledged under this grant. It must have been handled, and either
-    /// received under this grant or begun by a relay.
+    /// received under this grant or be one that a relay has begun to send.
     fn ackable(&self) -> u64 {
         self.handled
             .map_or(0, |handled| handled.sequence)
@@ -668,8 +672,8 @@ impl SubscriptionInner {
         if fresh == 0 || self.grant.is_none() {
             return FlushHint::default();
         }
-        // Flush once the pending acknowledgments are as many as the queued deliveries, so that the node sends more
-        // before the queue runs empty.
+        // Flush once there are as many pending acknowledgments as queued deliveries, so that the node sends more before
+        // the queue runs empty.
         let urgent = self.queue.is_empty() || fresh >= ACK_MAX || fresh >= self.queue.len() as u64;
         FlushHint {
             list: !std::mem::replace(&mut self.listed, true),

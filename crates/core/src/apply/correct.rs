@@ -14,8 +14,8 @@ use crate::reply::Reply;
 use crate::variants::IdVariant;
 
 impl InterfaceContext<'_> {
-    /// Allows the producer to correct a discarded or finally rejected message by sending a different payload under the
-    /// same id, for as long as deduplication knows that id.
+    /// Allows the producer to correct a message that was discarded or got a final rejection, by sending a different
+    /// payload under the same id, for as long as deduplication knows that id.
     ///
     /// `sequence` must be the message's origin, because the producer's id belongs to the origin and not to a redrive.
     /// Does nothing if the message was already corrected, for example after another destination rejected it.

@@ -66,8 +66,9 @@ impl CommandContext<'_> {
             _ => {}
         }
         // For a hold on a single destination, do not add the unreleased messages and do not check the capacity.
-        // Screening (`destination_keys.rs`) moves the key's other messages when the destination gets near them. A
-        // capacity check could refuse the decision forever, because the hold itself may be why the backlog is full.
+        // Screening (the key order check in `destination_keys.rs`) moves the key's other messages when the destination
+        // gets near them. A capacity check could refuse the decision forever, because the hold itself may be why the
+        // backlog is full.
         if scope.is_none() {
             members.extend(context.unreleased_with_key(&command.key));
             context.check_capacity(members.len())?;
@@ -88,8 +89,9 @@ impl CommandContext<'_> {
                 context.end_hold(None, command.key);
                 context.reenter(block);
             }
-            // Append the messages before ending the hold. Otherwise screening for this key would stop in between and
-            // restart at the watermark, and unscreened messages in the backlog could overtake the appended ones.
+            // Append the messages before ending the hold. Otherwise screening (the check of released messages for key
+            // order) would stop in between and restart at the watermark, and unscreened messages in the backlog could
+            // overtake the appended ones.
             Some(_) => context.as_one_block(|context| {
                 context.reenter(block);
                 context.end_hold(scope, command.key);
@@ -195,7 +197,8 @@ impl InterfaceContext<'_> {
             .parked(scope, key)
             .filter(|parked| origin_of(*parked) <= origin_of(at.sequence))
             .collect();
-        // If no unused ids can be derived, the earlier messages stay parked, and so the key stays held.
+        // If no unused ids can be derived, the parked messages that must precede the redrive stay parked, and so the
+        // key stays held.
         if let Ok(block) = self.prepare_block(scope, earlier) {
             self.reenter(block);
         }
@@ -435,8 +438,8 @@ impl InterfaceContext<'_> {
         let turn = slot.turn;
         slot.status = Status::Parked;
         slot.turn = turn.next();
-        // If this message is a repair's repeat, it must no longer be dropped as unneeded: it is about to move behind
-        // another message that needs the repeat too.
+        // If a repair resends this message only to keep it behind a redrive of its key, the resend must no longer be
+        // dropped when that redrive fails: it is about to move behind another message that needs the resend too.
         slot.set_repeats_for(&[]);
         self.interface.touch_slot(sequence);
         self.end_probe(AssignmentRef {
@@ -459,8 +462,9 @@ impl InterfaceContext<'_> {
         self.interface.change_and_reindex(sequence, |old| {
             old.past.change(|past| past.redrive_of = None)
         });
-        // `change_and_reindex` has removed the old message's entry from `redelivered`. Restore the entry until the copy has
-        // its own. If the destination had no entry, screening would restart at the watermark and miss the backlog.
+        // `change_and_reindex` has removed the old message's entry from `redelivered`. Restore the entry until the copy
+        // has its own. If the destination had no entry, screening (the check of released messages for key order) would
+        // restart at the watermark and miss the backlog.
         if let Some(entry) = &redelivered {
             self.interface
                 .extras

@@ -286,7 +286,8 @@ impl InterfaceContext<'_> {
         passed(sequence.next()) > passed(sequence)
     }
 
-    /// Clears the stage's suspect if it is the assigned message, which has now had an outcome other than `unavailable`.
+    /// Stops suspecting the assigned message of causing the stage's outages, because it has now had an outcome other
+    /// than `unavailable`.
     pub(super) fn clear_suspect(&mut self, assigned: AssignmentRef) {
         let state = self.interface.stages.get(&assigned.stage);
         let suspect = state.and_then(|state| state.suspect.as_ref());
@@ -301,9 +302,9 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Applies an operator's skip to a message that is its stage's suspect (see `note_suspect`) or is waiting for the
-    /// circuit breaker. The message becomes a dead letter, and a suspended stage is probed immediately. Returns false,
-    /// and changes nothing, for any other message.
+    /// Applies an operator's skip to a message that is suspected of causing its stage's outage (see `note_suspect`) or
+    /// is waiting for the circuit breaker. The message becomes a dead letter, and a suspended stage is probed
+    /// immediately. Returns false, and changes nothing, for any other message.
     pub(super) fn skip_suspect(&mut self, sequence: Sequence) -> bool {
         let Some(slot) = self.interface.slot(sequence) else {
             return false;
@@ -325,8 +326,8 @@ impl InterfaceContext<'_> {
         self.end_probe(assigned);
         self.end_pause(assigned.stage);
         // A message that is given up starts no key hold, so later messages with the same key would be delivered. The
-        // operator must decide that separately, with `ResolveKey`. If keys are held, the message therefore only fails
-        // here.
+        // operator must decide that separately, with `ResolveKey`. If the interface holds keys, the message therefore
+        // fails here without being given up.
         if holds_key {
             if let Some(slot) = self.interface.slot_mut(sequence) {
                 slot.turn = slot.turn.next();

@@ -31,8 +31,8 @@ pub struct AwaitedReply {
     pub sequence: Sequence,
     /// The values by which the reply is matched to this message.
     pub key: ReplyKey,
-    /// The time at which the reply becomes overdue. Within one list, this time never decreases from one message to the
-    /// next.
+    /// The time at which the reply becomes overdue. Within one list of awaited replies, this time never decreases from
+    /// one message to the next.
     pub due: ClusterTime,
     /// True if an earlier, ambiguous reply may have been the reply to this message.
     pub is_doubtful: bool,
@@ -53,8 +53,8 @@ pub struct AwaitedReplies {
     /// The sequence up to which a consumer has stopped waiting for replies. Any owed replies in that range count as
     /// overdue.
     pub abandoned_through: Sequence,
-    /// The number of owed replies that were dropped because the list was full. Such replies can no longer be matched,
-    /// so they count as overdue.
+    /// The number of owed replies that were dropped because their list (`requested` or `missing`) was full. Such
+    /// replies can no longer be matched, so they count as overdue.
     pub unlisted: u64,
     /// The fields added by feature level 8. They are stored only if they differ from the default.
     #[serde(skip)]
@@ -72,7 +72,7 @@ pub struct AwaitedExtension {
     /// The messages up to this sequence were delivered to a previous receiver. Any replies that these messages
     /// requested are still owed.
     pub moved_through: Sequence,
-    /// Messages that were taken as delivered without the reply that the receiver usually gives, oldest first.
+    /// Messages that were counted as delivered without the reply that the receiver usually gives, oldest first.
     pub missing: Vec<Sequence>,
     /// The receiver's progress in replying to this destination's messages.
     pub pace: ReplyPace,
@@ -104,7 +104,7 @@ pub struct ReplyHabits<T> {
 /// 12:05.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyPace {
-    /// The due time of the newest message that has received its reply.
+    /// The time at which the reply was due for the newest message that has received its reply.
     pub reached: ClusterTime,
     /// The time by which the receiver's next reply is expected. Replies to later messages are not overdue before this
     /// time.

@@ -10,12 +10,12 @@ use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The stage or destination, by name, at which a message was finally rejected.
+/// The stage or destination, by name, at which a message got a final rejection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RejectionPlace {
-    /// A stage.
+    /// The name of a stage.
     Stage(String),
-    /// A destination.
+    /// The name of a destination.
     Destination(String),
 }
 
@@ -33,12 +33,12 @@ impl RejectionPlace {
 pub struct RejectionAlarm {
     /// The stage or destination at which the messages were rejected, which may have been removed since.
     pub place: RejectionPlace,
-    /// The time at which the first of the rejections was listed.
+    /// The time at which the status first listed one of these final rejections for an operator.
     pub since: WallTime,
     /// The truncated reason of the rejection that triggered the listing. That rejection may have been on another
     /// interface with the same dependency.
     pub reason: String,
-    /// The number of listed rejections.
+    /// The number of final rejections that the status lists for an operator.
     pub listed: u64,
 }
 
@@ -46,7 +46,7 @@ pub struct RejectionAlarm {
 /// 9.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedRejection {
-    /// The dependency whose alarm the rejection belongs to.
+    /// The dependency whose alarm about unusually many rejections covers this rejection.
     pub dependency: DependencyId,
     /// If a stage rejected the message, the destinations for which an operator has sent a copy since. The rejection
     /// stays listed until every destination has a copy.
@@ -58,7 +58,8 @@ pub struct ListedRejection {
 pub struct FinalRejections {
     /// The number of final rejections so far in each stage and at each destination that has had any.
     pub counts: BTreeMap<RejectionPlace, u64>,
-    /// The alarm of each dependency whose final rejections on this interface are listed for an operator.
+    /// The alarm about unusually many rejections for each dependency whose final rejections on this interface are
+    /// listed for an operator.
     pub alarms: BTreeMap<DependencyId, RejectionAlarm>,
     /// The most recent final rejections in each stage and at each destination, for detecting an unusual cluster of
     /// rejections.

@@ -33,8 +33,8 @@ pub struct Repairs {
     /// The (origin, sequence) pairs of copies that have an open late rejection, which closes when a repair's newer copy
     /// is delivered.
     pub rejected_copies: BTreeSet<(Sequence, Sequence)>,
-    /// The state of repairs that are stored or await their check. Since feature level 7, and stored in the row's
-    /// extension.
+    /// The state of repairs that have not begun yet, or whose results have yet to be checked. Since feature level 7,
+    /// and stored in the row's extension.
     #[serde(skip)]
     pub open: OpenRepairs,
 }
@@ -66,29 +66,31 @@ pub struct StoredRepair {
 /// The comparison of what actually happened to a repair's copies with what the repair's preview announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairCheck {
-    /// The time at which the check was opened.
+    /// The time at which this check of a repair's result was opened.
     pub since: WallTime,
     /// The inclusive (first, last) ranges of sequences that contain the copies to check.
     pub runs: Vec<(Sequence, Sequence)>,
-    /// The leader runs the check once this sequence is released.
+    /// The leader checks the repair's result once this sequence is released.
     pub waits_for: Sequence,
-    /// The log index of the last change that affects the check. A verdict or an acceptance is valid only if it carries
-    /// this revision.
+    /// The log index of the last change that affects this check of a repair's result. The leader's verdict, or an
+    /// operator's acceptance of the differences, is valid only if it carries this revision.
     pub revision: u64,
     /// True if `verdict` was computed for the current `revision`.
     pub is_current: bool,
     /// If a repair was abandoned halfway, the last origin that it had processed.
     pub abandoned_after: Option<Sequence>,
-    /// The leader's most recent verdict.
+    /// The result of the leader's most recent comparison of the repair with its preview.
     pub verdict: RepairVerdict,
 }
 
 /// The result of a [`RepairCheck`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepairVerdict {
-    /// Maps the name of each destination that has differences to their number.
+    /// For each destination name, the number of differences between a repair's result and its preview. Destinations
+    /// without differences are omitted.
     pub counts: BTreeMap<String, u64>,
-    /// An encoded list of the first differences. Apply does not interpret these bytes.
+    /// An encoded list of the first differences between a repair's result and its preview. Apply does not interpret
+    /// these bytes.
     pub differences: Vec<u8>,
 }
 
@@ -97,8 +99,8 @@ pub struct RepairVerdict {
 pub struct RepairHold {
     /// The start time and reason, in the form of an operator hold for display.
     pub hold: OperatorHold,
-    /// True if the hold lasts until the repair's check has passed; false if it lasts only while copies are being
-    /// appended.
+    /// True if the hold lasts until the repair's result has passed the check against its preview; false if it lasts
+    /// only while copies are being appended.
     pub awaits_check: bool,
 }
 
@@ -172,7 +174,7 @@ impl Repairs {
 /// move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WaitingCopy {
-    /// The version's sequence, with a destination if the version waits for only that destination.
+    /// The sequence of the undelivered version, with a destination if the version waits for only that destination.
     pub at: DeadLetterKey,
     /// Identifies the version's payload and headers in the store.
     pub body: BodyId,

@@ -39,13 +39,13 @@ pub struct SuspectMessage {
     pub sequence: Sequence,
     /// The time at which the message was first reported `unavailable`.
     pub since: WallTime,
-    /// The stage's number of ended outages when the suspicion began. A higher number later means that another message
-    /// has passed as a probe.
+    /// The number of the stage's outages that had ended when this message became the suspected cause. A higher count
+    /// later means that another message has passed as a probe.
     pub outages: u32,
-    /// True as long as no other message has failed as a probe.
+    /// True as long as no message other than this suspect has failed as a probe.
     pub fails_alone: bool,
-    /// The worker's reason, which is set once the suspicion is confirmed: the message failed again after another
-    /// message had passed.
+    /// The worker's reason, which is set once this message is confirmed as the cause of the outages: it failed again
+    /// after another message had passed.
     pub reason: Option<String>,
 }
 

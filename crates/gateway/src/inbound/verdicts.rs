@@ -1,4 +1,4 @@
-//! Turns the acceptance of a stored message into a refusal if a stage has finally rejected the message.
+//! Turns the acceptance of a stored message into a refusal if the message got a final rejection in a stage.
 //!
 //! Such a refusal is kept apart from the gateway's own refusals. It has a separate metric, and is not logged, listed or
 //! stored in `inbound.refused_interface`, because the cluster already has the message and a worker's reason may quote
@@ -13,15 +13,15 @@ use super::stage_wait::AwaitedInboundMessage;
 use super::{InboundListener, IngestSink};
 use crate::config::ListenerReplies;
 
-/// Whether a stage has finally rejected a stored message, as far as the gateway knows.
+/// Whether a stored message got a final rejection in a stage, as far as the gateway knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum StageVerdict {
     #[default]
     NotRejected,
-    /// A stage has finally rejected the message, for this reason.
+    /// The message got a final rejection in a stage, for this reason.
     Rejected(String),
-    /// The message is a duplicate, and the node could not read the history of the first copy, so the verdict is
-    /// unknown.
+    /// The message is a duplicate, and the node could not read the history of the message that was accepted first, so
+    /// the verdict is unknown.
     Unreadable,
 }
 
@@ -53,7 +53,7 @@ impl InboundMessageResult {
 }
 
 impl<K: IngestSink> InboundListener<K> {
-    /// If the listener has `reply_after`, waits until the frame's messages have left the stage, and sets the `verdict`
+    /// If the listener has `reply_after`, waits until the frame's messages have left that stage, and sets the `verdict`
     /// of the rejected ones. Only stored messages that get a reply are waited for.
     pub(super) async fn await_verdicts(
         &self,

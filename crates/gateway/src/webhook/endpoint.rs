@@ -66,11 +66,12 @@ pub(super) struct WebhookRequest {
 pub(super) struct WebhookResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
-    /// The body if the request wanted one, and otherwise empty; `None` if the body exceeds [`BODY_BYTES_MAX`].
+    /// The response body if the caller asked for it, and otherwise empty; `None` if the body exceeds
+    /// [`BODY_BYTES_MAX`].
     pub(super) body: Option<Bytes>,
-    /// True if the response had a body that the request did not want.
+    /// True if the response had a body that the caller did not ask for.
     pub(super) is_body_discarded: bool,
-    /// The body that the request did not want, if it was short and arrived promptly; otherwise empty.
+    /// The response body, if the caller did not ask for it and it was short and arrived promptly; otherwise empty.
     pub(super) unwanted_body: Bytes,
 }
 

@@ -12,9 +12,9 @@
 use super::{Msh, MshError};
 use crate::charset::{Charset, ReadingMode};
 
-/// The largest shift that is detected, in fields.
+/// The largest displacement of MSH fields from their proper positions that is detected, in fields.
 const SHIFT_MAX: isize = 32;
-/// The highest field number to which a detectable shift can move MSH-12.
+/// The highest field number to which a detectable displacement of the fields can move MSH-12.
 const FIELDS: usize = 12 + SHIFT_MAX as usize;
 
 impl Msh<'_> {
@@ -28,8 +28,8 @@ impl Msh<'_> {
         if in_place > 2 {
             return Ok(());
         }
-        // A separator within MSH-10 itself, or a missing MSH-10, shifts only MSH-11 and MSH-12. A tie between shifted
-        // and unshifted fields can therefore be a shift too.
+        // A separator within MSH-10 itself, or a missing MSH-10, shifts only MSH-11 and MSH-12. The header may
+        // therefore be shifted even if as many recognizable fields are in place as are displaced.
         let is_shifted = |shift: &isize| {
             let found = forms.found_at(*shift);
             let hits_control_id = *shift == -1 || *shift > 0 && !is_plain(self.field(10));
@@ -42,9 +42,9 @@ impl Msh<'_> {
         }
     }
 
-    /// Finds a character set in which a shifted header's fields are aligned, so that a refusal can name the true
-    /// control id. The guess is not good enough to accept the message, because several sets may fit the header and
-    /// decode the rest differently.
+    /// Finds a character set under which the fields of a shifted MSH segment are in their proper positions, so that a
+    /// refusal can name the true control id. The guess is not good enough to accept the message, because several sets
+    /// may fit the header and decode the rest differently.
     pub fn aligning_charset(&self) -> Option<Charset> {
         let readings = ReadingMode::MULTIPLE_BYTES
             .into_iter()

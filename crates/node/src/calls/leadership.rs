@@ -11,8 +11,8 @@ use std::time::Duration;
 /// How long a call waits for a newly elected leader to apply the first entry of its term and open to clients.
 const LEADER_OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Checks that this node is the leader, waiting briefly if it was just elected. Returns the current run, and the first
-/// run of this period of leadership.
+/// Checks that this node is the leader, waiting briefly if it was just elected. Returns the current run (series of
+/// consecutively numbered proposals), and the first run of this period of leadership.
 pub(crate) async fn require_leadership(context: &Context) -> Result<(RunId, RunId), Failure> {
     let mut leadership = context.proposer.leadership();
     let settled = leadership.wait_for(|leadership| *leadership != LeadershipStatus::Opening);

@@ -28,8 +28,8 @@ impl Releaser {
         self.probes.track(key, waiting)
     }
 
-    /// Allows the destinations that their wait queues have woken to send again. A destination that cannot send right
-    /// now stays woken, and sends as soon as it can.
+    /// Allows a destination to send again once its failing receiver's wait queue has woken it. A destination that
+    /// cannot send right now stays woken, and sends as soon as it can.
     pub(super) fn wake_waiters(&mut self, state: &State, now: Now) {
         let can_be_tried = |key| {
             find(state, key).is_some_and(|(interface, destination)| {

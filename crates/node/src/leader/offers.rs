@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Minimum interval before an offer is repeated to the same owner.
+/// Minimum interval before a destination is offered again to the consumer that owns its prefix.
 const OFFER_INTERVAL: Duration = Duration::from_secs(5);
 /// The idle timeout of a subscription that has had nothing to deliver.
 const VISIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub(super) struct Offers {
     cursor: Option<Bound<DestinationKey>>,
     /// When the next pass over `vacant` begins.
     review_at: Option<Instant>,
-    /// Number of destinations with nothing to deliver that were offered since the last pass began.
+    /// Number of destinations with nothing to deliver that were offered since the last pass over `vacant` began.
     visits: usize,
     /// The destinations whose consumer has already been told that the interface is switched back.
     switched_back: BTreeSet<DestinationKey>,
@@ -51,8 +51,8 @@ pub(super) struct Offers {
 }
 
 impl Offers {
-    /// Returns true if a destination needs a consumer: to deliver messages, to confirm a low position, or to learn of a
-    /// switch back.
+    /// Returns true if a destination needs a consumer: to deliver messages, to confirm that the receiver has lost
+    /// messages, or to be told that the interface is switched back.
     pub(super) fn is_needed(
         &self,
         key: DestinationKey,
@@ -102,7 +102,8 @@ pub(super) fn has_deliveries(interface: &Interface, destination: &Destination) -
 }
 
 impl Releaser {
-    /// Records whether a destination lacks a holder, and sends an offer to the prefix's owner if a consumer is needed.
+    /// Records whether a destination lacks a grant holder. If a consumer is needed, offers the destination to the
+    /// consumer that owns the interface's name prefix.
     pub(super) fn track_vacancy(
         &mut self,
         key: DestinationKey,

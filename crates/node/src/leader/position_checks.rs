@@ -27,7 +27,7 @@ use std::mem;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum number of destinations that one round examines, and so of queries in one batch.
+/// Maximum number of destinations that one step of a position check examines, and so of queries in one batch.
 const POSITION_QUERIES_MAX: usize = 500;
 /// Backoff after a position store could not be read, or a proposal has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -48,10 +48,10 @@ pub(super) struct PositionChecks {
 /// The progress of the position check on one consumer stream.
 #[derive(Debug, Default)]
 struct StreamPositionCheck {
-    /// True if another pass is to begin when the current one ends.
+    /// True if another pass over the stream's receiver positions is to begin when the current one ends.
     wants_pass: bool,
-    /// The prefixes that the current pass has not finished, as (subscription, prefix, interface name at which to
-    /// resume).
+    /// The interface prefixes that the current pass of position queries has not finished, as (subscription, prefix,
+    /// interface name at which to resume).
     prefixes: Vec<(SubscriptionKey, PrefixKey, String)>,
     /// The destinations to query next.
     waiting: BTreeSet<PositionTarget>,
@@ -71,14 +71,16 @@ struct PendingPositionQuery {
 }
 
 impl PositionChecks {
-    /// Schedules a pass over all positions of a stream, to begin at `at` or when the current pass ends.
+    /// Schedules a pass that queries all receiver positions of a consumer stream, to begin at `at` or when the current
+    /// pass ends.
     pub(super) fn begin_pass(&mut self, session: SessionId, at: Instant) {
         self.streams.entry(session).or_default().wants_pass = true;
         self.due.set_earlier(session, at);
     }
 
-    /// Handles the result of proposing a stream's positions. A new pass begins after a failed proposal, and after one
-    /// that recorded a gap. That pass also reveals whether the gap's command came too late to take effect.
+    /// Handles the result of proposing the receiver positions that a stream reported. All of the stream's positions are
+    /// queried again after a failed proposal, and after one that recorded lost messages (a gap). Those queries also
+    /// reveal whether the gap's command came too late to take effect.
     pub(super) fn handle_result(
         &mut self,
         session: SessionId,
@@ -111,7 +113,7 @@ impl PositionChecks {
 }
 
 impl StreamPositionCheck {
-    /// Moves the next destinations of the current pass to `waiting`.
+    /// Moves the next destinations of the current pass of position queries to `waiting`.
     fn walk(&mut self, state: &State) {
         let Some((claim, key, from)) = self.prefixes.pop() else {
             return;
@@ -181,8 +183,9 @@ impl Releaser {
         }
     }
 
-    /// Queries the holder's position before copies of missing messages are delivered after a restore. Those deliveries
-    /// cannot name the last acknowledged message, so the receiver cannot detect a further gap itself.
+    /// Queries the receiver's position from the grant holder before copies of missing messages are delivered after a
+    /// restore. Those deliveries cannot name the last acknowledged message, so the receiver cannot detect a further gap
+    /// itself.
     pub(super) fn check_before_copies(
         &mut self,
         destination: &Destination,
@@ -261,8 +264,8 @@ impl Releaser {
         }));
     }
 
-    /// Sends a batch of queries from `check.waiting`. Returns the queries whose subscription has ended, readdressed to
-    /// the owner of the prefix.
+    /// Sends a batch of position queries from `check.waiting`. Returns the queries whose subscription has ended,
+    /// readdressed to the consumer that owns the interface's name prefix.
     fn send_queries(
         &mut self,
         state: &State,
@@ -289,7 +292,8 @@ impl Releaser {
                 .get(&subscription)
                 .filter(|claim| !claim.yielded.contains(&interface.id));
             let Some(subscriber) = holder.or(claim.map(|claim| &claim.subscriber)) else {
-                // The subscription has ended after the idle timeout, so ask the owner of the prefix instead.
+                // The subscription has ended after the idle timeout, so ask the consumer that owns the interface's name
+                // prefix instead.
                 if let Some(owner) = self.prefixes.server_of(interface, key.destination) {
                     inherited.push((owner.key, key));
                 }
@@ -375,8 +379,9 @@ impl Releaser {
         self.positions.due.set(session, next_at);
     }
 
-    /// Compares a reported position with the expected one, and updates whether the destination is doubted. Returns a
-    /// command if the position confirms a gap, or adds information about the time before a restore.
+    /// Compares a receiver's reported position with the expected one, and updates whether the receiver is suspected of
+    /// having lost messages. Returns a command if the position confirms such a loss, or adds information about the time
+    /// before a restore.
     fn compare_position(
         &mut self,
         state: &State,
@@ -402,7 +407,8 @@ impl Releaser {
                     read_under: Some((epoch, asked.expected)),
                 }));
             }
-            // An answer from an earlier epoch cannot clear the doubt, so the current holder is asked again.
+            // An answer from an earlier epoch cannot disprove that the receiver has lost messages, so the current grant
+            // holder is asked again.
             Some(epoch)
                 if epoch != destination.epoch
                     && self.offers.doubted.contains(&key)
@@ -410,8 +416,8 @@ impl Releaser {
             Some(_) => {
                 self.end_doubt(key);
             }
-            // Only the holder can confirm a gap. A grant without a subscriber is about to end or to be renewed, so in
-            // that case the next holder is asked.
+            // Only the grant holder can confirm that the receiver has lost messages. A grant without a subscriber is
+            // about to end or to be renewed, so in that case the next holder is asked.
             None if is_low
                 && (self.active_subscriber(key).is_none() || self.ask_holder(key, now)) =>
             {

@@ -29,8 +29,8 @@ pub(super) struct StageTimers {
     /// The sequence of each stage's latest probe under this leader. The search for the next probe starts after that
     /// sequence.
     pub(super) last_probes: BTreeMap<StageKey, Sequence>,
-    /// For each stage, the turn of the last wakeup from the dependency's wait queue. The stage does not wait again in
-    /// that turn.
+    /// For each stage, the turn of its waiting message when the dependency's wait queue last woke the stage. The stage
+    /// does not wait again in that turn.
     pub(super) woken_in_turn: BTreeMap<StageKey, Turn>,
     pub(super) commands: Vec<Command>,
     /// True while a proposal of stage commands is in flight.

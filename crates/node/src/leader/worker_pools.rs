@@ -19,7 +19,8 @@ pub(crate) struct WorkerPools {
     /// For each prefix length in bytes, the number of pools with a prefix of that length.
     lengths: BTreeMap<usize, usize>,
     workers: usize,
-    /// The position most recently given to an interface in the service order. Positions only increase.
+    /// The position most recently given to an interface in the queue of interfaces that wait for workers. Positions
+    /// only increase.
     last_position: u64,
 }
 
@@ -96,8 +97,8 @@ impl WorkerPools {
         pool.flat_map(|pool| pool.service_order.iter())
     }
 
-    /// Adds an interface to the back of the service order of every pool that serves it. Returns the interface's
-    /// position.
+    /// Adds an interface to the back of the queue of waiting interfaces of every pool that serves it. Returns the
+    /// interface's position.
     pub(crate) fn enqueue_interface(&mut self, name: &str, id: InterfaceId) -> u64 {
         self.last_position += 1;
         let place = self.last_position;
@@ -105,7 +106,7 @@ impl WorkerPools {
         place
     }
 
-    /// Removes an interface from the service order of every pool that serves it.
+    /// Removes an interface from the queue of waiting interfaces of every pool that serves it.
     pub(crate) fn dequeue_interface(&mut self, name: &str, place: u64) {
         self.each_service_order(name, |line| line.remove(place));
     }

@@ -1,4 +1,4 @@
-//! Steps of `ordo cluster init`: finds the first members, and gives them the cluster id.
+//! Steps of `ordo cluster init`: finds the cluster's initial members, and gives them the cluster id.
 
 use super::{MembershipManager, refused, unreachable, unsupported};
 use crate::ids::draw_uuid;

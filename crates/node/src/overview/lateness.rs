@@ -1,4 +1,5 @@
-//! Finds the messages of one interface that are stuck or late for a reason that no other finding explains.
+//! Finds the messages of one interface that are stuck or late for a reason that no other problem of the interface
+//! explains.
 
 use super::delays::{HeadMessage, dependency_at};
 use super::findings::{InterfaceExamination, InterfaceFinding};
@@ -8,8 +9,8 @@ use ordo_wire::phrases::gateway::{CONNECTIONS_SETTING, MESSAGE_NUMBER};
 use ordo_wire::v1::ProblemKind;
 
 impl InterfaceExamination<'_> {
-    /// Adds findings for head messages that have not moved for too long (stuck), and then for those that move but are
-    /// too old (late).
+    /// Adds problems to `found`, first for head messages that have not moved for too long (stuck), and then for those
+    /// that move but are too old (late).
     pub(super) fn add_delays(&self, found: &mut Vec<InterfaceFinding>) {
         for (head, still_ms) in self.standstills.stuck_heads(self.interface, self.view) {
             let kind = match head.place {
@@ -37,9 +38,9 @@ impl InterfaceExamination<'_> {
     }
 
     /// Returns a relay's explanation of why its delivery is slow, if that should be reported as a stuck delivery. An
-    /// explanation that names a message, or the setting for a receiver with too few connections, is always reported.
-    /// Any other is left out while the receiver is answering other messages: the message is then only queued, and is
-    /// reported as late once it is old enough.
+    /// explanation is always reported if it names a message, or names the setting for a receiver with too few
+    /// connections. Any other explanation is left out while the receiver is answering other messages: the message is
+    /// then only queued, and is reported as late once it is old enough.
     pub(super) fn reported_delay(&self, destination: DestinationNumber) -> Option<&str> {
         let delay = self.view.delay_of(DestinationKey {
             interface: self.interface.id,
@@ -88,8 +89,8 @@ impl InterfaceExamination<'_> {
     }
 }
 
-/// Returns true if a finding already explains why messages wait at `place`. Held keys are not in `found` yet, which is
-/// fine because they delay no head.
+/// Returns true if a problem in `found` already explains why messages wait at `place`. Held keys are not in `found`
+/// yet, which is fine because they delay no head.
 fn is_explained(found: &[InterfaceFinding], place: DeadLetterPlace) -> bool {
     found
         .iter()

@@ -1,4 +1,4 @@
-//! Groups the findings of many interfaces by their cause.
+//! Groups the findings (problems as they affect one interface) of many interfaces by their cause.
 
 use super::cause::{FindingReason, ProblemId};
 use super::findings::InterfaceFinding;
@@ -33,12 +33,13 @@ struct ReasonTally<'a> {
     all: u64,
 }
 
-/// Accumulates the findings that have the same problem id, across interfaces.
+/// Accumulates the findings (per-interface problems) that have the same problem id, across interfaces.
 struct ProblemGroup<'a> {
-    /// The finding whose reason is shown for the problem, with its interface.
+    /// The finding (per-interface problem) whose reason is shown for the problem, with its interface.
     shown: (&'a SurveyRow, &'a InterfaceFinding),
     examples: Vec<(&'a SurveyRow, &'a InterfaceFinding)>,
-    /// Example findings whose counted messages all failed in an outage. They are shown only if `examples` is empty.
+    /// Example findings (per-interface problems) whose counted messages all failed in an outage. They are shown only if
+    /// `examples` is empty.
     examples_in_outage: Vec<(&'a SurveyRow, &'a InterfaceFinding)>,
     in_outage: v1::OutageShare,
     first_name: &'a str,
@@ -55,8 +56,8 @@ struct ProblemGroup<'a> {
     is_symptom: bool,
 }
 
-/// Groups the findings of `rows`, which must be sorted by name, into problems. Returns the `limit` worst problems, and
-/// the total number of problems.
+/// Groups the per-interface findings of `rows`, which must be sorted by name, into problems. Returns the `limit` worst
+/// problems, and the total number of problems.
 pub(crate) fn problems_of<'a>(
     rows: impl IntoIterator<Item = &'a SurveyRow>,
     only: Option<ProblemId>,
@@ -137,8 +138,8 @@ impl<'a> ProblemGroup<'a> {
     }
 
     fn add(&mut self, row: &'a SurveyRow, finding: &'a InterfaceFinding) {
-        // Show the shortest reason. Longer ones often quote that one, as the gateway does for interfaces that were not
-        // tried.
+        // Show the shortest reason. Longer ones often quote that one, as the gateway's reason does for interfaces on
+        // which it attempted no delivery.
         if let (FindingReason::Text(new), FindingReason::Text(shown)) =
             (&finding.reason, &self.shown.1.reason)
             && new.len() < shown.len()

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 pub struct RunId {
     /// The Raft term.
     pub term: u64,
-    /// The number of the run within the term.
+    /// The number of the run (series of consecutively numbered proposals) within the term.
     pub run: u64,
 }
 
@@ -28,11 +28,11 @@ pub enum LeadershipStatus {
     Opening,
     /// This node is the leader, and accepts client streams.
     Leading {
-        /// The current run.
+        /// The current run (series of consecutively numbered proposals).
         run: RunId,
-        /// The first run of this period of leadership. A change of this value means that the node has stopped leading
-        /// and started again. The leader's loops have then forgotten the existing client streams, so those streams must
-        /// end.
+        /// The first run (series of consecutively numbered proposals) of this period of leadership. A change of this
+        /// value means that the node has stopped leading and started again. The leader's loops have then forgotten the
+        /// existing client streams, so those streams must end.
         first: RunId,
     },
     /// The node is stopping.
@@ -40,7 +40,8 @@ pub enum LeadershipStatus {
 }
 
 impl LeadershipStatus {
-    /// Returns the current run; `None` unless this node is the leader and is open to client streams.
+    /// Returns the current run (series of consecutively numbered proposals); `None` unless this node is the leader and
+    /// is open to client streams.
     #[must_use]
     pub const fn run(self) -> Option<RunId> {
         match self {
@@ -49,8 +50,8 @@ impl LeadershipStatus {
         }
     }
 
-    /// Returns the first run since this node opened to clients; `None` unless this node is the leader and is open to
-    /// client streams.
+    /// Returns the first run (series of consecutively numbered proposals) since this node opened to clients; `None`
+    /// unless this node is the leader and is open to client streams.
     #[must_use]
     pub const fn first_run(self) -> Option<RunId> {
         match self {
@@ -79,7 +80,8 @@ pub(super) enum Leadership {
     /// The term's first entry is applied, and client streams are accepted.
     Leading(LeaderTenure),
     /// No quorum has acknowledged this node for too long, so all streams were closed, although openraft still considers
-    /// the node the leader. After the next acknowledgement by a quorum, the node resumes with the run after `last`.
+    /// the node the leader. After the next acknowledgement by a quorum, the node resumes with the run of proposals that
+    /// follows `last`.
     SteppedDown { leader: LeaderId, last: RunId },
 }
 
@@ -88,9 +90,9 @@ pub(super) enum Leadership {
 pub(super) struct LeaderTenure {
     pub(super) leader: LeaderId,
     pub(super) run: RunId,
-    /// The first run of this period of leadership.
+    /// The first run (series of consecutively numbered proposals) of this period of leadership.
     pub(super) first: RunId,
-    /// The number of the last entry submitted in the current run; 0 if there is none yet.
+    /// The number of the last entry submitted in the current run of proposals; 0 if there is none yet.
     pub(super) n: u64,
 }
 
@@ -116,7 +118,7 @@ impl Leadership {
         }
     }
 
-    /// The mutable version of [`Leadership::lead`], used to number an entry or to begin a run.
+    /// The mutable version of [`Leadership::lead`], used to number an entry or to begin a new run of proposals.
     pub(super) const fn lead_mut(&mut self) -> Option<&mut LeaderTenure> {
         match self {
             Self::Elected { lead, .. } | Self::Opening { lead, .. } | Self::Leading(lead) => {
@@ -157,8 +159,8 @@ struct LastSuspension {
     woke_at: Option<Instant>,
 }
 
-/// Shortest gap between the clocks that counts as a suspension, since they cannot be compared more precisely. No lease
-/// is this short.
+/// Shortest difference between the monotonic clock and the boot clock that counts as a suspension of the machine, since
+/// the clocks cannot be compared more precisely. No quorum lease is this short.
 const SUSPENSION_MIN: Duration = Duration::from_millis(10);
 
 impl SuspensionDetector {
@@ -215,8 +217,8 @@ impl QuorumLease {
     /// invalid.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        // Read the time awake before the acknowledgement's age. In the opposite order, an acknowledgement from before a
-        // suspension could appear to have come after it.
+        // Read the time since the machine's last suspension before reading the age of the quorum's acknowledgement. In
+        // the opposite order, an acknowledgement from before a suspension could appear to have come after it.
         let awake_for = self.awake.awake_for();
         self.term
             .get()

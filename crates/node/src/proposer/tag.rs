@@ -14,7 +14,7 @@ pub enum ProposalTag {
     Grant(DestinationKey, SubscriptionKey),
     /// A `GrantEnd` for this destination.
     GrantEnd(DestinationKey),
-    /// A change of the owner of a prefix.
+    /// A change of the consumer that owns a prefix of interface names.
     GrantPrefix(PrefixKey),
     /// Commands that record the receiver positions reported on one consumer stream.
     Positions {

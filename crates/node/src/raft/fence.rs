@@ -206,7 +206,8 @@ impl PeerFence {
         highest(&self.state().shown)
     }
 
-    /// Returns the highest log position of each of the peer's processes, in order of first contact.
+    /// Returns the highest log position of each of the peer's processes (one per start of the peer), in order of first
+    /// contact.
     pub(crate) fn shown_by_process(&self) -> Vec<ShownByProcess> {
         let to_proto = |&(process_id, position): &(u64, LogPosition)| ShownByProcess {
             process_id,

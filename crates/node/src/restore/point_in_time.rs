@@ -33,8 +33,8 @@ pub(super) async fn resolve(
             resolve_clock_jump(reader, inventory, &plan, *last, until_ms).await?
         }
         (Err(Error::NotFound(_)), last) => {
-            // No backup seems early enough. After a clock was ahead, every backup records that future time as the time
-            // of the latest entry, so choose by the time at which each backup was taken.
+            // No backup seems early enough. Once a leader's clock has run ahead, every backup records that future time
+            // as the time of its latest entry, so choose by the time at which each backup was taken.
             let backups = inventory.backups.readable.iter();
             let mut backups = backups.filter(|manifest| backup.is_none_or(|id| id == manifest.id));
             let start = backups.rfind(|manifest| {
@@ -94,7 +94,8 @@ async fn resolve_clock_jump(
     let kept_ms = kept_ms.chain(before.iter().map(|segment| segment.latest_ms));
     let kept_ms = kept_ms.fold(plan.manifest.snapshot.wall_time_ms, u64::max);
     let found = last_entry(reader, Some(last), until_ms).await?;
-    // An entry whose time is much earlier than that of the entries already kept comes from a clock that was behind.
+    // An entry whose time is much earlier than that of the entries before the stop point comes from a clock that was
+    // behind.
     let is_candidate = |entry: &ArchiveEntry| {
         entry.index > late.index && entry.wall_time_ms.saturating_add(CLOCK_SKEW_MS_MAX) >= kept_ms
     };

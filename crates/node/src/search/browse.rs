@@ -49,7 +49,8 @@ struct BrowseLimits {
     payload_work: usize,
     /// Work budget for counting the matches on all pages.
     count_work: usize,
-    /// Maximum number of messages that one scan step examines, and of blocks whose index terms it reads.
+    /// Maximum number of messages that one scan step examines, and of blocks of sequences whose search index terms it
+    /// reads.
     window: usize,
     /// Maximum number of slots that one query on the machine thread examines.
     slots_at_once: u64,
@@ -240,8 +241,8 @@ async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Re
     }
 }
 
-/// Reads the messages of a page, and returns each with the list position and the index of the merge input. Messages
-/// that have expired in the meantime are omitted.
+/// Reads the messages of a page, and returns each with its list position and the index of its interface in `merge`.
+/// Messages that have expired in the meantime are omitted.
 async fn describe(
     reader: &StateReader,
     merge: &BrowseMerge,

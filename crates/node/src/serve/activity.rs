@@ -13,13 +13,13 @@ use tokio_util::sync::CancellationToken;
 /// Pause between checks while this node has no leader or is catching up, and so takes no samples.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// Samples the activity until `closing` is canceled.
+/// Samples the cluster's throughput and waiting messages until `closing` is canceled.
 pub(super) async fn run(context: Arc<Context>, closing: CancellationToken) {
     closing.run_until_cancelled(sample(&context)).await;
 }
 
-/// Takes samples until the state machine stops. An interval yields a sample only if this node was up to date at both
-/// ends, because a node that is catching up applies old entries in a burst.
+/// Samples the cluster's activity until the state machine stops. An interval yields a sample only if this node was up
+/// to date at both ends, because a node that is catching up applies old entries in a burst.
 async fn sample(context: &Context) -> Option<()> {
     let mut earlier: Option<ActivityReading> = None;
     let mut applied_before = None;

@@ -122,8 +122,8 @@ fn watch_resources(
             };
             tasks.spawn(monitor::watch(monitor, raft, closing.clone()).map(Ok));
         }
-        // A simulation with backups needs the polls even without measurements, because they also carry the backup
-        // status.
+        // A simulation with backups needs the polls of other members even without resource measurements, because they
+        // also carry the backup status.
         (None, _) if context.backups.is_some() => {}
         (None, _) => return,
     }

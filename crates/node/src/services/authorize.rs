@@ -178,8 +178,8 @@ async fn admit(
     // A call without credentials gets the same result whatever the tokens and grants are.
     let needs_state = gate.mode == AccessMode::Required && has_credential;
     let needs_leader = needs_state && !rpc.is_served_without_leader();
-    // A newly elected leader confirms its copy on demand, instead of refusing calls until the next periodic
-    // confirmation.
+    // A newly elected leader confirms on demand that its copy of the tokens and grants is current, instead of refusing
+    // calls until the next periodic confirmation.
     if needs_leader && !gate.is_current() && !(leads(context) && catch_up(context, arrived).await) {
         return Err(stale_access_failure(context));
     }
@@ -189,8 +189,8 @@ async fn admit(
     if needs_state && failure.reason == Reason::IdentityProviderUnavailable {
         return Err(failure);
     }
-    // Clients do not retry a denial, so catch up before denying: this node's copy may lack a new token or grant. A
-    // rate-limited call needs no catch-up, because clients retry it.
+    // Clients do not retry a denial, so catch up with the leader before denying: this node's copy may lack a new token
+    // or grant. A rate-limited call needs no catch-up, because clients retry it.
     let is_limited = failure.reason == Reason::Unauthenticated && gate.is_limited(caller.address());
     if !needs_state || is_limited {
         return caller.deny(|| failure);

@@ -145,8 +145,8 @@ impl DeliveryStreamTask {
         // Send one event even without subscriptions, because position queries may still be open after the last
         // subscription ended.
         let none = numbers.is_empty().then_some(&[][..]);
-        // There may be a subscription for every interface, so send them in chunks and let the machine thread do other
-        // work in between.
+        // There may be a subscription for every interface, so report the ended subscriptions in chunks and let the
+        // machine thread do other work in between.
         for numbers in numbers.chunks(EVENTS_AHEAD).chain(none) {
             let left = Event::ConsumerLeft {
                 session: self.stream.session,
@@ -186,8 +186,8 @@ impl DeliveryStreamTask {
                 number = self.heartbeats.next(&context) => self.next.heartbeat = number,
                 Some(push) = pushes.recv() => {
                     self.queue(push);
-                    // Drain all queued pushes at once. With many interfaces each push has a single delivery, which
-                    // costs less than an iteration of the outer loop.
+                    // Drain all pushes (items from the releaser) that are queued. With many interfaces each push has a
+                    // single delivery, which costs less than an iteration of the outer loop.
                     while let Ok(push) = pushes.try_recv() {
                         self.queue(push);
                     }
@@ -356,8 +356,8 @@ impl DeliveryStreamTask {
         let mut items = 0;
         while !size.is_full() && items < FRAME_ITEMS {
             let Some(push) = self.out.front() else { break };
-            // A client handles a frame's states before its deliveries. To keep the order, a state that was queued after
-            // deliveries must wait for the next frame.
+            // A client handles a frame's subscription state changes before its deliveries. To keep the order, a state
+            // change that was queued after deliveries must wait for the next frame.
             let fits = if is_delivery(push) {
                 may_deliver
             } else {

@@ -16,7 +16,7 @@ impl RepairPlan {
     /// interfaces. `goes_on` is called after each interface; once it returns false, no further interface is started.
     ///
     /// With `as_previewed`, an interface is refused if its messages have changed since planning. In a repair of several
-    /// interfaces, the refused part remains stored, so that the status reports it.
+    /// interfaces, the repair remains stored on the refused interface, so that the status reports it.
     pub async fn execute(
         &mut self,
         admin: &Admin,

@@ -49,7 +49,7 @@ impl WatcherPlan {
 #[derive(Clone, Debug)]
 pub struct Bookmark(Arc<Mutex<ResumeCursors>>);
 
-/// Two cursors that both follow the last received event. Resuming from either must give the same events.
+/// Two watch cursors that both point after the last received event. Resuming from either must give the same events.
 #[derive(Clone, Debug)]
 struct ResumeCursors {
     /// The cursor of the last received event.

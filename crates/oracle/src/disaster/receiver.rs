@@ -1,4 +1,4 @@
-//! The drill's receiver, which deduplicates by storing each message's position together with the message.
+//! The disaster drill's receiver, which deduplicates by storing each message's position together with the message.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,5 +1,5 @@
-//! The history's types for the results of queries: watch events, accounts of an interface's sequences, and the audit
-//! trail.
+//! The history's types for the results of queries: watch events, counts of an interface's sequences by outcome, and the
+//! audit trail.
 
 use ordo_client::proto;
 use serde::{Deserialize, Serialize};

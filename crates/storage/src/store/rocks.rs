@@ -378,7 +378,7 @@ impl Engine for RocksEngine {
     }
 
     fn compaction_bytes(&self, live_bytes: u64) -> u64 {
-        // Listing the files to tighten the bound is worthwhile only for a large store.
+        // Listing the files to tighten the upper bound on a compaction's output is worthwhile only for a large store.
         if live_bytes > compaction::COMPACTION_BYTES_MAX {
             live_bytes.min(self.largest_compaction())
         } else {
@@ -430,8 +430,8 @@ fn check_tables(shared: &RocksShared, directory: &Path) -> Result<Vec<LiveFile>,
 
 /// Reads the list of live table files from RocksDB's manifest in `directory`.
 fn listed_tables(mut options: Options, directory: &Path) -> Result<Vec<LiveFile>, StoreError> {
-    // With paranoid checks, opening fails if one of the first 16 table files is missing, and the list would be
-    // unavailable.
+    // With paranoid checks, opening fails if one of the first 16 table files is missing, and the list of table files
+    // would be unavailable.
     options.set_paranoid_checks(false);
     let listed = DB::open_for_read_only(&options, directory, false).and_then(|db| db.live_files());
     listed.map_err(|error| open_error(directory, &error))

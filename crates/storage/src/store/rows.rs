@@ -74,7 +74,8 @@ const SLOT_UNCHAINED: u8 = 5;
 const WITH_LEVEL_5: u8 = 6;
 /// The row version of a destination that has a list of operator holds, followed by the fields of feature level 5.
 const DESTINATION_WITH_LEVEL_5: u8 = 7;
-/// The row version of a destination that has unmatched rejections after the fields of `DESTINATION_WITH_LEVEL_5`.
+/// The row version of a destination that has unmatched rejections (those that match no message) after the fields of
+/// `DESTINATION_WITH_LEVEL_5`.
 const DESTINATION_WITH_UNMATCHED: u8 = 8;
 /// The row version of an interface configuration whose first sequence is still pending. The fields are those of
 /// `CONFIG_WITH_MIGRATION`.

@@ -194,8 +194,8 @@ impl StateStore {
     }
 
     /// Flushes the saved state, and replaces the existing snapshot, if any, with a snapshot of the current table files.
-    /// This releases the files that compactions have replaced. Consensus need not be told, because it requests the
-    /// newest snapshot for every transfer.
+    /// This releases the files that compactions have replaced. Raft need not be told, because it requests the newest
+    /// snapshot for every transfer.
     ///
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.

@@ -58,7 +58,7 @@ pub fn set_rules(config: &mut InterfaceConfig, rules: u8) {
     }
     config.hold_key = rules & 8 != 0;
     if config.hold_key {
-        // Raise the caps, because parked messages count as dead letters.
+        // Raise the dead letter limits, because parked messages count as dead letters.
         config.dead_letters_max = 5;
         config.dead_letter_bytes_max = 60;
     }
@@ -84,7 +84,7 @@ fn granted(interface: InterfaceId, destination: u8) -> Command {
     })
 }
 
-/// Turns random steps into log entries that fit the current state, and applies them to the bench.
+/// Turns random steps into log entries that fit the current state, and applies them to the test bench.
 pub struct OpDriver {
     pub bench: Bench,
     pub time: u64,

@@ -89,8 +89,8 @@ pub struct InterfaceModel {
     pub redrives: u64,
     /// The interface's clock: cluster time in milliseconds, minus the time during which the interface was paused.
     pub clock: u64,
-    /// The stages, indexed by stage number. After a live change of stages, a nameless stage marks the end of the
-    /// pipeline.
+    /// The stages, indexed by stage number. Once the stages have been changed without draining the interface, a
+    /// nameless stage marks the end of the pipeline.
     pub stages: Vec<Stage>,
     /// The numbers of the current stages in pipeline order, followed by the number that marks the end of the pipeline.
     pub list: Vec<usize>,
@@ -251,7 +251,8 @@ pub struct Message {
     pub original: Option<Bytes>,
     /// True if the origin's payloads stay stored until this message's own payload retention expires.
     pub keeps_root: bool,
-    /// The time at which an operator gave up on the message. Cleared a day later, when this stops keeping the id known.
+    /// The time at which an operator gave up on the message. Cleared a day later, after which that decision no longer
+    /// keeps the id known to deduplication.
     pub retained_since: Option<u64>,
     /// The outcome at each destination, indexed by destination number. `None` until the destination is done with the
     /// message.
@@ -277,7 +278,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// True if the message failed in a stage, and was then discarded or finally rejected.
+    /// True if the message failed in a stage, and was then discarded or got a final rejection.
     pub fn is_without_dead_letter(&self) -> bool {
         matches!(
             self.given_up,
@@ -564,7 +565,8 @@ impl InterfaceModel {
             || self.unreceived.contains(&sequence)
     }
 
-    /// Returns the sequences that are tracked as variants of the producer's id `sent_as`, oldest first.
+    /// Returns the sequences that are tracked as variants of (messages that share) the producer's id `sent_as`, oldest
+    /// first.
     pub fn variants(&self, sent_as: MessageId) -> Vec<u64> {
         let of = |sequence: &u64| {
             let message = self.message(*sequence).expect("in range");
@@ -588,8 +590,8 @@ impl InterfaceModel {
         }
     }
 
-    /// Returns true if the message must remain tracked as a variant: its id is still remembered, or a copy can still be
-    /// delivered.
+    /// Returns true if the message must remain tracked as a variant (one of possibly several messages under one
+    /// producer's id): its id is still remembered, or a copy can still be delivered.
     pub fn keeps_variant(&self, sequence: u64) -> bool {
         sequence > self.dedup_evicted_through
             || self.unreceived.contains(&sequence)

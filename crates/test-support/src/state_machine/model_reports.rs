@@ -311,7 +311,7 @@ impl InterfaceModel {
         (message.status == Status::Pending && message.stage == stage).then_some(sequence)
     }
 
-    /// Fails the message if it is its stage's suspect, which is the first message that was reported unavailable.
+    /// Fails the message if it is its stage's suspect: the earliest message that a worker reported as unavailable.
     /// Returns false for any other message.
     pub fn skip_suspect(&mut self, sequence: u64, now: u64) -> bool {
         let stage = self.message_mut(sequence).stage;

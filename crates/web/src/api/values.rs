@@ -178,7 +178,7 @@ pub(super) fn prefix(prefix: Option<String>, all: bool) -> Result<String, Proble
 }
 
 /// Returns the scope of a change as (interface name, name prefix). The request must give exactly one of an interface, a
-/// prefix and `all`. The unused member is empty, and both are empty for `all`.
+/// prefix and `all`. The unused element is empty, and both are empty for `all`.
 pub(super) fn scope(
     interface: Option<String>,
     begins: Option<String>,

@@ -86,7 +86,7 @@ pub async fn resolve_key(
 }
 
 /// Finds the current hold of `key` at `destination`. Without a destination, finds the key's hold from a stage failure.
-/// If there is none and no generation was given, falls back to the key's only hold.
+/// If there is none, no hold generation was given and the key has only one hold, falls back to that hold.
 pub async fn held_key(
     admin: &Admin,
     interface: &str,

@@ -120,7 +120,7 @@ impl InFlightWork {
                 Counters::add(&self.counters.stale, chained - recorded);
             }
             // Drop the report. A stale or unknown message was settled by another worker, and a message of a quarantined
-            // interface is assigned again after the repair.
+            // interface is assigned again after the quarantine is lifted.
             Reason::Stale | Reason::UnknownMessage | Reason::Quarantined => {
                 Counters::add(&self.counters.stale, 1 + chained)
             }

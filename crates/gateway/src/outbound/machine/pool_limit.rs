@@ -7,7 +7,7 @@
 //! For example, a receiver closes its eleventh connection. The limit is 10, and an eleventh is tried every few seconds.
 //!
 //! Other receivers accept further connections, but read them only when an earlier one ends. For each such silent
-//! connection the machine closes a working one, so that the waiting message is read and needs no repeat.
+//! connection the gateway closes a working one, so that the waiting message is read and needs no repeat.
 
 use std::time::Duration;
 
@@ -28,14 +28,14 @@ const TRIAL_PAUSE_MAX: Duration = Duration::from_secs(8);
 pub(super) struct PoolLimit {
     connections: usize,
     cause: LimitCause,
-    /// The last connection that was opened beyond the limit, until a message on it has been settled.
+    /// The last connection that was opened beyond the pool limit, until a message on it has been settled.
     trial: Option<ConnectionId>,
     /// The earliest time of the next connection attempt while no connection is healthy.
     dial_at: Instant,
-    /// The earliest time of the next attempt beyond the limit while other connections are healthy.
+    /// The earliest time of the next connection attempt beyond the pool limit while other connections are healthy.
     trial_at: Instant,
     failures: u32,
-    /// When a connection last failed after a message was written to it, or else when the limit began.
+    /// When a connection last failed after a message was written to it, or else when the pool limit was set.
     written_at: Instant,
 }
 
@@ -43,11 +43,11 @@ pub(super) struct PoolLimit {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LimitCause {
     Refused,
-    /// The receiver accepted and then closed the connection. The next trial connection must stay open for `silence_ms`
-    /// before a message is written.
+    /// The receiver accepted and then closed the connection. The next trial connection (opened beyond the pool limit)
+    /// must stay open for `silence_ms` before a message is written.
     Closed,
-    /// The connection's message got no reply. The receiver may still read that message late, so the next trial waits
-    /// for a long time.
+    /// The connection's message got no reply. The receiver may still read that message late, so the next attempt to
+    /// exceed the pool limit is delayed for a long time.
     Silent,
 }
 
@@ -95,7 +95,8 @@ impl SendMachine {
     }
 
     /// Returns the time for which a new connection has to stay open before a message is written to it. This is zero
-    /// except for a trial after the receiver has closed a new connection.
+    /// except for a trial connection (opened beyond the pool limit) after the receiver has accepted and then closed a
+    /// connection.
     pub(super) fn probation(&self, id: ConnectionId) -> Duration {
         match &self.pool_limit {
             Some(limit) if limit.cause == LimitCause::Closed && limit.trial == Some(id) => {
@@ -114,9 +115,9 @@ impl SendMachine {
 
     /// Records that a connection works, because a message whose write began at `begun_at` was settled on it.
     ///
-    /// If this is the trial connection, the pool limit ends when more connections are open than the limit allows. If
-    /// another connection was closed to make room, the limit ends only if the reply came more than `short_wait` after
-    /// that close.
+    /// If this is the trial connection (opened beyond the pool limit), the pool limit ends when more connections are
+    /// open than the limit allows. If another connection was closed to make room, the limit ends only if the reply came
+    /// more than `short_wait` after that close.
     pub(super) fn note_connection_worked(&mut self, id: ConnectionId, begun_at: Instant) {
         self.receiver.newest_working = self.receiver.newest_working.max(id);
         let mut room_made_at = self
@@ -127,15 +128,16 @@ impl SendMachine {
             && self.pool_limit.is_some()
             && self.now >= begun_at + self.limits.ack
         {
-            // This reply was slow, so the receiver has given this connection the slot that was freed for another.
+            // This reply was slow, so the receiver must have started to serve this connection when the gateway closed
+            // one to make room for a different connection.
             room_made_at = self
                 .connections
                 .values_mut()
                 .find_map(|it| it.room_made_at.take());
         }
         let is_beyond_limit = |limit: usize| match room_made_at {
-            // A reply that comes long after the other connection was closed was merely slow, and was not waiting for a
-            // free slot.
+            // A reply that comes long after another connection was closed to make room was merely slow. It was not
+            // waiting for the receiver to free a connection slot.
             Some(at) => self.now > at + self.short_wait(),
             None => self.open_connections() > limit,
         };
@@ -167,8 +169,9 @@ impl SendMachine {
             Some(limit) if connection.messages_written == 0 => limit.written_at,
             _ => self.now,
         };
-        // A close that may be the receiver's idle timeout counts as a refusal, which needs no probation. With an idle
-        // timeout below `silence_ms`, no trial connection could otherwise pass its probation.
+        // A close that may be the receiver's idle timeout counts as a refused connection. After any other close, the
+        // next trial connection must stay open unused for `silence_ms`, which a shorter idle timeout would make
+        // impossible.
         let may_be_idle_timeout = |connected_at| {
             self.now >= connected_at + self.limits.silence / 10
                 && self.now >= written_at + self.limits.ack
@@ -259,8 +262,9 @@ impl SendMachine {
     /// Returns the number of connections that the receiver serves, if a limit at the receiver can explain the silence
     /// of connection `id`.
     ///
-    /// That is the case if other connections work, but neither this one nor any that was dialed after its handshake.
-    /// Connections that were dialed at the same time prove nothing, because they reach the receiver in any order.
+    /// That is the case if other connections work, but neither this connection nor any that was dialed after its
+    /// handshake does. Connections that were dialed at the same time prove nothing, because they reach the receiver in
+    /// any order.
     fn infer_receiver_limit(&self, id: ConnectionId) -> Option<usize> {
         let silent = self.connections.get(&id)?;
         if self.receiver.newest_working > silent.last_dialed_with

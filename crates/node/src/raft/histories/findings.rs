@@ -53,7 +53,7 @@ pub(super) struct Conflict {
     pub(super) nodes: [NodeName; 2],
     /// A log index at which the two logs differ.
     pub(super) index: u64,
-    /// The node that has to stop because the other one leads a quorum; `None` while neither does.
+    /// The node that has to stop because the other node in the conflict leads a quorum; `None` while neither node does.
     pub(super) stopped: Option<NodeName>,
 }
 
@@ -134,7 +134,7 @@ impl Findings {
             || self.removed_with_index.is_some()
     }
 
-    /// Returns true if `node` is a known outsider or a party to a known conflict.
+    /// Returns true if `node` is a known outsider (a non-member with a conflicting log) or a party to a known conflict.
     pub(super) fn involves(&self, node: NodeName) -> bool {
         self.outsiders.contains(node)
             || self
@@ -143,8 +143,9 @@ impl Findings {
                 .any(|conflict| conflict.nodes.contains(&node))
     }
 
-    /// Returns the reason why this node has to stop, if any. A conflicting history takes precedence over an older copy,
-    /// because the advice for an older copy (discard the data) would destroy that history.
+    /// Returns the reason why this node has to stop, if any. A conflicting history takes precedence over a data
+    /// directory that was reverted to an older copy, because the advice for the latter (discard the data) would destroy
+    /// that history.
     pub(crate) fn exclusion(&self) -> Option<Exclusion> {
         let is_own = |node: NodeName| node.storage_id == self.storage_id;
         let lost = self

@@ -5,7 +5,8 @@ use crate::raft::NodeName;
 use ordo_wire::internal::v1 as proto;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of outsider records. Resolved records are dropped first, so reaching the limit hides no problem.
+/// Maximum number of records of outsiders (non-members with a conflicting log). Resolved records are dropped first, so
+/// reaching the limit hides no problem.
 const OUTSIDERS_MAX: usize = 64;
 
 /// A non-member process whose log conflicts with the cluster's. Each process has its own record, because a copy of a
@@ -14,11 +15,11 @@ const OUTSIDERS_MAX: usize = 64;
 pub(super) struct Outsider {
     pub(super) node: NodeName,
     pub(super) process_id: u64,
-    /// The last log index that the outsider has reported.
+    /// The last log index that this non-member node has reported.
     pub(super) index: u64,
-    /// True if an operator has decided to abandon the outsider's entries through `index`.
+    /// True if an operator has decided to abandon this non-member's conflicting log entries through `index`.
     pub(super) is_given_up: bool,
-    /// True if the outsider is a former member that missed its own removal, and so has to stop.
+    /// True if this non-member node is a former member that missed its own removal, and so has to stop.
     pub(super) was_removed: bool,
 }
 
@@ -39,8 +40,8 @@ impl Outsider {
 pub(super) struct Outsiders(Vec<Outsider>);
 
 impl Outsiders {
-    /// Adds an outsider, or updates the record of the same process. An operator's decision to abandon the outsider's
-    /// entries stands until the outsider reports a later entry.
+    /// Adds an outsider (a non-member with a conflicting log), or updates the record of the same process. An operator's
+    /// decision to abandon the outsider's entries stands until the outsider reports a later entry.
     pub(super) fn add(&mut self, new: Outsider) {
         let run = |outsider: &Outsider| (outsider.node, outsider.process_id);
         let progress =
@@ -54,8 +55,8 @@ impl Outsiders {
         self.0.truncate(OUTSIDERS_MAX);
     }
 
-    /// Marks the entries of all outsiders with `node_id` as abandoned by the operator. Returns false if there is no
-    /// such outsider.
+    /// Records that the operator has abandoned the log entries of all outsiders (non-members with a conflicting log)
+    /// with `node_id`. Returns false if there is no such outsider.
     pub(super) fn give_up(&mut self, node_id: u64) -> bool {
         let mut is_known = false;
         for outsider in self

@@ -9,8 +9,8 @@ use ordo_core::State;
 use ordo_wire::v1::Reason;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// An interface may have this many times the room that is left below the cap. No interface is therefore halted before
-/// the total reaches about 90% of the cap.
+/// An interface may have this many times as many dead letters as still fit under the cluster-wide cap. No interface is
+/// therefore halted before the total reaches about 90% of the cap.
 const TIMES_LEFT: u64 = 10;
 
 /// The cluster-wide cap on dead letters, and the resulting limit for each interface.

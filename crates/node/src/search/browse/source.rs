@@ -27,7 +27,7 @@ const TIMES_AHEAD: u64 = 15;
 
 /// A request for data about unfinished messages, which only the machine thread can read.
 pub(super) enum MachineRequest {
-    /// The first message at or after this sequence that has its own timestamp.
+    /// Asks for the first message at or after this sequence that has its own timestamp.
     Original(u64),
     /// The first slots of the range that pass the filters, in the given direction and up to the given number.
     Slots(Range<u64>, BrowseDirection, usize),
@@ -61,7 +61,8 @@ pub(super) struct BrowseSource {
     /// A copy of the interface's destinations. Empty unless the filters need them.
     pub(super) destinations: Vec<Destination>,
     pub(super) latest_ms: u64,
-    /// The most by which the interface's message times are out of order. Set to 0 unless the filters have a time range.
+    /// The maximum amount by which the interface's message times are out of order. Set to 0 unless the filters have a
+    /// time range.
     pub(super) disorder_ms: u64,
     /// The first sequence whose record has not expired. Earlier sequences have records only if they are in `outlived`.
     pub(super) recorded_from: u64,
@@ -158,9 +159,9 @@ impl BrowseSource {
         Some(source)
     }
 
-    /// Collects the dead letters that have outlived the retention period or were edited, until the slice's budget is
-    /// spent. After the last dead letter, adds the open late rejections. Returns the last completed sequence if the
-    /// interface must continue in another slice.
+    /// Collects the dead letters that have outlived the retention period or were edited, until the work budget of this
+    /// time slice on the machine thread is spent. After the last dead letter, adds the open late rejections. Returns
+    /// the last completed sequence if the interface must continue in another slice.
     pub(super) fn add_outlived(
         &mut self,
         interface: &Interface,
@@ -202,7 +203,8 @@ impl BrowseSource {
             .extend(rejected.take_while(|sequence| *sequence < self.examined_from));
         if self.outlived.len() > dead_letters {
             visit.spend(self.outlived.len() - dead_letters);
-            // Both parts are already sorted, and a stable sort merges two runs in one pass.
+            // The dead letters and the late rejections are each already sorted, and a stable sort merges two sorted
+            // runs in one pass.
             self.outlived.sort();
             self.outlived.dedup();
         }
@@ -263,8 +265,8 @@ impl BrowseSource {
         }
     }
 
-    /// Returns true if the message time `at` is in the requested range. The bisection has already selected the
-    /// message's sequence, so the time needs checking only if the interface's times are out of order.
+    /// Returns true if the message time `at` is in the requested range. A binary search by time has already selected
+    /// the message's sequence, so the time needs checking only if the interface's times are out of order.
     pub(super) fn is_in_time(&self, criteria: &Criteria, at: Option<WallTime>) -> bool {
         self.disorder_ms == 0 || at.is_none_or(|at| criteria.accepted.contains(&at.0))
     }
@@ -304,7 +306,7 @@ impl BrowseSource {
         old.len() as u64 + length(&overlap(range, &(self.recorded_from..self.end)))
     }
 
-    /// Returns the first sequence that is listed at `from_ms` or later.
+    /// Returns the first sequence whose time in the message list is `from_ms` or later.
     pub(super) fn first_at(
         &mut self,
         store: &StateStore,
@@ -333,7 +335,7 @@ impl BrowseSource {
         }
         let mut low = self.recorded_from;
         let mut high = self.unfinished_from.min(self.end);
-        // Probe the last record first, since on an idle interface even that one finished earlier.
+        // Probe the last record first, since on an idle interface even that message finished before `at_ms`.
         let mut at = high.saturating_sub(1);
         while low < high {
             match store.record(self.id, Sequence(at))? {
@@ -345,7 +347,8 @@ impl BrowseSource {
         Ok(low)
     }
 
-    /// Returns this interface's first sequence that is not before the list position `border`.
+    /// Returns this interface's first sequence that is not before `border`, a position in the time-ordered list of
+    /// messages.
     pub(super) fn first_from(
         &mut self,
         store: &StateStore,
@@ -358,7 +361,7 @@ impl BrowseSource {
         }
     }
 
-    /// Returns the time under which `sequence` is listed.
+    /// Returns the time by which `sequence` is ordered in the message list.
     pub(super) fn time_of(
         &mut self,
         store: &StateStore,

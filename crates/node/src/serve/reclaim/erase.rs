@@ -36,8 +36,8 @@ struct Record {
     storage_id: Uuid,
     /// All contents dropped by the log entries through this index have been erased from this node's files.
     index: u64,
-    /// A wall time in milliseconds that precedes the first command after `index`, and from which the deadline counts.
-    /// `None` if there is nothing to erase.
+    /// A wall time in milliseconds that precedes the first command after `index`, and from which the erasure deadline
+    /// counts. `None` if there is nothing to erase.
     since_ms: Option<u64>,
 }
 
@@ -102,7 +102,7 @@ impl Eraser {
             started: (now_ms, Instant::now()),
             record,
             written,
-            // Changes that the stored record does not cover are of unknown age, so backdate this time to make their
+            // Changes that the file ERASURE does not cover are of unknown age, so backdate this time to make their
             // erasure due immediately.
             clean_ms: now_ms.saturating_sub(within_ms / 2),
             erasure: None,
@@ -133,7 +133,8 @@ impl Eraser {
     async fn update(&mut self, cause: &str) {
         let context = Arc::clone(&self.context);
         let now_ms = self.now_ms();
-        // Read the applied index before the changed index, so that no change up to the applied index is missed.
+        // Read the applied index before `changed_index` (the last entry that changed any contents), so that no change
+        // up to the applied index is missed.
         let applied = context.store.applied().index();
         if context.store.changed_index() > self.record.index {
             self.record.since_ms.get_or_insert(self.clean_ms);
@@ -206,8 +207,8 @@ impl Eraser {
     ) -> Result<Option<String>, Failure> {
         let now_ms = self.now_ms();
         let index = reclaimer.applied_index();
-        // Compact again periodically while the erasure is blocked by something else, so that contents dropped later
-        // still leave the tables in time.
+        // Compact again periodically while the erasure is blocked by something else, so that contents dropped later are
+        // still removed from the table files in time.
         let is_due = erasure.compacted.is_none_or(|(index, at_ms)| {
             self.context.store.changed_index() > index
                 && now_ms >= at_ms + self.share_ms(self.begins_percent())
@@ -317,8 +318,8 @@ impl Eraser {
 async fn compact(erasure: &mut Erasure, reclaimer: &mut Reclaimer) -> Result<(), Failure> {
     reclaimer.compact(vec![all_keys()]).await?;
     if erasure.compacted.is_none() {
-        // A backup that began during the compaction pins table files from before the last step, so the erasure must
-        // wait for those files too.
+        // A backup that began during the compaction pins table files from before the compaction's last step, so the
+        // erasure must wait for those files too.
         let tables = table_files(reclaimer).await?.into_iter();
         erasure
             .tables

@@ -89,7 +89,7 @@ impl SearchCall {
         Ok(filter)
     }
 
-    /// Withholds the contents of the items on interfaces whose contents the caller does not get. Returns true if there
+    /// Withholds the contents of each item whose interface's contents are hidden from the caller. Returns true if there
     /// was such an item.
     fn withhold<T: HasContents>(&self, items: &mut [T], interface_of: fn(&T) -> &str) -> bool {
         let mut withheld = false;
@@ -132,7 +132,7 @@ fn summarize_page(messages: &[v1::Message]) -> String {
     match count {
         0 => "none".to_owned(),
         1 => parts,
-        // Put the totals first, because a long detail is truncated.
+        // Put the totals first, because an audit row's detail that is too long is truncated.
         _ => format!("{} in {count} interfaces: {parts}", messages.len()),
     }
 }

@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status};
 /// Implements `OutcomeService`.
 pub(crate) struct OutcomeHandler {
     context: Arc<Context>,
-    /// A counter that gives each wait a unique key.
+    /// A counter that gives each wait for a stage's outcome a unique key.
     waits: AtomicU64,
 }
 
@@ -42,7 +42,8 @@ struct AwaitedStageMessage {
     outcome: Option<v1::StageOutcome>,
 }
 
-/// A guard that cancels a wait in the leader loops on drop, which happens on timeout or when the caller disconnects.
+/// A guard that cancels a wait for a stage's outcome in the leader loops on drop, which happens on timeout or when the
+/// caller disconnects.
 struct WaitGuard<'a> {
     context: &'a Context,
     key: Option<WaitKey>,

@@ -18,8 +18,8 @@ const RANGE_BYTES: u64 = 4 << 20;
 const SMALL_BYTES: u64 = 2 * RANGE_BYTES;
 /// The size on disk of the sample window that is read from each key range.
 const WINDOW_BYTES: u64 = 256 << 10;
-/// The number of blocks in a sample window over payloads, where each large row fills a whole block. The window's size
-/// is clamped between `WINDOW_BYTES` and [`RANGE_BYTES`].
+/// The number of RocksDB blocks in a sample window over payloads, where each large row fills a whole block. The
+/// window's size is clamped between `WINDOW_BYTES` and [`RANGE_BYTES`].
 const WINDOW_BLOCKS: u64 = 16;
 /// The sampling interval for `sampled_keys`: one key is recorded per this many uncompressed bytes of live rows.
 const BYTES_PER_KEY: u64 = 64 << 10;
@@ -128,7 +128,7 @@ impl RocksEngine {
     fn window_of(&self, offset: u64, bytes: u64) -> Option<(Vec<u8>, Vec<u8>)> {
         let middle = offset + bytes / 2;
         let from = self.key_at(middle);
-        // The window includes at least the whole block at `from`, however large that block is.
+        // The sample window includes at least the whole RocksDB block at `from`, however large that block is.
         let block_end = self.bytes_before(&bound_after(&from));
         let block = block_end.saturating_sub(self.bytes_before(&from));
         let length = match from[0] {

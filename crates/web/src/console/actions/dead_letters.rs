@@ -275,8 +275,8 @@ fn words(action: DeadLetterAction) -> (&'static str, &'static str) {
     }
 }
 
-/// Builds the common part of the preview for an action on `count` dead letters. `effect` may cover only the first of
-/// them. If `has_key_order` is false, `effect.overtaken_by_key` may be too low.
+/// Builds the common part of the preview for an action on `count` dead letters. `effect` may cover only the first few
+/// of them. If `has_key_order` is false, `effect.overtaken_by_key` may be too low.
 fn preview_of(
     action: DeadLetterAction,
     count: u64,
