@@ -21,16 +21,18 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The name of the counter for clinics that were correctly held after the database lost their position.
+/// The name of the counter for the clinics' interfaces that were correctly held after the receiver's database lost
+/// their position.
 pub const LOSSES_FOUND: &str = "losses found on quiet interfaces";
 const PREFIX: &str = "clinic/";
 const MESSAGES: u32 = 3;
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 const PAUSE_MS_MAX: u64 = 3_000;
-/// The latency of a database read. The returned positions are this stale, so acknowledgments can overtake them.
+/// The latency of a database read. The returned positions are this much out of date, so acknowledgments can overtake
+/// them.
 const READ_TIME: Duration = Duration::from_millis(300);
 const AGAIN: Duration = Duration::from_millis(200);
-/// The time limit for each step of a clinic's lifecycle, counted once the faults have ended.
+/// The time limit for each step in the lifecycle of a test interface (a clinic), counted once the faults have ended.
 const STEP_WITHIN: Duration = Duration::from_secs(90);
 
 /// The receiver's simulated database of positions, which survives crashes of the consumers.
@@ -65,7 +67,8 @@ impl Database {
     }
 }
 
-/// Runs a consumer of the clinics' prefix forever, as either the owner or the standby.
+/// Runs forever a consumer that subscribes to the name prefix of the test's interfaces (clinics), as either the
+/// prefix's owner or its standby.
 pub async fn receive(cluster: Cluster, database: Arc<Database>) {
     let consumer = cluster.consumer().start().expect("it has no settings");
     let mut losses = database.lost.subscribe();
@@ -90,7 +93,7 @@ pub async fn receive(cluster: Cluster, database: Arc<Database>) {
     }
 }
 
-/// Creates, tests and deletes one clinic after another, until `ending` is cancelled.
+/// Creates, tests and deletes one short-lived interface (a clinic) after another, until `ending` is cancelled.
 pub async fn open_and_close(
     cluster: Cluster,
     database: &Database,

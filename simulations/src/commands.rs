@@ -1,7 +1,7 @@
 //! Records for each command of the state machine which scenario exercises it, or why none does.
 //!
-//! The table is an exhaustive match, so a new command does not compile without a row. A full sweep fails if a command
-//! that is listed with an actor never took effect.
+//! The table is an exhaustive match, so a new command does not compile without a row. A full sweep of seeds fails if a
+//! command that is listed with a scenario never took effect.
 
 use crate::run::Notes;
 use crate::world::Scenario::{self, Disaster, Faults, Gateway, Repairs};
@@ -11,7 +11,7 @@ use ordo_core::{Command, Refusal, Reply};
 /// How the simulations cover a command.
 #[derive(Clone, Copy)]
 enum Coverage {
-    /// The command takes effect at least once in every full sweep of this scenario.
+    /// The command takes effect at least once in every full sweep of seeds for this scenario.
     Actor(Scenario),
     /// No simulation proposes the command, for the given reason.
     NoActor(&'static str),
@@ -91,7 +91,7 @@ pub fn without_actor() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-/// Returns the names of the command counters that must be nonzero after a full sweep of `scenario`.
+/// Returns the names of the command counters that must be nonzero after a full sweep of seeds for `scenario`.
 pub fn required(scenario: Scenario) -> impl Iterator<Item = &'static str> {
     let variants = [FROM_ORIGINAL, REJECTED_LATE].map(|name| (name, Actor(Faults)));
     let rows = TABLE.iter().copied().chain(variants);

@@ -25,14 +25,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The delay before a late proposal is appended. By then the proposer has usually started a new run.
+/// The delay before a late proposal is appended. By then the proposer has usually started a new run (a new series of
+/// consecutively numbered entries).
 const LATE: Duration = Duration::from_millis(150);
 /// The delay before an injected refusal is reported, which is long enough for later proposals to reach the log first.
 const REFUSED: Duration = Duration::from_millis(60);
 
 /// Wraps the log, the leader loops and consensus with instrumentation, for one boot of a node.
 pub struct InstrumentedComponents {
-    /// The node's machine.
+    /// The simulated machine on which the node runs.
     pub host: Arc<SimHost>,
     /// The number of this boot of the node.
     pub boot: u64,
@@ -96,8 +97,8 @@ fn dead() -> io::Error {
 }
 
 impl WatchedLog {
-    /// Returns an error once a trap has crashed the node. The node's tasks keep running until the end of the tick, but
-    /// must have no visible effect.
+    /// Returns an error once an injected crash point has crashed the node. The node's tasks keep running until the end
+    /// of the tick, but must have no visible effect.
     fn alive(&self) -> io::Result<()> {
         if self.host.is_dead(self.boot) {
             Err(dead())
@@ -358,8 +359,8 @@ fn leases_for_ever(entry: &mut ordo_core::Entry) {
     }
 }
 
-/// Returns true if the subscription responds to a prefix offer for a destination that has had deliveries and has no
-/// grant holder now, as after an idle period.
+/// Returns true if the subscription was made through a prefix subscription, for a destination that has had deliveries
+/// and has no grant holder now, as after an idle period.
 fn follows_idleness(view: StateView<'_>, event: &SubscribeEvent) -> bool {
     let interface = view.state.interface_named(&event.interface);
     let destination =

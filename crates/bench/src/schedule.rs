@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 const NANOS: u64 = 1_000_000_000;
 
-/// The times at which the messages of one step, numbered `first..end`, are due to be sent.
+/// The times at which the messages of one benchmark step, numbered `first..end`, are due to be sent.
 #[derive(Debug)]
 pub struct Schedule {
     start: Instant,
@@ -42,17 +42,17 @@ impl Schedule {
         }
     }
 
-    /// Returns the number of the step's first message.
+    /// Returns the number of the benchmark step's first message.
     pub fn first(&self) -> u64 {
         self.first
     }
 
-    /// Returns the number of the step's last message plus one.
+    /// Returns the number of the benchmark step's last message plus one.
     pub fn end(&self) -> u64 {
         self.end
     }
 
-    /// Returns the time since the start of the step.
+    /// Returns the time since the start of the benchmark step.
     pub fn elapsed(&self) -> Duration {
         self.start.elapsed()
     }
@@ -79,7 +79,7 @@ impl Schedule {
         }
     }
 
-    /// Returns when message `number` is due, as a time since the start of the step.
+    /// Returns when message `number` is due, as a time since the start of the benchmark step.
     pub fn due(&self, number: u64) -> Duration {
         let place = number - self.first;
         Duration::from_nanos(match &self.pace {

@@ -191,8 +191,8 @@ impl LoadedCredentials {
     }
 
     /// Rereads the credential files with blocking I/O, and returns the resulting version and token. While
-    /// `follow_token_file` is running, the token file is reread only if `must_go` is true, meaning that the current
-    /// token has to be replaced, because the file's token may not have been checked yet.
+    /// `follow_token_file` is running, the file's token may not have been checked yet, so the token file is reread only
+    /// if `must_go` is true, meaning that the current token has to be replaced.
     pub(crate) fn reload(&self, must_go: bool) -> (u64, Bearer) {
         // Hold the lock throughout, so that no caller sees the new files with the old version.
         let mut current = self.current();

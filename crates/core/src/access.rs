@@ -32,7 +32,7 @@ pub enum Role {
     Viewer,
     /// A viewer that may also read message contents.
     Reader,
-    /// A viewer that may also configure interfaces and decide about messages, for example retry or skip them.
+    /// A viewer that may also configure interfaces and make decisions on messages, for example retry or skip them.
     Operator,
     /// Includes every other role, and may also administer the cluster.
     Admin,

@@ -62,8 +62,8 @@ impl<T, const BLOCK: usize> BlockQueue<T, BLOCK> {
         let first_length = self.first.len();
         if self.rest.is_empty() && first_length < BLOCK {
             if first_length == self.first.capacity() {
-                // Grow by hand. `VecDeque` would allocate room for four entries although most queues hold one at a
-                // time, and its doubling could exceed the block size.
+                // Grow the buffer explicitly. `VecDeque` would allocate room for four entries although most queues hold
+                // one at a time, and its doubling could exceed the block size.
                 let capacity = match first_length {
                     0 => 1,
                     _ => (2 * first_length).clamp(4, BLOCK),

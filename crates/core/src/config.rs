@@ -85,8 +85,9 @@ pub struct InterfaceConfig {
     /// The number of failed messages at which the circuit breaker opens; 0 disables the breaker. Since feature level 8.
     #[serde(skip)]
     pub breaker_failures: u32,
-    /// Internal state, not a user setting. After a live change of stages, apply keeps all current and former stages
-    /// here, indexed by stage number. The entry for an unused number has an empty name.
+    /// Internal state, not a user setting. After the stages were changed while the interface had messages or dead
+    /// letters, apply keeps all current and former stages here, indexed by stage number. The entry for an unused number
+    /// has an empty name.
     #[serde(skip)]
     pub numbered_stages: Vec<StageConfig>,
 }
@@ -639,7 +640,8 @@ impl InterfaceConfig {
         self.stage(number).map_or("", |stage| &stage.name)
     }
 
-    /// The stages with their numbers, including those that a live change has removed.
+    /// The stages with their numbers, including those that were removed while the interface had messages or dead
+    /// letters.
     pub fn all_stages(&self) -> impl Iterator<Item = (StageNumber, &StageConfig)> {
         (0..)
             .map(StageNumber)
@@ -647,8 +649,8 @@ impl InterfaceConfig {
             .filter(|(_, stage)| !stage.name.is_empty())
     }
 
-    /// Returns all stages, including those that a live change has removed, as a slice indexed by stage number. An
-    /// unused number has an entry with an empty name.
+    /// Returns all stages, including those that were removed while the interface had messages or dead letters, as a
+    /// slice indexed by stage number. An unused number has an entry with an empty name.
     #[must_use]
     pub fn stages_by_number(&self) -> &[StageConfig] {
         if self.numbered_stages.is_empty() {

@@ -45,7 +45,7 @@ pub struct FinishedHour {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HourIndex {
     hours: SmallVec<[FinishedHour; 1]>,
-    /// The first sequence that the index covers. Meaningless if `hours` is empty.
+    /// The first sequence that this index of hours covers. Meaningless if `hours` is empty.
     from: Sequence,
     /// The latest hour in `hours`; 0 if the list is empty.
     last: u32,
@@ -74,13 +74,13 @@ impl HourIndex {
         self.hours.to_vec()
     }
 
-    /// Returns the first sequence that the index covers, or `None` if the index is empty.
+    /// Returns the first sequence that this index of hours covers, or `None` if the index is empty.
     #[must_use]
     pub(crate) fn first_sequence(&self) -> Option<Sequence> {
         (!self.hours.is_empty()).then_some(self.from)
     }
 
-    /// Returns the oldest hour in the index.
+    /// Returns the oldest hour in this index of finished messages.
     pub(crate) fn first(&self) -> Option<u32> {
         self.hours.first().map(|hour| hour.hour)
     }

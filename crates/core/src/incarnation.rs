@@ -13,7 +13,7 @@ const FIRST_SECOND: u64 = 1_735_689_600;
 /// 2^32 divided by the golden ratio. Multiplying by this constant gives consecutive incarnations turn offsets that are
 /// far apart.
 const TURN_MULTIPLIER: u32 = 0x9e37_79b1;
-/// The minimum distance between the turn offsets of two incarnations.
+/// The minimum distance between the offsets that two incarnations add to the turns sent to workers.
 const TURN_DISTANCE_MIN: u32 = 1 << 16;
 /// The maximum number of candidates that `Incarnation::choose` tries.
 const TRIED_MAX: usize = 1 << 16;
@@ -63,8 +63,8 @@ impl Incarnation {
         candidates.map(Self).find(is_distant)
     }
 
-    /// Returns the time from which [`Self::choose`] picks a higher incarnation even if this incarnation is not among
-    /// the known ones.
+    /// Returns the time from which [`Self::choose`], which derives incarnations from the clock, picks a higher
+    /// incarnation than this one even without knowing of it.
     #[must_use]
     pub const fn second_ends(self) -> WallTime {
         WallTime((FIRST_SECOND + self.0 as u64 + 1) * 1_000)

@@ -16,38 +16,38 @@ use serde::{Deserialize, Serialize};
 pub enum Reply {
     /// The command succeeded and has no result.
     Done,
-    /// Answers `Ingest`.
+    /// The reply to `Ingest`.
     Ingested {
         /// The message's sequence.
         sequence: Sequence,
         /// True if the message was already known, in which case `sequence` is the sequence that it got originally.
         duplicate: bool,
     },
-    /// Answers `Grant`.
+    /// The reply to `Grant`.
     Granted {
         /// The new epoch.
         epoch: Epoch,
         /// The destination's checkpoint. Deliveries begin with the next sequence.
         checkpoint: Sequence,
     },
-    /// Answers `Answer`.
+    /// The reply to an `Answer` command.
     Answered {
         /// The new checkpoint.
         checkpoint: Sequence,
     },
-    /// Answers `SkipDelivery` and `ResumeDelivery`.
+    /// The reply to `SkipDelivery` and `ResumeDelivery`.
     Decided {
         /// The destination's new turn.
         turn: Turn,
     },
-    /// Answers `CreateInterface` and `UpdateInterface`.
+    /// The reply to `CreateInterface` and `UpdateInterface`.
     Configured {
         /// The interface.
         interface: InterfaceId,
         /// The configuration version that is now in effect.
         config_version: u64,
     },
-    /// Answers `RedriveDeadLetter`.
+    /// The reply to `RedriveDeadLetter`.
     Redriven {
         /// True if the message kept its sequence; false if a copy was appended at the tail.
         in_place: bool,
@@ -56,33 +56,34 @@ pub enum Reply {
     },
     /// The command was refused and changed nothing.
     Refused(Refusal),
-    /// Answers `Resolve`.
+    /// The reply to `Resolve`.
     Resolved {
         /// The new turn of the message, or of the destination.
         turn: Turn,
         /// Number of sequences that the decision released.
         released: u64,
     },
-    /// Answers `ResolveKey`, `Resend` and `Reprocess`, which append messages at the tail under consecutive sequences.
+    /// The reply to `ResolveKey`, `Resend` and `Reprocess`, which append messages at the tail under consecutive
+    /// sequences.
     Reentered {
         /// The sequence of the first appended message.
         first: Sequence,
         /// The number of appended messages.
         messages: u64,
     },
-    /// Answers `BeginOrder` and `AddItems` for a multipart order that is still open.
+    /// The reply to `BeginOrder` and `AddItems` for a multipart order that is still open.
     Order {
-        /// The number of items in the order.
+        /// The number of items in the multipart order.
         items: u64,
-        /// The total size of the order's items in bytes.
+        /// The total size of the multipart order's items in bytes.
         bytes: u64,
     },
-    /// Answers any command about a multipart order that is finished and so has become a message.
+    /// The reply to any command about a multipart order that is finished and so has become a message.
     Ordered {
-        /// The sequence of the message that the order became.
+        /// The sequence of the message that the multipart order became.
         sequence: Sequence,
     },
-    /// Answers `RedriveDeadLetters`.
+    /// The reply to `RedriveDeadLetters`.
     RedrivenAll {
         /// The watermark when the command was applied. Unreleased dead letters, above this watermark, were redriven in
         /// place. The others were appended at the tail, in order.
@@ -95,66 +96,68 @@ pub enum Reply {
         /// sequence.
         by_origin: bool,
     },
-    /// Answers an `UpdateInterface` that removes destinations and has discarded only some of their dead letters so far.
-    /// The configuration stays unchanged until repeats of the command have discarded the rest.
+    /// The reply to an `UpdateInterface` that removes destinations and has discarded only some of their dead letters so
+    /// far. The configuration stays unchanged until repeats of the command have discarded the rest.
     Discarding {
         /// The number of dead letters that remain to be discarded.
         left: u64,
     },
-    /// Answers any `ChangeAccess` except one that sets the audit retention.
+    /// The reply to any `ChangeAccess` except one that sets the audit retention.
     AccessChanged {
         /// False if the requested state was already in effect.
         changed: bool,
     },
-    /// Answers a `ChangeAccess` that sets the retention of audit rows.
+    /// The reply to a `ChangeAccess` that sets the retention of audit rows.
     AuditRetention {
         /// The audit retention before the command, in days.
         previous_days: u32,
     },
-    /// Answers `ReleaseInterfaces`.
+    /// The reply to `ReleaseInterfaces`.
     Released {
         /// The number of interfaces on which a restore hold ended.
         interfaces: u64,
     },
-    /// Answers `MarkReceived`.
+    /// The reply to `MarkReceived`.
     Received {
-        /// The destination's checkpoint. If some of the marked messages are not released yet, the checkpoint is still
-        /// below the marked sequence.
+        /// The destination's checkpoint. If some of the messages marked as received are not released yet, the
+        /// checkpoint is still below the last of them.
         checkpoint: Sequence,
         /// The destination's turn.
         turn: Turn,
         /// False if the requested state was already in effect.
         changed: bool,
     },
-    /// Answers `HoldDelivery` and `EndDeliveryHold`.
+    /// The reply to `HoldDelivery` and `EndDeliveryHold`.
     OperatorHolds {
         /// Names of the destinations whose hold began or ended.
         destinations: Vec<String>,
         /// The destination and the reason of each hold that ended.
         ended: Vec<(String, String)>,
     },
-    /// Answers `SetFirstSequence`, `SetForwarding` and `ManageRepair`.
+    /// The reply to `SetFirstSequence`, `SetForwarding` and `ManageRepair`.
     Changed {
         /// False if the requested state was already in effect.
         changed: bool,
     },
-    /// Answers a `Report` that has chained outcomes, if the outcome of the assigned stage was recorded.
+    /// The reply to a `Report` that has the outcomes of a chain of stages, if the outcome of the assigned stage was
+    /// recorded.
     Chained {
         /// The number of chained outcomes that were recorded after the assigned stage's outcome.
         recorded: u32,
     },
-    /// Answers `RepairMessages`: a repair, or one part of it, was executed.
+    /// The reply to `RepairMessages`: a repair, or one part of it, was executed.
     Repaired {
-        /// What all parts of the repair have done so far.
+        /// What all commands of the repair have done so far.
         progress: Box<crate::RepairProgress>,
-        /// The interface's count of derived ids after this part. The next part's `RepairBasis` must carry this value.
+        /// The number of message ids that the interface has generated for copies, after this command. The `RepairBasis`
+        /// of the repair's next command must carry this value.
         derived_ids: u64,
     },
-    /// Answers the commands that dismiss late, unmatched or final rejections, or overdue replies.
+    /// The reply to the commands that dismiss late, unmatched or final rejections, or overdue replies.
     Dismissed {
-        /// The number of items that were dismissed.
+        /// The number of rejections or overdue replies that were dismissed.
         dismissed: u64,
-        /// The number of items of the same kind that are still open.
+        /// The number of rejections or overdue replies of the same kind that are still open.
         left: u64,
     },
 }

@@ -185,7 +185,7 @@ pub(crate) async fn monitor(
 async fn probe(health: &ClusterHealth, cluster: &Cluster) -> Result<(), (CallError, String)> {
     let ask = async |padding, limit| {
         let question = ListInterfacesRequest {
-            // No name sorts after this value, so the response lists no interface and its size does not depend on any.
+            // No name sorts after this value, so the response lists no interface and stays small.
             after: char::MAX.to_string(),
             limit: 1,
             padding,

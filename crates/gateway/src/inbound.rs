@@ -22,7 +22,7 @@
 //! the message has had to wait and a later message has overtaken it.
 //!
 //! With `reply_after`, the replies to a frame also wait for a stage (see [`stage_wait`]). On every listener, a
-//! duplicate is refused as long as the first copy is finally rejected (see [`verdicts`]).
+//! duplicate is refused as long as the first copy's final rejection stands (see [`verdicts`]).
 //!
 //! # Refusals
 //! A well-framed payload is rejected if it is not an HL7 message, or if it contains several messages and the listener
@@ -193,8 +193,9 @@ impl<K: IngestSink> InboundListener<K> {
                     continue;
                 }
             };
-            // Wait for a slot instead of closing the new connection, because a sender that asks for no replies would
-            // not notice the close. Further connections wait in the kernel's accept queue, which keeps their order.
+            // Wait for a free connection slot instead of closing the new connection, because a sender that asks for no
+            // replies would not notice the close. Further connections wait in the kernel's accept queue, which keeps
+            // their order.
             while self.limiter.is_full_with_no_reply_sender() && !self.stop.is_cancelled() {
                 sleep(FULL_PAUSE).await;
             }
@@ -311,7 +312,7 @@ impl<K: IngestSink> InboundListener<K> {
                         tracing::warn!(interface, %peer, "closing an idle connection whose sender asks for no replies; unless it notices that, its next message can be lost: raise inbound.idle_ms and inbound.connections");
                     }
                     // Only half-close, so that whatever the sender writes without noticing the close is still read,
-                    // until another connection needs the slot.
+                    // until the listener evicts this connection to make room for another.
                     if slot.is_evicted() || !connection.end_writing().await {
                         break;
                     }

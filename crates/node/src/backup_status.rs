@@ -49,7 +49,7 @@ pub(crate) struct BackupStatus {
 
 #[derive(Default)]
 struct State {
-    /// This node's report to the other members, without the fields that [`State::own_report`] fills in.
+    /// This node's backup report to the other members, without the fields that [`State::own_report`] fills in.
     report: BackupReport,
     /// Each other member's last backup report and its arrival time, by node id. The report is `None` if the member has
     /// no `[backup]` section.
@@ -112,7 +112,8 @@ impl BackupStatus {
         self.state.lock()
     }
 
-    /// Records this node's current Raft and log state, expires stale reports of other members, and updates the metrics.
+    /// Records this node's current Raft and log state, expires stale backup reports from other nodes, and updates the
+    /// metrics.
     pub(crate) fn observe(&self, seen: BackupObservation) {
         let mut state = self.lock();
         (state.leader, state.wall_ms) = (seen.leader, seen.wall_ms);
@@ -210,8 +211,9 @@ impl BackupStatus {
         state.learn_archive(Some(next_index), gap);
     }
 
-    /// Returns the last index of a gap if this node should now verify that the repository has a backup after the gap.
-    /// The nodes' reports name such a backup, but it may have been lost along with the gap's entries.
+    /// Returns the last index of a gap in the log archive if this node should now verify that the repository has a
+    /// backup after the gap. The nodes' reports name such a backup, but it may have been lost along with the gap's
+    /// entries.
     pub(crate) fn gap_to_check(&self) -> Option<u64> {
         let state = self.lock();
         let is_settled = !state.is_due(&self.config) && state.running_on(self.node_id).is_none();
@@ -222,8 +224,8 @@ impl BackupStatus {
         }
     }
 
-    /// Records that the repository has a backup through `last_index`, which settles any gap that ends at or before that
-    /// index.
+    /// Records that the repository has a backup through `last_index`, so that there is no need to check any gap in the
+    /// log archive that ends at or before that index.
     pub(crate) fn clear_gap_through(&self, last_index: u64) {
         self.lock()
             .unchecked_gap
@@ -272,7 +274,7 @@ impl BackupStatus {
         self.lock().is_due(&self.config)
     }
 
-    /// Returns true if a backup is due because a check has found damage.
+    /// Returns true if a backup is due because a check has found damage in the repository.
     pub(crate) fn needs_replacement(&self) -> bool {
         self.lock().needs_replacement()
     }
@@ -283,8 +285,8 @@ impl BackupStatus {
     pub(crate) fn is_chosen_for_backup(&self) -> bool {
         let state = self.lock();
         let last = state.report.last_backup.map(|backup| backup.node_id);
-        // Nodes of older versions do not know about damage, histories or requested backups, so they are not eligible in
-        // those cases.
+        // Nodes of older versions do not know about repository damage, forked histories or requested backups, so they
+        // are not eligible in those cases.
         let is_replacement = state.needs_replacement();
         let wanted =
             state.report.backup_wanted_index > state.report.last_backup.map(|backup| backup.index);
@@ -313,7 +315,7 @@ impl BackupStatus {
         self.lock().learn_backup(backup, age);
     }
 
-    /// Sets whether this node is taking a backup, which the other nodes learn from its report.
+    /// Sets whether this node is taking a backup, which the other nodes learn from its backup report.
     pub(crate) fn set_running(&self, is_running: bool) {
         self.lock().report.is_running = is_running;
     }
@@ -356,8 +358,8 @@ impl State {
         }
     }
 
-    /// Returns the reports of all nodes that use this node's repository, with their node ids. Includes this node, whose
-    /// id is `own`.
+    /// Returns the backup reports of all nodes that use this node's repository, with their node ids. Includes this
+    /// node, whose id is `own`.
     fn reports(&self, own: u64) -> impl Iterator<Item = (u64, &BackupReport)> {
         let others = self.others.iter();
         let others = others.filter_map(|(node_id, (report, _))| Some((*node_id, report.as_ref()?)));
@@ -397,7 +399,8 @@ impl State {
         let known_age = self.backup_age_ms().map(Duration::from_millis);
         let is_better = match self.report.last_backup {
             None => true,
-            // All nodes settle on the greatest age, so that they agree on when the next backup is due.
+            // For the same backup, all nodes adopt the greatest measured age, so that they agree on when the next
+            // backup is due.
             Some(known) if known == backup => measured > known_age,
             Some(known) if known.index != backup.index => known.index < backup.index,
             Some(_) => age.is_some_and(|age| known_age.is_none_or(|known| age < known)),

@@ -71,7 +71,8 @@ struct PeerHashes {
     storage_id: Uuid,
     replica: ReplicaHashes,
     hashes_on_request: bool,
-    /// True if the peer's last report asked for a comparison, and this node has not acted on that request yet.
+    /// True if the peer's last report asked for a comparison of state hashes, and this node has not acted on that
+    /// request yet.
     wants_comparison: bool,
     /// When the peer's last report arrived, if the report said that the peer was hashing its state.
     hashing_at: Option<Instant>,
@@ -142,8 +143,8 @@ impl Divergence {
         self.lock().wants_comparison = true;
     }
 
-    /// Returns true if any member, including this node, has requested a comparison since the last call. Clears the
-    /// requests.
+    /// Returns true if any member, including this node, has requested a comparison of state hashes since the last call.
+    /// Clears the requests.
     pub(crate) fn take_comparison_requests(&self) -> bool {
         let state = &mut *self.lock();
         let mut is_wanted = std::mem::take(&mut state.wants_comparison);

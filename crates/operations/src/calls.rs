@@ -6,8 +6,8 @@ use ordo_client::{Admin, CallError, Reason};
 use ordo_core::FeatureLevel;
 use ordo_wire::status::Failure;
 
-/// Returns true if `count` holds or resumes should be batched: there is more than one, and the cluster is known to
-/// support batches.
+/// Returns true if `count` requests to hold or resume delivery should be batched: there is more than one, and the
+/// cluster is known to support batches.
 pub(crate) async fn should_batch(admin: &Admin, count: usize) -> bool {
     count > 1
         && matches!(

@@ -257,7 +257,7 @@ impl Status {
         } else {
             None
         };
-        // If an older and a newer node report the same text, keep the report that has a kind.
+        // If an older and a newer node report a problem with the same text, keep the problem that has a kind.
         problems.sort_by(|a, b| a.text.cmp(&b.text).then(b.kind.cmp(&a.kind)));
         problems.dedup_by(|a, b| a.text == b.text);
         let applied = nodes.iter().filter_map(|node| node.own.as_ref());

@@ -32,7 +32,7 @@ const JUDGED: &str = "repaired orders judged";
 pub const COVERAGE: &[&str] = &[ACCEPTED, REPAIRED_AGAIN, EXPIRED, JUDGED];
 
 /// Creates an interface, runs `incidents` incidents and their repairs on it, and checks the receivers' order books
-/// after each. `hour` is the length of a retention hour, which tests shorten.
+/// (their records of lab orders) after each. `hour` is the length of a retention hour, which tests shorten.
 ///
 /// # Errors
 /// A description of the first order book that is wrong.

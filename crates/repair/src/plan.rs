@@ -51,7 +51,8 @@ struct OriginDraft {
     /// existing sequence.
     to_tail: DestinationSet,
     in_place: DestinationSet,
-    /// The origin's waiting copies that are redriven or replaced. `moved` has those that move to the tail.
+    /// The origin's undelivered copies that the repair redrives or replaces. `moved` has the copies that move to the
+    /// tail.
     replaced: BTreeSet<DeadLetterKey>,
     moved: BTreeSet<DeadLetterKey>,
 }
@@ -137,8 +138,8 @@ impl InterfaceRepairPlan {
         }
         let mut plan = planner.plan;
         if request.selection() == RepairSelection::Missing {
-            // The selected range also covers skip markers and superseded copies, which the receiver does not need.
-            // Report only the messages that cannot be sent because their records or contents are gone.
+            // The selected range also covers skip markers and copies that were replaced, which the receiver does not
+            // need. Report only the messages that cannot be sent because their records or contents are gone.
             plan.response.left_out.retain(|finding| {
                 matches!(
                     finding.reason(),
@@ -221,8 +222,8 @@ impl Planner<'_> {
             && member.details.producer_key() == member.message.key.as_ref()
     }
 
-    /// Records that a copy of the family is appended for these destinations, so that later messages with the family's
-    /// keys move behind the copy. Returns false if no later message has to move.
+    /// Records that a copy of this origin (`family`) is appended for these destinations, so that later messages with
+    /// the same keys move behind the copy. Returns false if no later message has to move.
     fn mark_keys_affected(&mut self, family: &OriginFamily, destinations: DestinationSet) -> bool {
         if destinations == DestinationSet::NONE {
             return false;
@@ -490,8 +491,8 @@ impl Planner<'_> {
         let sequence = standing.newest.message.sequence;
         let has_key = self.shares_key(standing);
         if !standing.was_delivered() || self.is_receiver_behind() {
-            // Report later messages of the key that were discarded or finally rejected. For example, the receiver may
-            // have refused a cancellation only because it lacked the lab order that is now being sent.
+            // Report later messages of the key that were discarded or got a final rejection. For example, the receiver
+            // may have refused a cancellation only because it lacked the lab order that is now being sent.
             let is_discarded =
                 self.request.kind() == RepairKind::Redrive && standing.is_discarded();
             if has_key && (is_discarded || standing.is_finally_rejected() && !follows) {

@@ -35,12 +35,12 @@ pub(crate) fn is_node_name(pattern: &str, name: &str) -> bool {
 /// Whether a feature, either TLS itself or the client certificate, is off, optional or required.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// The feature is never used.
+    /// The feature (TLS, or a client certificate) is never used.
     #[default]
     Off,
-    /// The feature is used if the other end offers it.
+    /// The feature (TLS, or a client certificate) is used if the other end offers it.
     Optional,
-    /// A connection without the feature is refused.
+    /// A connection that lacks the feature (TLS, or a client certificate) is refused.
     Required,
 }
 

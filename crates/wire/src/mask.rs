@@ -141,7 +141,8 @@ fn apply_to_parts<T: Settings>(
     parts: &mut Vec<T>,
 ) -> Result<(), Failure> {
     if given.len() > STAGES_MAX {
-        // Validation will refuse a list this long, and matching its items by name would take quadratic time.
+        // Copy the list as it is: validation will refuse a list this long, and matching its items by name would take
+        // quadratic time.
         given.clone_into(parts);
         return Ok(());
     }

@@ -93,15 +93,16 @@ async fn explain_futile_wait(cluster: &Cluster, prefix: String, stages: Vec<Stri
         Ok(None) => {}
         Ok(Some(missing)) => output::note(&format!("waiting: {missing}")),
         Err(error) if is_refused_handshake(&error) => return error,
-        // Only this probe call may have been denied. The command's own stream reports a denial if it gets one too.
+        // The denial may apply only to this call, which merely checks what is missing. The command's own stream reports
+        // a denial if it gets one too.
         Err(error) if error.refusal().is_about_credentials() => {}
         Err(error) => output::note(&format!("waiting: {error}")),
     }
     std::future::pending().await
 }
 
-/// Describes what does not exist yet: any interface with `prefix`, or some of `stages` on those interfaces. Returns
-/// `None` if nothing is missing.
+/// Describes what is still missing: an interface whose name has `prefix`, or those of `stages` that no such interface
+/// has. Returns `None` if nothing is missing.
 async fn describe_missing(
     admin: &Admin,
     prefix: &str,

@@ -94,7 +94,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         confirm(&risks).await?;
     } else if is_unseen && kind == RepairKind::Redrive && !plan.risks().is_empty() {
         // Refuse a risky redrive that was not confirmed. `ordo resend` must proceed for the sake of existing scripts,
-        // but no script relies on this form.
+        // but no script relies on this newer form of redrive.
         warn(&plan.risks());
         bail!(ConflictError(format!(
             "nothing was sent; to accept this, repeat the command with --plan-id {}",
@@ -186,7 +186,8 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
     Ok(())
 }
 
-/// Formats the report's steps for text output. Failed steps come first, so that truncation does not hide them.
+/// Formats the steps of a repair's report for text output. Failed steps come first, so that truncation does not hide
+/// them.
 fn step_lines(kind: RepairKind, dry_run: bool, report: &Report) -> Vec<String> {
     let (planned, running) = match kind {
         RepairKind::Unspecified => ("would complete", "completing"),

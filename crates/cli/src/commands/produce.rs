@@ -308,8 +308,8 @@ impl ProduceRun {
             .progress
             .would_waste_number(number, message.payload.len())
         {
-            // The payload is too large. Send the message without a number, so that the cluster reports the error and
-            // the number stays free for the corrected message.
+            // The payload is too large. Send the message without a producer sequence number, so that the cluster
+            // reports the error and the number stays free for the corrected message.
             message.producer = Some(String::new());
             message.producer_sequence = None;
         }

@@ -91,7 +91,8 @@ pub async fn run(args: Args, config: Config) -> Result<()> {
         () = &mut stop => return Ok(()),
     }
     let shutdown = async move {
-        // `serve` does not poll this future until the node is serving, so this is the moment to report readiness.
+        // `serve` does not poll this future until the node is serving, so this is the moment to report readiness to the
+        // process supervisor.
         supervisor::ready();
         stop.await;
         supervisor::stopping();

@@ -21,14 +21,15 @@ use crate::ids::ClusterTime;
 use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
 
-/// Number of messages that must pass, per failure, to clear the failures as no outage. A pass counts even if its try
-/// began before the failures.
+/// Number of messages that must succeed, per failure, before the failures are attributed to bad messages rather than an
+/// outage. A success counts even if its try began before the failures.
 const PASSES_PER_FAILURE: u64 = 2;
-/// Minimum number of passed messages needed to clear any failure. The minimum makes it unlikely that the tries in
-/// flight at the start of an outage are enough.
+/// Minimum number of passed messages needed to attribute any failure to a bad message rather than an outage. The
+/// minimum makes it unlikely that the tries in flight at the start of an outage are enough.
 const PASSES_MIN: u64 = 10;
-/// Number of consecutive successes, in tries that began after the first failure, that clear any number of failures. If
-/// 30% of messages pass during an outage, the chance of such a streak is 3 in 10^11.
+/// Number of consecutive successes, in tries that began after the first failure, after which any number of failures are
+/// attributed to bad messages rather than an outage. If 30% of messages pass during an outage, the chance of such a
+/// streak is 3 in 10^11.
 const CLEARING_STREAK: u64 = 20;
 
 /// Maximum number of messages behind a failed one that are examined to decide whether they overtook it.
@@ -43,8 +44,8 @@ pub(crate) struct OvertakeCounts {
 }
 
 impl OvertakeCounts {
-    /// Returns true if at least one of the later messages, and at least four fifths of them, passed during the failed
-    /// try.
+    /// Returns true if, of the examined messages behind a failed one, at least four fifths (and at least one) passed
+    /// during the failed try.
     pub(crate) const fn is_overtaken(self) -> bool {
         self.passed > 0 && 5 * self.passed >= 4 * self.behind
     }
@@ -66,7 +67,8 @@ pub(crate) enum EarlierTries {
 pub(crate) struct FailureDiagnosis {
     /// When the last proven outage ended, which is when an excused message passed.
     outage_ended_at: ClusterTime,
-    /// When failures were last cleared as no outage. `None` if that has not happened since the last proven outage.
+    /// When failures were last attributed to bad messages rather than an outage. `None` if that has not happened since
+    /// the last proven outage.
     cleared_at: Option<ClusterTime>,
     tally: OutcomeTally,
 }
@@ -82,15 +84,17 @@ struct OutcomeTally {
     /// after `first_index` count.
     streak: u64,
     has_excused: bool,
-    /// The sum of the overtake counts of all failures in this tally.
+    /// The sum, over all counted failures, of how many later messages were examined and how many of them passed during
+    /// the failed try.
     overtaking: OvertakeCounts,
-    /// The number of failures in this tally that at least one later message overtook.
+    /// The number of counted failures where at least one later message passed the stage during the failed try.
     overtaken: u64,
 }
 
 impl FailureDiagnosis {
     /// Counts a failed try, reported at the log index `index`. Returns true if the failure is evidence of an outage,
-    /// and false if the message has already used an attempt or an earlier failure of the message was cleared.
+    /// and false if the message has already used an attempt or an earlier failure of the message was attributed to the
+    /// message itself.
     pub(crate) fn count_failure(
         &mut self,
         earlier: EarlierTries,
@@ -124,16 +128,16 @@ impl FailureDiagnosis {
         self.tally.has_excused = true;
     }
 
-    /// Resets the tally unless one of its failures was excused. Called when successful tries have disproved all
-    /// evidence of an outage.
+    /// Resets the counts of failed and passed messages unless one of the counted failures was excused. Called when
+    /// successful tries have disproved all evidence of an outage.
     pub(crate) fn drop_unless_excused(&mut self) {
         if !self.tally.has_excused {
             self.tally = OutcomeTally::default();
         }
     }
 
-    /// Records that a message last excused at `excused_at` has now passed. Returns true if that proves a new outage. An
-    /// excuse from before the end of the last proven outage proves nothing new.
+    /// Records that a message last excused at `excused_at` has now passed. Returns true if that proves a new outage. A
+    /// failure that was excused before the end of the last proven outage proves nothing new.
     pub(crate) fn prove_outage(&mut self, excused_at: ClusterTime, now: ClusterTime) -> bool {
         let is_new = excused_at >= self.outage_ended_at;
         if is_new {
@@ -146,7 +150,7 @@ impl FailureDiagnosis {
     }
 
     /// Counts `messages` that have passed, in tries that began at the log index `began_index`. Returns true if enough
-    /// have now passed to clear the failures as no outage.
+    /// have now passed to attribute the failures to bad messages rather than an outage.
     pub(crate) fn count_passes(
         &mut self,
         rules: &dyn Rules,
@@ -164,9 +168,9 @@ impl FailureDiagnosis {
         self.clear_if(rules.clears_failures(have_passed), now)
     }
 
-    /// Clears the excused failures if later messages overtook them, which shows that the dependency was working. More
-    /// than half of the failures must have been overtaken, and in total at least `PASSES_MIN` and four fifths of the
-    /// later messages must have passed. Returns true if the failures were cleared.
+    /// Clears the excused failures (attributes them to bad messages) if later messages overtook them, which shows that
+    /// the dependency was working. More than half of the failures must have been overtaken, and in total at least
+    /// `PASSES_MIN` and four fifths of the later messages must have passed. Returns true if the failures were cleared.
     pub(crate) fn clear_overtaken(&mut self, rules: &dyn Rules, now: ClusterTime) -> bool {
         let are_overtaken = self.tally.has_excused
             && 2 * self.tally.overtaken > self.tally.failed
@@ -183,8 +187,8 @@ impl FailureDiagnosis {
         clears
     }
 
-    /// Returns true if failures have been cleared since the last proven outage, and no new failure has been excused
-    /// after that.
+    /// Returns true if failures have been cleared (attributed to bad messages) since the last proven outage, and no new
+    /// failure has been excused after that.
     pub(crate) const fn is_cleared(&self) -> bool {
         self.cleared_at.is_some() && !self.tally.has_excused
     }

@@ -69,11 +69,11 @@ impl RepairMessages {
 /// stale plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RepairBasis {
-    /// The last sequence.
+    /// The interface's last sequence when the repair was planned.
     pub last_sequence: Sequence,
     /// The release watermark.
     pub watermark: Sequence,
-    /// The number of message ids derived so far, which increases with every copy of a message.
+    /// The number of message ids that the interface has generated so far for copies of messages.
     pub derived_ids: u64,
 }
 
@@ -86,7 +86,7 @@ pub enum RepairPart {
     /// The first command of a multi-command repair. Stops releases and deliveries, and stores the encoded request, so
     /// that any leader can continue the repair.
     Begin(Bytes),
-    /// An intermediate command, after which more commands follow.
+    /// A command of a multi-command repair that is neither the first nor the last.
     Middle,
     /// The last command, which lets releases and deliveries resume.
     End {
@@ -168,7 +168,7 @@ pub struct RepairRedrive {
 pub struct ManageRepair {
     /// The interface.
     pub interface: InterfaceId,
-    /// The change.
+    /// The step to apply to the repair.
     pub step: RepairStep,
 }
 
@@ -187,10 +187,10 @@ pub enum RepairStep {
     Postpone(String),
     /// Abandons the remainder of the repair with this id.
     Abandon(String),
-    /// Records the leader's verdict on a repair's result. The number is the revision of the check that the verdict is
-    /// for.
+    /// Records the leader's verdict on whether a repair's result matches its preview. The number is the
+    /// `RepairCheck::revision` for which the verdict was computed.
     Checked(u64, RepairVerdict),
-    /// Accepts the differences between a repair's preview and its result. The number is the revision of the check that
-    /// the operator saw.
+    /// Accepts the differences between a repair's preview and its result. The number is the `RepairCheck::revision`
+    /// that the operator saw.
     Accept(u64),
 }

@@ -20,15 +20,15 @@ pub struct Waiter {
     /// The turn of the message or destination, or the generation of the stage, when the wait began. The wait is over
     /// once that value changes.
     pub turn: Turn,
-    /// The time of the first failed try of this wait.
+    /// The time of the first failed try of this circuit breaker wait.
     pub since: ClusterTime,
     /// The time of the most recent failed try.
     pub tried_at: ClusterTime,
 }
 
 impl Waiter {
-    /// Creates the waiter for a try that failed at `now`. The start time is carried over from the `earlier` wait, if
-    /// any.
+    /// Creates the circuit breaker wait for a try that failed at `now`. The start time is carried over from the
+    /// `earlier` wait, if any.
     pub(crate) fn after(
         earlier: Option<Self>,
         dependency: DependencyId,
@@ -44,15 +44,15 @@ impl Waiter {
     }
 }
 
-/// A message's failures that count no attempt, because they were excused or reported as `unavailable`. The status
-/// output shows this record.
+/// A message's failures that do not count as attempts, because they were excused or reported as `unavailable`. The
+/// status output shows this record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UncountedFailure {
     /// The message.
     pub sequence: Sequence,
     /// The dependency at which the message last failed.
     pub dependency: DependencyId,
-    /// The time of the first failure that counted no attempt.
+    /// The time of the first failure that did not count as an attempt.
     pub since: WallTime,
     /// The last reason that the worker or consumer gave.
     pub reason: String,
@@ -62,13 +62,13 @@ pub struct UncountedFailure {
 /// which message has been failing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DependencyHealth {
-    /// The wait of the suspended stage, or of the destination's head. The wait of an individual message in a stage is
-    /// stored in that message's slot instead.
+    /// The circuit breaker wait of the suspended stage, or of the destination's head. The wait of an individual message
+    /// in a stage is stored in that message's slot instead.
     pub waiter: Option<Waiter>,
     /// The most recent message whose failure the circuit breaker excused.
     pub excused: Option<UncountedFailure>,
-    /// The message that was reported `unavailable` and may itself be the cause: the stage's suspect message, or the
-    /// destination's head.
+    /// The message that was reported `unavailable` and may itself be the cause: in a stage, the earliest such message
+    /// that has had no other outcome since; at a destination, the head.
     pub unavailable: Option<UncountedFailure>,
     /// True if the dependency was accepting other messages when this message was last reported `unavailable`, which
     /// suggests a bad message rather than an outage.
@@ -121,8 +121,8 @@ impl Interface {
         (self.has_breaker() && !self.is_bypassed_in(slot.stage, sequence)).then_some(waiter)
     }
 
-    /// Returns the wait of a suspended stage for its dependency. `None` if the stage does not wait or the circuit
-    /// breaker is disabled.
+    /// Returns the circuit breaker wait of a suspended stage for its dependency. `None` if the stage does not wait or
+    /// the circuit breaker is disabled.
     #[must_use]
     pub fn stage_waiter(&self, stage: StageNumber) -> Option<Waiter> {
         let state = self.stages.get(&stage)?;
@@ -130,8 +130,8 @@ impl Interface {
         (self.has_breaker() && waiter.turn == Turn(state.generation)).then_some(waiter)
     }
 
-    /// Returns the wait of a destination's head for the receiver. If the destination has changed receivers since, the
-    /// result names the new receiver.
+    /// Returns the circuit breaker wait of a destination's head for the receiver. If the destination has changed
+    /// receivers since, the result names the new receiver.
     #[must_use]
     #[inline]
     pub fn destination_waiter(&self, destination: &Destination) -> Option<Waiter> {
@@ -218,7 +218,7 @@ impl Slot {
     }
 
     /// Returns the message's circuit breaker wait if it is still in effect, which means that nothing has happened to
-    /// the message since the excused report.
+    /// the message since the report whose failure was excused.
     #[must_use]
     #[inline]
     pub fn current_waiter(&self) -> Option<Waiter> {

@@ -72,9 +72,9 @@ pub struct Settlement {
     pub destination: DestinationNumber,
     /// Who or what ended the delivery.
     pub by: Decider,
-    /// The delivery attempts up to the decision.
+    /// The delivery attempts made until the delivery ended.
     pub attempts: Attempts,
-    /// Time of the decision.
+    /// The time at which the delivery ended.
     pub at: WallTime,
 }
 
@@ -100,27 +100,29 @@ impl Settlement {
     }
 }
 
-/// How to interpret a finished message's record for a destination that has no explicit settlement in the record.
+/// How to interpret a finished message's record for a destination that has no explicit settlement (an entry that says
+/// how the delivery ended).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImpliedSettlement {
     /// The message finished below feature level 5, when no settlements were recorded.
     #[default]
     NotRecorded,
-    /// A destination without a settlement either did not get the message, or got it below feature level 5.
+    /// A destination without a recorded delivery result either did not get the message, or got it below feature level
+    /// 5.
     Unknown,
     /// The interface had one destination. If the message went there, the receiver acknowledged it at the time when the
     /// message finished.
     Acknowledged,
 }
 
-/// A destination's bookkeeping of its receiver's replies: the data for pending settlements, and the open late and
-/// unmatched rejections.
+/// A destination's bookkeeping of its receiver's replies: the data needed to record how pending deliveries end, and the
+/// open late and unmatched rejections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationReplies {
     /// The attempts to deliver the head (checkpoint + 1); `None` before the first recorded attempt.
     pub head: Option<Attempts>,
-    /// The acknowledgments whose messages do not all have a settlement yet because the step budget ran out, oldest
-    /// first. Each entry is (last sequence, decider, time).
+    /// The acknowledgments for whose messages the delivery result (settlement) is not fully recorded yet because
+    /// apply's work budget ran out, oldest first. Each entry is (last sequence, decider, time).
     pub unsettled: Vec<(Sequence, Decider, WallTime)>,
     /// True if the destination's `received_through` mark came from the receiver's stored position; false if an operator
     /// set the mark.
@@ -150,7 +152,7 @@ pub struct UnmatchedRejections {
     /// The reply code and text of the newest unmatched rejection.
     pub reason: String,
     /// The ids of the last [`UNMATCHED_IDS_MAX`](crate::limits::UNMATCHED_IDS_MAX) rejections, oldest first, so that a
-    /// repeated report is counted only once.
+    /// rejection that is reported repeatedly is counted only once.
     pub ids: Vec<u64>,
 }
 

@@ -22,7 +22,7 @@ pub const VIEWER: &str = "token:dashboard";
 /// The identity that may read contents and the whole audit trail.
 pub const READER: &str = "token:privacy-officer";
 const GATEWAY: &str = "cert:gateway";
-/// The host in the gateway's certificate.
+/// The host name or address in the gateway's certificate.
 pub const GATEWAY_HOST: &str = "127.0.0.1";
 
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);

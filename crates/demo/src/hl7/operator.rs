@@ -51,8 +51,8 @@ impl OnCallOperator<'_> {
             let held = self.admin.all_held(interface).await?;
             match held.into_iter().find(|held| held.behind >= behind) {
                 Some(held) => match self.decide(&held).await {
-                    // The leader was killed before it replied. Retrying is safe: a decision names the turn or
-                    // generation of the hold, so it takes effect at most once.
+                    // The leader was killed before it replied. Retrying is safe: a decision names the hold's turn or,
+                    // for a key hold, its generation number, so it takes effect at most once.
                     Err(CallError::OutcomeUnknown(_)) => has_decided = true,
                     done => return Ok(done?),
                 },

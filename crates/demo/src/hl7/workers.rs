@@ -40,7 +40,8 @@ pub struct WorkerSupervisor {
     pub poison_id: Option<Uuid>,
     /// The service that the stage `route` depends on.
     pub directory: RoutingDirectory,
-    /// Channel on which the worker tells the demo's follower of completed stages and crashes.
+    /// Channel on which the worker tells the demo's progress tracker (`follower.rs`) about completed stages and
+    /// crashes.
     pub events: UnboundedSender<DemoEvent>,
 }
 

@@ -34,7 +34,7 @@ pub(super) type IngestResult = Result<IngestConfirmation, SendError>;
 pub(crate) struct IngestConfirmation {
     pub(super) sequence: u64,
     pub(super) duplicate: bool,
-    /// For a duplicate, whether a stage has finally rejected the first copy of the message.
+    /// For a duplicate, whether the first copy of the message got a final rejection from a stage.
     pub(super) verdict: StageVerdict,
 }
 
@@ -82,7 +82,8 @@ impl InterfaceProducer {
     /// Waits until the interface's share of the queue has capacity for `bytes`.
     async fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let share = Arc::clone(self.share.as_ref()?);
-        // Cap the reservation, so that a message larger than the whole share can still be sent, on its own.
+        // Cap the reservation, so that a message larger than the interface's whole share of the producer's queue can
+        // still be sent, on its own.
         let bytes = u32::try_from(bytes.min(SHARE_BYTES)).unwrap_or(u32::MAX);
         share.acquire_many_owned(bytes).await.ok()
     }
@@ -101,8 +102,8 @@ impl IngestSink for InterfaceProducer {
     }
 }
 
-/// The pending result of a queued message. It holds the message's part of the interface's queue share until the result
-/// arrives.
+/// The pending result of a queued message. It holds the message's part of the interface's share of the producer's queue
+/// until the result arrives.
 pub(crate) struct InterfaceReceipt {
     receipt: Receipt,
     _capacity: Option<OwnedSemaphorePermit>,

@@ -43,10 +43,10 @@ pub(super) struct LateReply {
     pub(super) hint: Option<MatchHint>,
     /// True if the listener received the reply as a duplicate, so that an earlier copy may have been matched already.
     pub(super) is_resent: bool,
-    /// The sender hash of a message in flight to which the reply may also refer.
+    /// The hash of the sender of a message in flight to which the reply may also refer.
     pub(super) rival_sender: Option<u32>,
-    /// The first candidate messages found, if they appeared in the cluster only long after the reply arrived.
-    /// Candidates that appear even later are ignored.
+    /// The first messages found to which the reply may belong, if they appeared in the cluster only long after the
+    /// reply arrived. Candidates that appear even later are ignored.
     pub(super) late_candidates: Option<Vec<AwaitingMessage>>,
 }
 
@@ -73,7 +73,8 @@ pub(super) struct ReplySource {
 /// The message to which a late reply probably refers, judging by the recent messages on the reply's connection.
 #[derive(Debug)]
 pub(super) struct MatchHint {
-    /// The message in the form in which the cluster lists it, once the gateway's acknowledgment is committed.
+    /// The message to which the reply probably refers, as the cluster will list it once the gateway's acknowledgment is
+    /// committed.
     pub(super) message: AwaitingMessage,
     /// The hash of the message's sender, if the receiver's first reply to the message was addressed to that sender.
     pub(super) addressee: Option<u32>,
@@ -88,10 +89,10 @@ pub(super) struct MatchHint {
 /// The strength of the evidence that a late reply refers to a particular recent message on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MatchEvidence {
-    /// The reply names no message, and the connection has carried only one.
+    /// The reply names no message, and the connection has carried only one message.
     Certain,
     /// No other recent message on the connection has the same control id, and replies are not expected on the wrong
-    /// connection: none has strayed lately, and no connection was lost.
+    /// connection: none has arrived on a wrong connection lately, and no connection was lost.
     Unbroken,
     /// The reply may also refer to a message of another connection or sender.
     Likely,
@@ -144,8 +145,9 @@ impl LateReplies {
 
     /// Queues a message that a listener has stored, if the message is an application reply.
     ///
-    /// Returns once the cluster has recorded the match, or the first lookups have found none. The listener acknowledges
-    /// the reply only then, so the receiver sends it again if this gateway fails in between.
+    /// Returns once the cluster has recorded which message the reply belongs to, or the first lookups have found no
+    /// such message. The listener acknowledges the reply only then, so the receiver sends it again if this gateway
+    /// fails in between.
     pub(crate) async fn offer(&self, payload: &[u8], charset: Option<Charset>, is_resent: bool) {
         let reply = match MllpReply::read(payload, charset) {
             Ok(reply) if reply.is_of_application() => reply,
@@ -157,7 +159,8 @@ impl LateReplies {
         let mut late = LateReply::new(reply);
         late.is_resent = is_resent;
         self.add(late, Some(listener));
-        // The channel carries no value: the reporter drops its end when the wait is over.
+        // The channel carries no value: the task that reports late replies to the cluster drops its end when the wait
+        // is over.
         let _ = done.await;
     }
 

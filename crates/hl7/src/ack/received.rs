@@ -36,10 +36,10 @@ pub enum AckError {
     /// The reply has no MSA segment.
     #[error("the reply is not an acknowledgement: it has no MSA segment")]
     NoMsa,
-    /// MSA-1 is not one of the six codes.
+    /// MSA-1 is not one of the six acknowledgement codes (AA, AE, AR, CA, CE, CR).
     #[error("the reply has an unknown acknowledgement code in MSA-1")]
     UnknownCode,
-    /// MSA-1 is one of the six codes, but not in capitals.
+    /// MSA-1 is one of the six acknowledgement codes, but not in capitals.
     #[error("MSA-1 of the reply is in lower case")]
     CodeInLowerCase,
 }

@@ -20,8 +20,8 @@ use tokio::time::Instant;
 const CHECK_EVERY_MIN: Duration = Duration::from_secs(2);
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
 const BUCKET_EVERY_MAX: Duration = Duration::from_secs(20);
-/// Number of check intervals between two write tests. With an S3 bucket, nodes that only confirm the backup also do so
-/// at this rate.
+/// Number of check intervals between two test writes to the repository. With an S3 bucket, nodes that only confirm that
+/// the backup exists also check at this lower rate.
 const WRITE_TEST_INTERVALS: u32 = 9;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(180);
 /// Backoff before requesting a second replacement backup, if the first did not remove the damage. Doubles with each
@@ -49,7 +49,7 @@ pub(super) struct RepositoryChecker<'a> {
 /// A request for a full backup to replace a damaged one.
 #[derive(Clone, Copy)]
 struct ReplacementRequest {
-    /// The newest backup at the time of the request.
+    /// The newest backup at the time when a replacement backup was requested.
     replaces: Option<LastBackup>,
     at: Instant,
     pause: Duration,
@@ -114,8 +114,8 @@ impl<'a> RepositoryChecker<'a> {
             };
             let until = Instant::now() + pause;
             let knows_backup = status.checked_backup().is_some();
-            // Cut the wait short if this node's role or the newest backup changes, since that changes the result of the
-            // check.
+            // Cut the wait short if this node starts or stops being the checking node, or the newest backup changes,
+            // since either changes the result of the check.
             while Instant::now() < until
                 && status.is_checking_node() == checks
                 && (!checks || status.last_backup() == backup)
@@ -142,7 +142,8 @@ impl<'a> RepositoryChecker<'a> {
             } else {
                 None
             };
-            // A restore finds this history only through the fork record, so rewrite a missing record.
+            // A restore finds the backups made after a revert or clone only through the repository's fork record, so
+            // rewrite that record if it is missing.
             if checked.newest.is_some() && fork.as_ref().map_or(1, |fork| fork.history) < history {
                 let reason = "the record of a revert or clone was missing".to_owned();
                 (directory.with_history(history - 1).fork(now_ms, reason)).await?;

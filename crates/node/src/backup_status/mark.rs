@@ -1,5 +1,5 @@
-//! Tracks the newest mark that says whether this cluster is superseded. The node learns marks from its disk, the
-//! repository and other nodes.
+//! Tracks the newest mark that says whether this cluster is superseded. The node learns of such marks from its disk,
+//! the repository and other nodes.
 
 use super::BackupStatus;
 use ordo_backup::SupersededMark;
@@ -26,8 +26,8 @@ pub(crate) fn mark_from_proto(wire: &ClusterMark) -> Option<SupersededMark> {
 }
 
 impl BackupStatus {
-    /// Records a mark of this node's cluster, unless a later one is known. The other nodes get the mark with this
-    /// node's report.
+    /// Records a mark that says whether this node's cluster is superseded, unless a later mark is known. The other
+    /// nodes get the mark with this node's backup report.
     pub(crate) fn learn_mark(&self, mark: SupersededMark) {
         let known = &mut self.lock().report.mark;
         if known
@@ -38,7 +38,7 @@ impl BackupStatus {
         }
     }
 
-    /// Returns the newest mark for `cluster_id` in any node's report.
+    /// Returns the newest mark that says whether `cluster_id` is superseded, from any node's backup report.
     pub(crate) fn newest_mark(&self, cluster_id: Uuid) -> Option<SupersededMark> {
         let state = self.lock();
         let others = state
@@ -53,7 +53,8 @@ impl BackupStatus {
         mark_from_proto(newest)
     }
 
-    /// Records why this node keeps failing to read the mark, or clears the error with `None`.
+    /// Records why this node keeps failing to read the mark that says whether the cluster is superseded, or clears the
+    /// error with `None`.
     pub(crate) fn set_mark_error(&self, error: Option<&str>) {
         self.lock().mark_error = error.map(|error| {
             format!(

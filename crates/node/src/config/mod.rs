@@ -106,8 +106,8 @@ pub struct NodeLimits {
     /// Process memory, in bytes, above which ingest is refused. A snapshot from the leader must also fit within this
     /// limit.
     pub memory_bytes: u64,
-    /// Disk space, in bytes, that ingest must leave free in addition to the node's reserve. A snapshot from the leader
-    /// must leave half of this amount free.
+    /// Disk space, in bytes, that ingest must leave free in addition to the node's reserve for compactions. A snapshot
+    /// from the leader must leave half of this amount free.
     pub disk_free_bytes: u64,
     /// Maximum total size of the commands that are proposed but not yet applied, in bytes.
     pub proposal_bytes: u64,

@@ -16,7 +16,7 @@ const SLICE: Duration = Duration::from_millis(1);
 pub(crate) struct TimeSlice(Instant);
 
 impl TimeSlice {
-    /// Returns true if the step has used up its time budget and should return.
+    /// Returns true if this step of a long query has used up its time budget and should return.
     pub(crate) fn is_over(self) -> bool {
         self.0.elapsed() >= SLICE
     }
@@ -83,8 +83,8 @@ impl Context {
     pub(crate) async fn survey(&self) -> Option<Arc<InterfaceSurvey>> {
         let count_decisions = |view: LeaderView<'_>| view.leads().then(|| view.decision_count());
         let decision_count = self.ask(count_decisions).await??;
-        // Take the time before waiting for the lock, so that callers queued behind a slow survey accept its result as
-        // recent.
+        // Take the time before waiting for the lock, so that callers queued behind a slow survey of the interfaces
+        // accept its result as recent.
         let asked = tokio::time::Instant::now();
         let mut last = self.overview.survey.lock().await;
         if let Some(survey) = last

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Number of apply batches after which a round runs even though more entries wait to be applied.
+/// Number of applied batches of entries after which `run_round` is called even though more entries wait to be applied.
 const BATCHES_PER_ROUND_MAX: u32 = 4;
 /// Maximum number of losses in one proposal.
 const LOSSES_AT_ONCE: usize = 512;
@@ -49,13 +49,14 @@ pub struct Loops {
     waits: OutcomeWaits,
 }
 
-/// The part of the loops that exists only while this node is the leader.
+/// The state of the dispatcher and releaser loops, which exists only while this node is the leader.
 struct ActiveLoops {
     dispatcher: Dispatcher,
     releaser: Releaser,
-    /// Number of apply batches since the last round.
+    /// Number of batches of entries applied since the last `run_round`.
     batches: u32,
-    /// The state's timing counters when they were last added to the metrics, or when this node became the leader.
+    /// The state's message counts and durations as of when they were last added to the metrics, or when this node
+    /// became the leader.
     timings: Timings,
 }
 
@@ -63,7 +64,8 @@ struct ActiveLoops {
 pub struct Timers(watch::Receiver<Option<Instant>>);
 
 impl Loops {
-    /// Creates the loops, which propose through `proposer`, and the timer task that wakes them.
+    /// Creates the leader's dispatcher and releaser loops, which propose through `proposer`, and the timer task that
+    /// wakes them.
     #[must_use]
     pub(crate) fn new(
         proposer: Proposer,
@@ -134,8 +136,8 @@ impl Loops {
         self.touched.clear();
     }
 
-    /// Runs one round: assigns work, sends deliveries, proposes pending commands, and sets the timer for the next
-    /// wakeup.
+    /// Runs one round of the leader's work: assigns messages to workers, sends deliveries, proposes pending commands,
+    /// and sets the timer for the next wakeup.
     fn run_round(&mut self, view: StateView<'_>) {
         if self.leading.is_none() {
             return;
@@ -201,8 +203,8 @@ impl Loops {
         );
         self.admission.clear();
         self.admission.dead_letter_cap.update(state);
-        // Load all interfaces now. Otherwise the streams would query them one by one, which takes seconds with
-        // thousands of interfaces.
+        // Register all interfaces with admission control now. Otherwise the ingest streams would query them one by one,
+        // which takes seconds with thousands of interfaces.
         for interface in state.interfaces() {
             self.admission.register(interface);
         }
@@ -254,7 +256,7 @@ impl Loops {
     fn step_down(&mut self, store: &StateStore) {
         // Stop caching message bodies, because only a leader sends payloads.
         store.set_body_cache_enabled(false);
-        // Dropping the loops drops their channel senders, which ends the client streams.
+        // Dropping the dispatcher and the releaser drops their channel senders, which ends the client streams.
         self.leading = None;
         self.waits = OutcomeWaits::default();
         self.admission.clear();
@@ -264,7 +266,7 @@ impl Loops {
     }
 }
 
-/// Passes one effect on to the loop that it concerns.
+/// Passes one effect on to the dispatcher or the releaser, whichever it concerns.
 pub(super) fn handle_effect(
     dispatcher: &mut Dispatcher,
     releaser: &mut Releaser,
@@ -309,8 +311,9 @@ pub(super) fn handle_effect(
     }
 }
 
-/// Returns when the loops must run next. Without a quorum lease nothing is sent and cluster time may stand still, so
-/// deadlines in cluster time would stay due. The loops then poll every `QUORUM_RECHECK` instead.
+/// Returns when the leader's dispatcher and releaser loops must run next. Without a quorum lease nothing is sent and
+/// cluster time may stand still, so deadlines in cluster time would stay due. The loops then poll every
+/// `QUORUM_RECHECK` instead.
 pub(super) fn next_wakeup(
     dispatcher: &Dispatcher,
     releaser: &Releaser,
@@ -518,8 +521,8 @@ impl Observer for Loops {
         self.gate.update_access(view.state.access());
         self.gate.restores.update_from(view.state);
         self.quarantined.rescan(view.state, &self.metrics);
-        // A leader never installs a snapshot. The sender is therefore the leader, and this node can step down without
-        // waiting for `Event::Follow`.
+        // A leader never installs a snapshot. The node that sent the snapshot is therefore the leader, and this node
+        // can step down without waiting for `Event::Follow`.
         self.step_down(view.store);
     }
 
@@ -537,7 +540,7 @@ impl Observer for Loops {
 }
 
 impl Timers {
-    /// Wakes the loops until `stop` is cancelled.
+    /// Wakes the leader's dispatcher and releaser at their deadlines, until `stop` is cancelled.
     pub async fn run(mut self, machine: MachineHandle<Event>, stop: CancellationToken) {
         loop {
             let due = *self.0.borrow_and_update();

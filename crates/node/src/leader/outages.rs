@@ -92,8 +92,8 @@ impl Dispatcher {
                 continue;
             };
             if deadline_ms > time_ms {
-                // While the stage's clock is stopped, no timer is needed: `stage_changed` schedules a check when the
-                // clock restarts.
+                // While the stage's deadline clock is stopped, as during a pause or an outage, no timer is needed:
+                // `stage_changed` schedules a check when the clock restarts.
                 let runs = !interface.clock.is_stopped() && interface.outage(key.1).is_none();
                 return runs.then(|| now.cluster.after_ms(deadline_ms - time_ms));
             }

@@ -29,7 +29,7 @@ use tonic::Code;
 type Metrics = RaftMetrics<TypeConfig>;
 
 impl MembershipManager {
-    /// Performs the next step of rebuilding a node, and returns the stage that the rebuild has reached.
+    /// Performs the next step of rebuilding a node, and returns the step that the rebuild has reached.
     pub async fn rebuild(
         &self,
         request: &RebuildNodeRequest,
@@ -136,8 +136,8 @@ impl MembershipManager {
         })
     }
 
-    /// Performs steps 1 to 3 of a rebuild: sends the node its record, demotes the node to learner, and then permits the
-    /// node to delete its data.
+    /// Performs steps 1 to 3 of a rebuild: sends the node its `RebuildRecord`, demotes the node to learner, and then
+    /// permits the node to delete its data.
     async fn drop_data(
         &self,
         metrics: &Metrics,
@@ -241,7 +241,7 @@ impl MembershipManager {
             };
             return self.add(node, true).await.map(drop);
         }
-        // However short the log is, the node must have the membership entry that added it.
+        // However short the log is, the node counts as caught up only once it has the membership entry that added it.
         let added = metrics.membership_config.log_id().map_or(0, |id| id.index);
         let last = metrics.last_log_index.unwrap_or(0);
         let needed = added.max(last.saturating_sub(CAUGHT_UP_ENTRIES));

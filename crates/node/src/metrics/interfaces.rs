@@ -63,7 +63,7 @@ ordo_server::metrics! {
 /// The causes that block an interface. All false if the interface is not blocked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct BlockingCauses {
-    /// True if an operator must decide about a message, destination, key or multipart order, or must release the
+    /// True if an operator must make a decision on a message, destination, key or multipart order, or must release the
     /// interface from a restore hold.
     held: bool,
     /// True if a stage or a destination is suspended.
@@ -139,8 +139,8 @@ impl BlockingCauses {
 }
 
 impl MetricsSurvey {
-    /// Starts an empty survey. The cluster-wide cap halts interfaces with more than `dead_letters_allowed` dead
-    /// letters.
+    /// Starts an empty survey of the interfaces for the metrics. The cluster-wide cap halts interfaces with more than
+    /// `dead_letters_allowed` dead letters.
     pub(crate) fn new(dead_letters_allowed: u64) -> Self {
         Self {
             dead_letters_allowed: Some(dead_letters_allowed),
@@ -148,7 +148,8 @@ impl MetricsSurvey {
         }
     }
 
-    /// Completes the survey with the interface of each message that is assigned to a worker.
+    /// Completes the metrics survey by storing `in_work`, which has the interface id of each message that is assigned
+    /// to a worker.
     pub(crate) fn finish(self, in_work: Vec<InterfaceId>) -> Self {
         Self { in_work, ..self }
     }

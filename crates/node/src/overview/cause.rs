@@ -1,4 +1,5 @@
-//! Decides which findings share a cause and so belong to one problem, and how severe each kind of problem is.
+//! Decides which findings on individual interfaces share a cause and so belong to one problem, and how severe each kind
+//! of problem is.
 
 use ordo_core::{DeadLetterGroupId, DeadLetterKey, DependencyId, FailCause, normalize_reason};
 use ordo_wire::request::quoted;
@@ -12,15 +13,15 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ProblemId(u64);
 
-/// The reason for a finding: either a text, or a reference from which to read the text later, because a survey does not
-/// read dead letters from the store.
+/// The reason for a problem found on an interface: either a text, or a reference from which to read the text later,
+/// because a survey does not read dead letters from the store.
 #[derive(Clone, Debug)]
 pub(crate) enum FindingReason {
     None,
     Text(Box<str>),
-    /// The reason stored in this dead letter, which belongs to this group.
+    /// The reason stored in this dead letter, which belongs to this dead letter group.
     DeadLetter(DeadLetterKey, DeadLetterGroupId),
-    /// The reason stored in any dead letter of this group.
+    /// The reason stored in any dead letter of this dead letter group.
     Group(DeadLetterGroupId, FailCause),
 }
 
@@ -33,8 +34,8 @@ impl ProblemId {
         hash.update([0]);
         match reason {
             FindingReason::None => {}
-            // Skip the hashing: there may be hundreds of thousands of groups, and a group's id already covers the stage
-            // or destination.
+            // Skip the hashing: there may be hundreds of thousands of dead letter groups, and a group's id already
+            // covers the stage or destination.
             FindingReason::Group(group, _) => return Self(group.number()),
             FindingReason::DeadLetter(_, group) => hash.update(group.number().to_be_bytes()),
             // Only the newest rejection's text is kept. That text says nothing about the other rejections, so it is not

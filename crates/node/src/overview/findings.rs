@@ -42,22 +42,24 @@ pub(super) struct InterfaceFinding {
     pub(super) since_ms: u64,
     pub(super) waiting: u64,
     pub(super) count: u64,
-    /// An upper bound on when the counted dead letters failed, in milliseconds since 1970.
+    /// An upper bound on when the dead letters that this finding counts failed, in milliseconds since 1970.
     pub(super) last_failed_at_ms: u64,
-    /// The sequence of the message that the others wait for, and the turn that an operator's decision about that
+    /// The sequence of the message that blocks the later messages, and the turn that an operator's decision about that
     /// message must name.
     pub(super) head: (Sequence, u32),
-    /// The messages that hold keys or are affected by an outage. Sorted once the finding has its id.
+    /// The messages that caused key holds or are affected by an outage. Sorted once the finding has its id.
     pub(super) members: Vec<AffectedMessage>,
     pub(super) outage: Option<Box<OutagePart>>,
     /// For late messages, the receiver that delays them, if the consumer has given a receiver name.
     pub(super) receiver: Option<DependencyId>,
     /// Number of the finding's held keys whose hold began with a rejection.
     pub(super) rejected: u64,
-    /// The parts of `count` and `waiting` that are due to an outage. Those messages are not among the `members`.
+    /// The portions of the fields `count` and `waiting` that are due to an outage. Those messages are not listed in the
+    /// field `members`.
     pub(super) count_in_outage: u64,
     pub(super) waiting_in_outage: u64,
-    /// True if this finding is a hold on a message that a failing dependency's problem already counts.
+    /// True if this finding is about a hold on a message that is already counted in the problem reported for a failing
+    /// dependency.
     pub(super) is_symptom: bool,
     /// True if the receiver itself replied that it is unavailable, as opposed to not replying.
     pub(super) has_answered: bool,
@@ -82,7 +84,7 @@ pub(super) struct InterfaceExamination<'a> {
     pub(super) casualties: &'a Casualties,
     /// The cluster-wide dead letter cap halts the interface's ingest if it has more dead letters than this.
     pub(super) dead_letters_allowed: u64,
-    /// Maximum number of dead letter groups, and of groups of held keys, that get a finding of their own.
+    /// Maximum number of dead letter groups, and of groups of held keys, that are reported separately.
     pub(super) groups_max: usize,
 }
 
@@ -200,8 +202,8 @@ impl InterfaceExamination<'_> {
     pub(super) fn has_lasted(&self, finding: &InterfaceFinding) -> bool {
         let grace_ms = match (finding.kind, &finding.reason) {
             (ProblemKind::NoConsumer, _) => CLIENT_GRACE_MS,
-            // The relay has already timed the shortage of connections, during which each single message may wait only
-            // briefly.
+            // No grace period applies, because the relay has already timed the shortage of connections. Each individual
+            // message may wait only briefly during such a shortage.
             (ProblemKind::DeliveryStuck, FindingReason::Text(text))
                 if text.contains(CONNECTIONS_SETTING) =>
             {
@@ -660,7 +662,8 @@ impl InterfaceExamination<'_> {
 }
 
 /// Returns the kind of problem that a head's failed delivery tries amount to, and when they began. If the first try may
-/// have been dropped from the bounded list, `due_ms`, the time at which the message became due, stands in for it.
+/// have been dropped from the bounded list `tries`, `due_ms`, the time at which the message became due, stands in for
+/// it.
 fn failing_since(
     tries: &[DeliveryTry],
     due_ms: u64,

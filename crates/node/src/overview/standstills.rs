@@ -17,8 +17,8 @@ use crate::leader::LeaderView;
 use ordo_core::{DependencyId, Interface, InterfaceId, Sequence};
 use std::sync::Arc;
 
-/// Lateness is reported once a stage or receiver has had old messages for `late_after_ms` divided by this number: by
-/// default, for a minute.
+/// Lateness is reported once a stage or receiver has had messages older than `late_after_ms` for `late_after_ms`
+/// divided by this number: by default, for a minute.
 const FURTHER_DIVISOR: u64 = 5;
 /// How long a stage or receiver counts as making progress after it has finished a head message.
 const MOVING_MS: u64 = 60_000;
@@ -26,10 +26,11 @@ const MOVING_MS: u64 = 60_000;
 /// One sample of how long head messages have waited, from which stuck and late messages are detected.
 pub(crate) struct Standstills {
     late_after_ms: u64,
-    /// The time of the sample on a monotonic clock, in milliseconds. `late_since`, `moved_at` and `moved_slowly_at` use
-    /// the same clock.
+    /// The time of this sample of head messages on a monotonic clock, in milliseconds. `late_since`, `moved_at` and
+    /// `moved_slowly_at` use the same clock.
     at_ms: u64,
-    /// For each stage or receiver, the time since which every sample has found a due head older than `late_after_ms`.
+    /// For each stage or receiver, the time since which every sample has found a head message that is older than
+    /// `late_after_ms` and is not waiting on purpose.
     late_since: FixedMap<DependencyId, u64>,
     /// When each stage or receiver last finished a head message.
     moved_at: FixedMap<DependencyId, u64>,
@@ -48,15 +49,16 @@ struct SampledHeads {
 
 struct TimedHead {
     head: HeadMessage,
-    /// Milliseconds for which this message has been at the head and due, not counting intended waits.
+    /// Milliseconds for which this message has been at the head, not counting intended waits such as a pause, a hold or
+    /// a deferral.
     still_ms: u64,
     released_ms: u64,
     /// The message's age in milliseconds, and the stage or receiver that has delayed it most; `None` during an intended
-    /// wait.
+    /// wait, such as a pause, a hold or a deferral.
     delay: Option<(u64, DependencyId)>,
 }
 
-/// Builds the next sample from the previous one, one interface at a time.
+/// Builds the next sample of the head messages' waiting times from the previous one, one interface at a time.
 pub(crate) struct StandstillSampler {
     earlier: Arc<Standstills>,
     /// Milliseconds since the previous sample.
@@ -84,9 +86,9 @@ impl Standstills {
         }
     }
 
-    /// Returns the due heads that have not moved for `late_after_ms`, each with that time in milliseconds. A head is
-    /// left out if its stage or receiver is finishing other messages after long waits, which shows that the head is
-    /// only queued.
+    /// Returns the head messages that are not waiting on purpose and have not moved for `late_after_ms`, each with that
+    /// time in milliseconds. A head is left out if its stage or receiver is finishing other messages after long waits,
+    /// which shows that the head is only queued.
     pub(super) fn stuck_heads(
         &self,
         interface: &Interface,
@@ -103,8 +105,8 @@ impl Standstills {
         })
     }
 
-    /// Returns the due heads that are older than `late_after_ms`, if the stage or receiver that delayed them has had
-    /// such old heads for long enough.
+    /// Returns the head messages that are not waiting on purpose and are older than `late_after_ms`, if the stage or
+    /// receiver that delayed them has had such old heads for long enough.
     pub(super) fn late_heads(
         &self,
         interface: &Interface,
@@ -121,7 +123,7 @@ impl Standstills {
         })
     }
 
-    /// True if a stage or receiver has recently finished a message that others waited for.
+    /// True if a stage or receiver has recently finished a head message.
     pub(super) fn is_moving(&self, dependency: DependencyId) -> bool {
         self.moved_at.contains_key(&dependency)
     }
@@ -135,7 +137,8 @@ impl Standstills {
         Some(heads.find(|timed| timed.head == head)?.still_ms)
     }
 
-    /// Returns what this sample says about a head's past, as of `elapsed_ms` after the sample was taken.
+    /// Returns the times that this sample has recorded for a head message, as of `elapsed_ms` after the sample was
+    /// taken.
     fn sampled_times(
         &self,
         interface: &Interface,

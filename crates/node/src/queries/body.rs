@@ -224,8 +224,8 @@ impl ContentsLookup {
         let mut dead_letters = interface
             .dead_letters_of(sequence)
             .map(|dead_letter| dead_letter.at());
-        // A destination's dead letter may have been edited for that destination. Use it for a request without a
-        // destination only once the message is finished.
+        // A destination's dead letter may have been edited for that destination. If the request names no destination,
+        // use such a dead letter only once the message is finished.
         let takes_any = destination.is_none() && interface.slot(sequence).is_none();
         // Skip a dead letter that is being redriven in place, since it no longer describes the message's current state.
         let dead_letter = dead_letters.find(|at| {

@@ -29,8 +29,8 @@ const STATE_STALLED_AFTER: Duration = Duration::from_secs(15);
 /// Minimum size in bytes of a request whose arrival proves that a link carries large packets. Larger than a jumbo
 /// frame.
 pub(crate) const LARGE_BYTES: usize = 10 << 10;
-/// Intervals between small probes and, below, between large probes. Each interval without a response counts as one
-/// failure.
+/// Interval between small probe requests to a peer; the next constant is the interval between large ones. Each interval
+/// without a response counts as one failure.
 pub(crate) const SMALL_PROBE_EVERY: Duration = Duration::from_secs(1);
 pub(crate) const LARGE_PROBE_EVERY: Duration = Duration::from_secs(2);
 /// Number of consecutive failed probes after which a link counts as broken. Failures are counted rather than timed, so
@@ -40,7 +40,7 @@ const FAILURES_MAX: u32 = 3;
 const RESPONSE_STALE_AFTER: Duration = Duration::from_secs(3);
 /// Initial length of the backoff after this node steps down because of a fault. During the backoff, another leader
 /// transfers leadership to this node only if that leader's own fault is proven, and this node stands for election
-/// `CANDIDACY_DELAY` later than the others. Both times double if this node soon steps down again.
+/// `CANDIDACY_DELAY` later than the others. Both durations double if this node soon steps down again.
 const BACKOFF_PERIOD: Duration = Duration::from_secs(120);
 const BACKOFF_DOUBLINGS_MAX: u32 = 5;
 const CANDIDACY_DELAY: Duration = Duration::from_secs(2);
@@ -85,7 +85,7 @@ struct State {
     commits: StallTimer,
     apply: StallTimer,
     flushes: StallTimer,
-    /// The durations of recent log writes, one sample per observation.
+    /// The durations of recent log writes, one from each `LivenessSample`.
     writes: RecentDurations,
     /// Samples of this leader's last log index, oldest first. Of the samples that are at least [`STALLED_AFTER`] old,
     /// only the newest is kept. That sample is the index that a healthy follower should have stored by now.
@@ -304,9 +304,10 @@ impl Liveness {
         at.elapsed()
     }
 
-    /// Starts a backoff because this node steps down. The length doubles if the previous backoff began less than twice
-    /// its own length ago. For example, stepping down at 0 s starts a backoff of 120 s. Stepping down again starts a
-    /// backoff of 240 s if that happens at 200 s, but of 120 s if that happens at 300 s.
+    /// Starts a backoff, during which this node avoids becoming the leader, because it steps down. The length doubles
+    /// if the previous backoff began less than twice its own length ago. For example, stepping down at 0 s starts a
+    /// backoff of 120 s. Stepping down again starts a backoff of 240 s if that happens at 200 s, but of 120 s if that
+    /// happens at 300 s.
     pub(crate) fn start_backoff(&self) {
         let mut state = self.lock();
         let last =

@@ -67,9 +67,9 @@ pub struct LossReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// From a backup.
+    /// The new cluster was restored from a backup.
     Restore,
-    /// From a node's data directory.
+    /// The new cluster was recovered from a node's data directory.
     Recovery,
 }
 
@@ -94,7 +94,7 @@ pub struct InterfaceLoss {
     pub broken_invariant: Option<String>,
 }
 
-/// How far the new cluster has the messages of a producer that numbers them.
+/// The last message that the new cluster has from a producer that numbers its messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerLoss {
     /// The producer's name.
@@ -113,7 +113,7 @@ pub struct NextStep {
 }
 
 impl LossReport {
-    /// Reads the report in a data directory.
+    /// Reads the loss report in a data directory.
     pub(super) fn read(directory: &Path) -> Result<Self, IdentityError> {
         let path = directory.join(REPORT_FILE);
         let bytes = std::fs::read(&path).map_err(IdentityError::io("read", &path))?;
@@ -129,7 +129,7 @@ impl LossReport {
         Ok(identity::write_file(directory, REPORT_FILE, &json)?)
     }
 
-    /// Returns the report with its consequences and next steps filled in.
+    /// Returns the loss report with its consequences and next steps filled in.
     pub(super) fn with_guidance(self, config: &Config, serve_command: &str) -> Self {
         Self {
             consequences: self.consequences(),
@@ -309,7 +309,8 @@ fn last_message_id(
     }
     let recorded = interface.forgotten_through.0 + 1..=interface.finished_through().0;
     for sequence in recorded.rev().take(RECORDS_READ_MAX) {
-        // Skip redrives and corrections, whose ids the sender does not know.
+        // Skip copies, such as redrives, and corrections of earlier messages, because the sender does not know their
+        // ids.
         let record = store.record(interface.id, Sequence(sequence))?;
         if let Some(record) = record.filter(|record| !record.derived && record.corrects.is_none()) {
             return Ok(Some(record.message_id));

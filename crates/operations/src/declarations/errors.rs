@@ -13,8 +13,8 @@ const SHOWN_MAX: usize = 50;
 const PLACE_CHARS_MAX: usize = 100;
 const TEXT_CHARS_MAX: usize = 500;
 
-/// The errors in a file as `(line, message)`, ordered by line. Duplicates are merged, so an error in a template is
-/// reported once.
+/// The errors in a file as `(line, message)`, ordered by line. Duplicates are merged, so an error in a template that is
+/// used many times is reported once.
 #[derive(Debug, Default)]
 pub struct FileErrors(BTreeSet<(usize, String)>);
 

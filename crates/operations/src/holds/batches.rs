@@ -30,7 +30,7 @@ pub(super) struct HoldBatchResults {
     repaired: Vec<RepairResultsByInterface>,
     /// The error that stopped the dismissal of rejections for the remaining interfaces, if any.
     dismissal_error: Option<CallError>,
-    /// The result for each interface whose dismissal was attempted, by interface name.
+    /// The result for each interface for which dismissing the final rejections was attempted, by interface name.
     dismissed: BTreeMap<String, Result<(), CallError>>,
 }
 
@@ -117,7 +117,8 @@ impl HoldPlan {
         risks.filter(|risk| !is_about_rejections(risk)).collect()
     }
 
-    /// Returns the warnings about finally rejected messages that the plan sends. [`Self::risks`] includes these too.
+    /// Returns the warnings about messages that got a final rejection and that the plan sends. [`Self::risks`] includes
+    /// these too.
     pub fn rejection_warnings(&self) -> Vec<String> {
         let risks = self.repairs.iter().flat_map(RepairPlan::risks);
         risks.filter(|risk| is_about_rejections(risk)).collect()
@@ -223,7 +224,8 @@ async fn dismiss(admin: &Admin, holds: &[PlannedHold]) -> Result<(), CallError> 
 }
 
 impl HoldBatchResults {
-    /// Returns the result for a hold that a batch has covered, and otherwise resolves the hold with an individual call.
+    /// Returns the result for a hold that a repair or a bulk dismissal has covered, and otherwise resolves the hold
+    /// with an individual call.
     pub(super) async fn decide(
         &self,
         admin: &Admin,

@@ -261,7 +261,8 @@ impl RepairPlanPart {
 }
 
 impl Step {
-    /// Formats the step as `3 messages of LAB for lis`, followed by the first new sequence once that is known.
+    /// Formats this step of a repair as `3 messages of LAB for lis`, followed by the first new sequence once that is
+    /// known.
     pub fn sentence(&self) -> String {
         let text = format!(
             "{} of {} for {}",

@@ -25,7 +25,7 @@ pub(super) struct RecordingAdmin<'a> {
     pub(super) event_log: &'a EventLog,
 }
 
-/// An operator's decision about a failed message, including the new payload of an edit.
+/// An operator's decision on a failed message, including the new payload of an edit.
 #[derive(Clone, Debug)]
 pub(super) enum PlannedDecision {
     Retry,
@@ -96,8 +96,8 @@ impl RecordingAdmin<'_> {
         result
     }
 
-    /// Resolves a held message or a held key. The request names the turn or generation that `held` lists, so it is
-    /// refused if the hold has changed since.
+    /// Resolves a held message or a held key. The request names the turn or key hold generation that `held` lists, so
+    /// it is refused if the hold has changed since.
     pub(super) async fn decide(&self, held: &Held, wish: &PlannedDecision) -> OperateResult {
         let interface = Name::from(held.interface.as_str());
         let (decision, edit) = wish.to_wire();

@@ -146,8 +146,8 @@ async fn wait_until_drained(
     }
 }
 
-/// Records the final state of an interface, its account, its messages and its dead letters. Returns the number of
-/// deliveries and skips, summed over the destinations.
+/// Records the final state of an interface, its outcome counts by destination, its messages and its dead letters.
+/// Returns the number of deliveries and skips, summed over the destinations.
 async fn record_final_state(
     cluster: &Cluster,
     event_log: &EventLog,

@@ -51,7 +51,7 @@ pub async fn hold_deliveries(
         }
         for there in destinations(&admin, interface).await {
             if there.operator_hold.is_some() {
-                // Name the turn, so that a delayed call cannot end a later hold.
+                // Pass the destination's turn, so that a delayed call cannot end a later hold.
                 let turn = Some(there.turn);
                 let _ = admin.end_delivery_hold(interface, &there.name, turn).await;
             }

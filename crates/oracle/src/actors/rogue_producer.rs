@@ -50,7 +50,7 @@ pub struct RogueProducerPlan {
     pub cut_percent: u8,
     /// Percentage of frames that include a duplicate of an already answered message.
     pub repeat_percent: u8,
-    /// Percentage of frames that confirm the latest transient refusal (`after_refusal`), as the protocol requires
+    /// Percentage of frames that acknowledge the latest transient refusal (`after_refusal`), as the protocol requires
     /// before the interface accepts messages again.
     pub heed_percent: u8,
 }

@@ -42,8 +42,8 @@ pub struct WorkerPlan {
     pub outages: Option<Outages>,
     /// How long a clean shutdown waits for the last reports to reach a leader.
     pub drain_max: Duration,
-    /// True if each completion sets a header that identifies the run of the stage. Consumers use these headers to
-    /// detect mixed results.
+    /// True if each completion sets a header that identifies that execution of the stage. Consumers use these headers
+    /// to detect a message that mixes the results of different executions.
     pub marks_runs: bool,
 }
 
@@ -165,8 +165,8 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     let traits = Traits::of(sequence, assignment.origin(), 0, assignment.key());
     let headers = assignment.headers().iter();
     let marks = runs::marks(sequence, headers.map(|it| (&*it.name, &*it.value)));
-    // Record the origin and key only if no earlier stage has marked the message. Otherwise that stage's worker has
-    // recorded them, and in a chain this assignment's key may never be committed.
+    // Record the origin and key only if no earlier stage has added its `run-` header to the message. Otherwise that
+    // stage's worker has recorded them, and in a chain this assignment's key may never be committed.
     if marks.is_empty() {
         event_log.record_traits(&interface, sequence, traits);
     }

@@ -35,7 +35,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
             continue;
         }
         // Ignore a delivery that was never confirmed as acknowledged. It may have been in flight behind a refused
-        // message, which voids it.
+        // message, and that refusal voids the later deliveries.
         if history.holds_keys(line.0) && !acknowledged.contains(&(line.0, sequence)) {
             continue;
         }

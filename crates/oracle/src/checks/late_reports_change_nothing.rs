@@ -65,8 +65,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
                         report.turn
                     );
                 }
-                // At most one completion per stage may take effect, plus one for each redrive from the original. Any
-                // other report raises the turn, so at most one per turn may take effect.
+                // At most one completion per stage may take effect, plus one for each redrive from the original. A
+                // report other than a completion raises the turn, so at most one per turn may take effect.
                 let key = (
                     sequence,
                     complete,

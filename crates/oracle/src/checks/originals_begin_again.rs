@@ -85,7 +85,7 @@ fn check_deliveries(
                 runs.any(|assigned| is_original(assigned.digest))
             } else {
                 // No assignment was recorded, but a rogue worker that guesses the turn can complete the stage without
-                // one.
+                // an assignment.
                 history.reports.iter().any(|report| {
                     report.at > operate.at
                         && report.sequence == sequence

@@ -22,7 +22,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
             "a watch from the beginning reported {second} after {first}"
         );
     }
-    // A healed run ends only after the watcher has received the last event, so both lists must match to the end.
+    // A run whose faults were healed ends only after the watcher has received the last event, so the watcher's events
+    // must match those of a watch from the beginning, up to the last one.
     let mut received = BTreeMap::new();
     let mut all = all.iter();
     for (at, event) in &history.watched {
@@ -34,7 +35,8 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
             );
             continue;
         }
-        // The resumed watcher may have received events beyond the point at which the final watch stopped.
+        // The resumed watcher may have received events beyond the point at which the reference watch, read from the
+        // beginning at the end of the run, stopped.
         let Some(due) = all.next() else {
             break;
         };

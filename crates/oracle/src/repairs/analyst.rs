@@ -1,6 +1,6 @@
 //! The repair test's simulated operator, who repairs each incident and then interferes with the repair at random. An
-//! order is exempted from the check only if Ordo reported a difference or warning for it, or a call's outcome is
-//! unknown.
+//! order is exempted from the test's final comparison only if Ordo reported a difference or warning for it, or a call's
+//! outcome is unknown.
 
 use super::ledger::{DESTINATIONS, InjectedStageFault, Order, PATIENTS};
 use super::ward::{KEPT_HOURS, POLL, Ward, retry_until_ok};
@@ -32,7 +32,7 @@ pub(super) struct Analyst<'a> {
     rng: StdRng,
     hour: Duration,
     journal: &'a dyn RepairJournal,
-    /// Counts the confirmed repairs. Provides the repair ids and the edit numbers.
+    /// The number of repairs confirmed so far, from which repair ids and edit numbers are derived.
     actions: u32,
 }
 
@@ -110,8 +110,8 @@ impl<'a> Analyst<'a> {
         Ok(())
     }
 
-    /// Replaces the stage's faults with new ones that affect only copies, as a flawed fix would. Apart from a failure,
-    /// an order never gets the same fault again, because Ordo would see no difference to report.
+    /// Replaces the stage's faults with new ones that affect only copies, as a flawed fix would. An order never gets
+    /// the same fault again, unless that fault is `Fails`, because Ordo would see no difference to report.
     fn deploy_bad_fix(&mut self) {
         let earlier = std::mem::take(&mut self.ward.ledger().faults);
         for (number, (fault, _)) in &earlier {
@@ -470,8 +470,8 @@ impl<'a> Analyst<'a> {
     }
 
     /// Prepares for a plain resend or redrive, which does not keep keys in order as a repair does. Previews the
-    /// equivalent repair, and exempts the orders that the preview warns about from the check. Returns false if there is
-    /// nothing to send.
+    /// equivalent repair, and exempts the orders that the preview warns about from the test's final comparison. Returns
+    /// false if there is nothing to send.
     async fn accept_plain_form(&self, request: RepairMessagesRequest) -> bool {
         let request = RepairMessagesRequest {
             repeat_later: false,
@@ -491,9 +491,9 @@ impl<'a> Analyst<'a> {
         true
     }
 
-    /// Handles the result of a plain resend or redrive. Exempts the order from the check if Ordo can't tell whether it
-    /// is out of order, or if the call's outcome is unknown: such a call has no repair id, and may take effect at any
-    /// later time.
+    /// Handles the result of a plain resend or redrive. Exempts the order from the test's final comparison if Ordo
+    /// can't tell whether it is out of order, or if the call's outcome is unknown: such a call has no repair id, and
+    /// may take effect at any later time.
     fn after_plain_form(&self, origin: u64, is_order_unknown: Result<bool, CallError>) {
         self.journal
             .line(format!("in the plain form: {is_order_unknown:?}"));

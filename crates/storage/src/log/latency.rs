@@ -44,8 +44,8 @@ impl WriteStopwatch {
         self.times.lock().current = Some(Instant::now());
     }
 
-    /// Stops timing a step of the writer. The duration is discarded unless `synced` is true, because a step without a
-    /// sync says nothing about the disk.
+    /// Stops timing a step of the log's writer thread. The duration is discarded unless `synced` is true, because a
+    /// step without a sync says nothing about the disk.
     pub fn stop(&self, synced: bool) {
         let mut times = self.times.lock();
         let Some(began) = times.current.take() else {

@@ -75,13 +75,14 @@ impl StateDirectory {
         RocksEngine::open(&self.shared, &self.numbered(self.current()?))
     }
 
-    /// Opens a checkpoint read-only.
+    /// Opens a RocksDB checkpoint read-only.
     pub(crate) fn open_to_read(&self, checkpoint: &Path) -> Result<RocksEngine, StoreError> {
         RocksEngine::open_to_read(&self.shared, checkpoint)
     }
 
-    /// Makes the checkpoint in `from`, which consists of `files`, the current store. Returns the opened store and the
-    /// result of calling `load` on the checkpoint. The old store's files are left in place for remaining readers.
+    /// Makes the RocksDB checkpoint in `from`, which consists of `files`, the current store. Returns the opened store
+    /// and the result of calling `load` on the checkpoint. The old store's files are left in place for remaining
+    /// readers.
     pub(crate) fn install<T>(
         &self,
         from: &Path,
@@ -96,7 +97,8 @@ impl StateDirectory {
         }
         sync_directory(&making)?;
         let number = self.current()? + 1;
-        // Load before the rename, so that a checkpoint which can't be opened or loaded never replaces the state.
+        // Load before the rename, so that a RocksDB checkpoint which can't be opened or loaded never replaces the
+        // state.
         let loaded = load(&RocksEngine::open_to_read(&self.shared, &making)?)?;
         rename(&making, &self.numbered(number))?;
         let engine = RocksEngine::open(&self.shared, &self.numbered(number))?;

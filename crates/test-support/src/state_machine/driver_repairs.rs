@@ -1,4 +1,4 @@
-//! Variants of the driver's commands that need feature level 5.
+//! Variants of the test driver's commands that need feature level 5.
 
 use ordo_core::{Command, Decision, Edit, ReceiverReply, Reprocess, Resolve, ResolveKey};
 

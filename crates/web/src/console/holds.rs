@@ -164,8 +164,8 @@ fn group_rows(groups: &HoldGroups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serd
             })
         };
         if groups.reasons.is_empty() {
-            // For holds, `problem.count` is set only if keys are held. With other kinds of hold, each affected
-            // interface has one hold.
+            // For a problem about holds, `problem.count` is set only if keys are held. With other kinds of hold, each
+            // affected interface has one hold.
             let holds = problem.count.max(problem.interfaces);
             let is_exact = holds == 1 || !reasons::may_differ(&problem.reason);
             rows.push(row(

@@ -16,7 +16,8 @@ const FOR_EVER_MS: u64 = 3_600_000;
 
 impl MembersRun<'_> {
     pub(super) fn revert(&mut self) -> Option<()> {
-        // Stop consuming, because the loss of an already delivered message would go unnoticed.
+        // Stop consuming, so that messages stay undelivered: the loss of an already delivered message would go
+        // unnoticed.
         self.restart_client(false);
         self.settle()?;
         let reverted = self.world.pick(FaultTarget::Any);
@@ -40,8 +41,8 @@ impl MembersRun<'_> {
                 .world
                 .cut_off(witness, CutDirection::Both, true, FOR_EVER_MS),
             _ => {
-                // Pause the traffic before the witness loses power. Otherwise the crash would destroy the only evidence
-                // that the latest entries were committed.
+                // Pause the traffic before the witness, the node that has the newest entries, loses power. Otherwise
+                // the crash would destroy the only evidence that the latest entries were committed.
                 self.world.workload.is_paused.set(true);
                 self.world.run_for(5_000)?;
                 self.world.switch_off(witness, NodeCrashKind::PowerLost);

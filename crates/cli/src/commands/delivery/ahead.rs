@@ -29,7 +29,7 @@ struct Counts {
     /// Receivers that were skipped because their position may be from another history (another restore, a revert or a
     /// clone).
     unrelated: u64,
-    /// Receivers that may not have been marked, because a call failed.
+    /// Receivers for which the messages that they already have may not have been recorded, because a call failed.
     unfinished: u64,
 }
 
@@ -104,9 +104,9 @@ async fn list_holds(admin: &Admin, selection: InterfaceSelector<'_>) -> Result<V
     }
 }
 
-/// Calls `mark` for each receiver that is ahead, except those whose position is from another history. The result is an
-/// error if any receiver remains unmarked. After the first failed call, no new call starts, but the calls in flight are
-/// awaited.
+/// Calls `mark`, which records the messages that a receiver already has, for each receiver that is ahead, except those
+/// whose position is from another history. The result is an error if any receiver remains unmarked. After the first
+/// failed call, no new call starts, but the calls in flight are awaited.
 async fn mark_all(
     held: &[Held],
     mark: impl AsyncFn(&Held, u64) -> Result<()>,

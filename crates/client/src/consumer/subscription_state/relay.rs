@@ -32,12 +32,12 @@ pub(super) struct RelayState {
     /// The last answer other than an acknowledgment, kept until the cluster has recorded it, so that it can be sent
     /// again after a reconnect.
     unconfirmed: Option<Box<UnconfirmedAnswer>>,
-    /// The epoch since which only the relay's own reconnects have raised the epoch. A recorded retry or rejection
-    /// raises the epoch too, so none has been recorded since.
+    /// The epoch since which every increase was caused by the relay's own reconnects. A recorded retry or rejection
+    /// would raise the epoch too, so the cluster has recorded none since this epoch.
     renewed_from: u64,
     /// The sequence of a delivery that is taking too long, and the reason to report to the leader.
     delay: Option<(u64, String)>,
-    /// The last report sent to the leader under this grant.
+    /// The relay's status (hold confirmation and delivery delay) as last sent to the leader under this grant.
     reported: RelayReport,
 }
 
@@ -88,8 +88,8 @@ impl RelayState {
         self.finish_through(granted.checkpoint);
     }
 
-    /// Clears the begun message, the unconfirmed answer and the reported delay, each if its sequence is at most
-    /// `sequence`.
+    /// Clears the message that the relay has started to send, the unconfirmed answer and the reported delay, each if
+    /// its sequence is at most `sequence`.
     fn finish_through(&mut self, sequence: u64) {
         self.begun.take_if(|begun| *begun <= sequence);
         self.unconfirmed
@@ -97,8 +97,8 @@ impl RelayState {
         self.delay.take_if(|(delayed, _)| *delayed <= sequence);
     }
 
-    /// Records that the grant has ended. The begun message can be forgotten, because the leader itself counts it as a
-    /// possible repeat.
+    /// Records that the grant has ended. The message that the relay has started to send can be forgotten, because the
+    /// leader itself counts it as a possible repeat.
     pub(super) fn on_revoked(&mut self) {
         self.begun = None;
         self.delay = None;
@@ -120,8 +120,8 @@ impl SubscriptionInner {
     }
 
     /// Returns the sequence that a relay may acknowledge although it was not delivered under the current grant: the
-    /// message that the relay began earlier, if that is the first unacknowledged one and the leader has sent an update
-    /// for this epoch.
+    /// message that the relay started to send earlier, if that is the first unacknowledged one and the leader has sent
+    /// an update for this epoch.
     pub(super) fn acknowledgeable_head(&self) -> Option<u64> {
         let relay = self.relay.as_ref()?;
         relay
@@ -129,7 +129,7 @@ impl SubscriptionInner {
             .filter(|begun| relay.update.epoch == self.epoch && *begun == self.acked + 1)
     }
 
-    /// Returns the relay's standing if it has changed since the last call.
+    /// Returns the state of the relay's grant and destination if it has changed since the last call.
     pub(in crate::consumer) fn take_standing(&mut self) -> Option<Standing> {
         let relay = self.relay.as_mut().filter(|relay| relay.has_changed)?;
         relay.has_changed = false;
@@ -165,8 +165,8 @@ impl SubscriptionInner {
         Some(self.set_answer(sequence, kind, reply))
     }
 
-    /// Returns the relay's current report if it differs from the last one sent, and the leader has sent an update for
-    /// this grant.
+    /// Returns the relay's current status (hold confirmation and delivery delay) if it differs from the last one sent,
+    /// and the leader has sent an update for this grant.
     fn due_report(&self) -> Option<RelayReport> {
         let relay = self.relay.as_ref()?;
         let report = RelayReport {
@@ -208,9 +208,9 @@ impl SubscriptionState {
         }
     }
 
-    /// Marks a delivery as begun and returns true, unless the delivery is no longer valid or the destination is under
-    /// an operator hold. The report that confirms a hold is built under the same lock, so no delivery can begin after
-    /// the confirmation.
+    /// Records that the relay starts to send a delivery, and returns true, unless the delivery is no longer valid or
+    /// the destination is under an operator hold. The message that confirms a hold to the leader is built under the
+    /// same lock, so no delivery can begin after the confirmation.
     pub(in crate::consumer) fn try_begin(&self, received: &ReceivedDelivery) -> bool {
         let mut state = self.state();
         if state.void || state.grant != Some(received.grant) {
@@ -263,8 +263,9 @@ impl SubscriptionState {
         let Some(relay) = &mut state.relay else {
             return FlushHint::default();
         };
-        // The result may arrive after the message has been redelivered and begun again. So finish `sequence` only if
-        // the unconfirmed answer is not from a later epoch.
+        // The cluster's result for an answer may arrive after the message has been redelivered and the relay has
+        // started to send it again. So clear the state for `sequence` only if the unconfirmed answer is not from a
+        // later epoch.
         let was_kept = relay
             .unconfirmed
             .as_ref()

@@ -31,7 +31,7 @@ const RESUME_PAUSE_MIN: Duration = Duration::from_secs(2);
 const REPEATED_TOO_OFTEN: &str = "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts";
 const HELD_AFTER_COMMIT: &str = "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)";
 
-/// Whether the message of a failed try may have reached the receiver, and what follows from that.
+/// Whether the message of a failed try may have reached the receiver, which determines how the message is retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TryFailure {
     /// The receiver cannot have taken the message, so the next try is not a repeat.
@@ -47,7 +47,7 @@ impl SendMachine {
     /// that counts as acceptance.
     ///
     /// After only a commit or silence, the receiver may not have processed the message yet. The interface is then bound
-    /// to the connection, so that its next message cannot overtake on another one.
+    /// to the connection, so that its next message cannot overtake this one on another connection.
     pub(super) fn settle(&mut self, id: InterfaceId, reply: Option<MllpReply>) {
         let interface = &mut self.interfaces[id];
         let Some((job, flight)) = interface.job.take().zip(interface.flight.take()) else {
@@ -148,8 +148,8 @@ impl SendMachine {
             Some(commit) if !self.receiver.omits_control_id => &commit.ack.control_id[..],
             _ => &header.id,
         };
-        // With `is_addressed`, the message is no candidate for replies that are addressed to another sender. That also
-        // suits a message that got no reply and asks for none, if the receiver addresses its replies.
+        // If `is_addressed`, replies that are addressed to another sender are never matched to this message. That is
+        // also set for a message that got no reply and asks for none, if the receiver names the sender in its replies.
         let is_addressed = match commit {
             Some(commit) => commit.addressee == header.sender_hash,
             None => {
@@ -169,8 +169,8 @@ impl SendMachine {
         })
     }
 
-    /// Records a flight's outcome in the connection's list of recent messages, and removes the interface from those
-    /// that await a reply there.
+    /// Records a delivery try's outcome in the connection's list of recent messages, and removes the interface from
+    /// those that await a reply there.
     fn record_outcome(
         &mut self,
         id: InterfaceId,
@@ -191,7 +191,8 @@ impl SendMachine {
         }
         if let Some(place) = connection.awaiting.iter().position(|other| *other == id) {
             connection.awaiting.remove(place);
-            // A slow receiver starts on the later messages of this connection only now, so their timeouts restart.
+            // A slow receiver only now starts to process the later messages on this connection, so their timeouts
+            // restart.
             for later in &connection.awaiting[place..] {
                 if let Some(flight) = &mut self.interfaces[*later].flight {
                     flight.waiting_since = self.now;
@@ -202,7 +203,7 @@ impl SendMachine {
     }
 
     /// Acknowledges a delivery to the cluster, with the details of the reply for the message's history. `reply` is
-    /// `None` if silence has settled the message.
+    /// `None` if the receiver sent no reply and that counts as acceptance.
     fn accept(
         &mut self,
         id: InterfaceId,
@@ -224,7 +225,7 @@ impl SendMachine {
             if reply.is_plain_acceptance() {
                 self.learn_from_acceptance(header);
             }
-            // If the final reply is a plain AA, the remark of the earlier CA is stored instead.
+            // If the final reply is a plain AA, any additional content of the earlier commit (CA) is stored instead.
             let mut said = std::iter::once(reply).chain(&flight.commit);
             if let Some(remarked) = said.find(|said| !said.body.is_empty()) {
                 kept = remarked.to_proto(&self.to);
@@ -308,7 +309,7 @@ impl SendMachine {
         let (first, last) = errors.unwrap_or((self.now, self.now));
         *errors = Some((first, self.now));
         // If the previous message failed under another gateway, it may have had the same error. This message then does
-        // not count as the only one.
+        // not count as the only message with this error.
         let is_first = self.address.note_error(job.position, self.now).is_some()
             && (interface.tries.has_predecessor || !interface.update.has_failed_last);
         if self.address.has_accepted_after(last) || (is_first && self.now >= first + SUSPECT_FOR) {
@@ -367,7 +368,7 @@ impl SendMachine {
     }
 
     /// Ends an interface's current try by answering `Unavailable`, and returns the pause that the answer asks for. The
-    /// flight is kept, so that a reply which still arrives can settle the message.
+    /// record of the try (its `Flight`) is kept, so that a reply which still arrives can settle the message.
     fn answer_unavailable(
         &mut self,
         id: InterfaceId,

@@ -33,7 +33,8 @@ const AWAITING_MAX: usize = 4;
 const RECENT_MAX: usize = 16;
 /// The number of recent messages that a connection remembers while they may still get an application reply.
 const PENDING_MAX: usize = 64;
-/// Replaces `PENDING_MAX` if the cluster does not track awaited replies, so that only the connection can match them.
+/// The number of recent messages that a connection remembers, instead of `PENDING_MAX`, if the cluster does not track
+/// awaited replies and only the connection can match them.
 const UNTRACKED_MAX: usize = 1_024;
 /// A receiver that closes a connection within this time after a reply is assumed to want one connection for each
 /// message. Also the pause before a message tries a busy connection again.
@@ -52,12 +53,13 @@ enum ConnectionFit {
     /// The message needs another connection, but this one cannot be replaced while an interface waits for a reply on
     /// it.
     Busy,
-    /// The connection has to be replaced.
+    /// The message can never be written to this connection, which has to be replaced.
     Never,
 }
 
 impl SendMachine {
-    /// Handles a completed handshake. The connection stays in `Dialing` until its probation, if any, is over.
+    /// Handles a completed handshake. The connection stays in `Dialing` until its probation (a time for which it must
+    /// first stay open), if any, is over.
     pub fn on_connected(&mut self, id: ConnectionId) {
         self.connection(id).connected_at = Some(self.now);
         self.connection(id).last_dialed_with = self.last_number;
@@ -136,9 +138,9 @@ impl SendMachine {
         }
     }
 
-    /// Handles the end of a connection, or a failure to connect, and decides about every message that depended on the
-    /// connection. `interrupted` is set if a message was only partly written, and holds the frames that arrived during
-    /// that write.
+    /// Handles the end of a connection, or a failure to connect, and decides what happens to every message that
+    /// depended on the connection. `interrupted` is set if a message was only partly written, and holds the frames that
+    /// arrived during that write.
     ///
     /// A message that may have reached the receiver must count as a repeat when sent again, and any other message must
     /// not. The rules are:
@@ -197,7 +199,7 @@ impl SendMachine {
         self.requeue(connection, is_unused.then_some(reason));
     }
 
-    /// Ends the flight of a message whose connection ended before the message was written in full.
+    /// Ends the delivery try of a message whose connection ended before the message was written in full.
     ///
     /// The message fails as unsent, with the reason in `failure`, if it was partly written or the connection never had
     /// a reply. Otherwise `failure` is `None`, and the message goes to another connection without counting as a
@@ -214,9 +216,9 @@ impl SendMachine {
         self.mark(RowId::Interface(sent.interface));
     }
 
-    /// Cleans up after a connection that has ended: handles its unread forwarded replies, frees its place, and updates
-    /// the receiver's connection limit. Application replies that are still outstanding may now arrive on any
-    /// connection.
+    /// Cleans up after a connection that has ended: handles the forwarded HL7 replies that the receiver may not have
+    /// read, frees the connection's slot, and updates the receiver's connection limit. Application replies that are
+    /// still outstanding may now arrive on any connection.
     fn clean_up_connection(
         &mut self,
         id: ConnectionId,
@@ -369,7 +371,7 @@ impl SendMachine {
         }
     }
 
-    /// Stops waiting for the reply to an interface's flight on its connection. If the receiver has answered neither
+    /// Stops waiting for the reply to an interface's message on its connection. If the receiver has answered neither
     /// that message nor a later one there, the connection is marked as spent and takes no further message.
     pub(super) fn stop_awaiting(&mut self, id: InterfaceId) {
         if let Some(flight) = &self.interfaces[id].flight
@@ -409,7 +411,8 @@ impl SendMachine {
     /// interface has to wait.
     ///
     /// The order of preference is:
-    /// 1. An unused trial connection, unless the message is a repeat that is not suspected of breaking connections.
+    /// 1. An unused trial connection (one opened beyond the pool limit), unless the message is a repeat that is not
+    ///    suspected of breaking connections.
     /// 2. The best free connection, if it is healthy and unused. In a pool it may be a used one, provided that no
     ///    interface is bound to it and the message has not timed out or broken a connection.
     /// 3. A new connection, if the capacity and the pool limit allow one.
@@ -443,7 +446,8 @@ impl SendMachine {
         let prefers_new =
             !is_attractive && (self.may_dial() || (is_suspect && self.is_trial_due()));
         if !is_attractive && !prefers_new && self.is_trial_due() {
-            // The trial connection is opened without assigning a message to it, so a failed trial delays no message.
+            // A trial connection, which tests whether the receiver accepts more connections, is opened without
+            // assigning a message to it, so a failed trial delays no message.
             self.dial(id);
         }
         let has_better = !self.healthy.is_empty() || !self.dialing.is_empty();
@@ -460,8 +464,8 @@ impl SendMachine {
         true
     }
 
-    /// Derives a connection's next step from its state. Ranks the connection, and dispatches it unless a write or a
-    /// timely reply is outstanding.
+    /// Derives a connection's next step from its state. Ranks the connection by health, and gives it its next task
+    /// unless a write is in progress or a reply is awaited and not yet overdue.
     pub(super) fn examine_connection(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(&id) else {
             return;
@@ -510,7 +514,8 @@ impl SendMachine {
         self.dispatch_connection(id, rank, awaiting);
     }
 
-    /// Opens a connection for messages once its handshake is complete and its probation is over.
+    /// Opens a connection for messages once its handshake is complete and its probation, a time for which it must first
+    /// stay open, is over.
     fn end_probation_if_due(&mut self, id: ConnectionId) {
         let connection = &self.connections[&id];
         if let Some(connected_at) = connection.connected_at
@@ -570,10 +575,11 @@ impl SendMachine {
     /// Returns the time from which a draining connection may be closed. Many receivers reply only on the connection
     /// that brought the message, so closing too early would lose application replies.
     ///
-    /// The wait counts from the newest binding to the connection, or from the last late reply if that is later. While a
-    /// reply may still come, the wait is `affinity_ms` for a receiver that is known to send application replies. For
-    /// other receivers it is ten times `silence_ms`, or just `silence_ms` during a shutdown or after such a wait has
-    /// expired. A connection that could still carry messages waits at least `affinity_ms`.
+    /// The wait counts from the last time that an interface was bound (pinned) to the connection, or from the last late
+    /// reply if that is later. While a reply may still come, the wait is `affinity_ms` for a receiver that is known to
+    /// send application replies. For other receivers it is ten times `silence_ms`, or just `silence_ms` during a
+    /// shutdown or after such a wait has expired. A connection that could still carry messages waits at least
+    /// `affinity_ms`.
     fn drained_at(&self, connection: &ConnectionRow) -> Instant {
         let limits = &self.limits;
         let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
@@ -626,8 +632,8 @@ impl SendMachine {
 
     /// Decides whether and when `job` may be written to a connection.
     ///
-    /// An unused connection always fits, and a spent or possibly dead one never does. Another connection is also needed
-    /// if:
+    /// An unused connection always fits, and one that is spent (takes no more messages) or possibly dead never does.
+    /// Another connection is also needed if:
     /// - each message needs a connection of its own, or this message has no control id;
     /// - the message has timed out, and the connection has had no reply since;
     /// - the connection is stalled, and silence would count as acceptance of this message;
@@ -686,9 +692,9 @@ impl SendMachine {
             let is_open = twin.outcome == WriteOutcome::Unanswered
                 || (may_be_answered && !self.is_settled_by_silence(header))
                 || (twin.may_get_late_reply() && self.may_get_rival_reply(twin, job));
-            // If the earlier message can get no further reply, only a duplicate of its reply could be confused. A new
-            // connection rules that out, but is not used while interfaces rely on this connection for their order or
-            // their replies.
+            // If the earlier message (`twin`) can get no further reply, only a duplicate of its reply could be mistaken
+            // for the reply to `job`. Switching to a new connection rules that out, but is avoided while interfaces
+            // rely on this connection for their message order or their replies.
             let is_needed = !connection.bound.is_empty() || !connection.awaiting.is_empty();
             if (is_open && !twin.job.is_same(job)) || !is_needed {
                 return other_connection;
@@ -710,7 +716,8 @@ impl SendMachine {
         !job.header.asks_commit && !is_resend && self.to.application_replies != Some(false)
     }
 
-    /// Starts a new flight: asks the driver to write `job`, the message of interface `owner`, to the connection.
+    /// Starts a new delivery try (a `Flight`): asks the I/O driver to write `job`, the message of interface `owner`, to
+    /// the connection.
     fn write(&mut self, id: ConnectionId, owner: InterfaceId, job: DeliveryJob) {
         self.last_number += 1;
         let number = self.last_number;

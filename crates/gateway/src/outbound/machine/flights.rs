@@ -16,8 +16,8 @@ use crate::outbound::socket::SocketEnd;
 /// Time that the gateway waits after forwarding an HL7 reply, such as an ACK, which needs no answer. The wait only
 /// serves to notice a connection that has ended.
 const FORWARDED_REPLY_WAIT: Duration = Duration::from_millis(20);
-/// Upper limit on the number of messages that a connection must have carried before a forwarded reply on it waits only
-/// for `FORWARDED_REPLY_WAIT`.
+/// Upper limit for `dropped_after`, the number of messages that a connection must have carried before the gateway waits
+/// only `FORWARDED_REPLY_WAIT` after forwarding an HL7 reply on it.
 const PROVEN_AFTER: u64 = 32;
 /// The wait for a reply that is possible but not certain to come, as a multiple of `silence_ms`.
 pub(super) const SHORT_WAIT_FACTOR: u32 = 10;
@@ -35,7 +35,8 @@ impl SendMachine {
         connection.messages_written > needed.max(self.receiver.dropped_after)
     }
 
-    /// Applies the timeout of an interface's flight, or schedules the next check. The timeout depends on the phase:
+    /// Applies the timeout of an interface's latest delivery try (its `Flight`), or schedules the next check. The
+    /// timeout depends on the phase:
     ///
     /// - A written message that needs a reply fails as sent after `ack_ms_max`, or after `ack_ms` if the receiver has
     ///   sent only frames that did not match.
@@ -117,7 +118,7 @@ impl SendMachine {
     }
 
     /// Records that an interface's message has timed out. The receiver has had enough time to process the unanswered
-    /// copy, so the repeat need not wait for that.
+    /// message, so the repeat need not be delayed any further.
     fn note_timeout(&mut self, id: InterfaceId) {
         let interface = &mut *self.interfaces[id];
         let Some(flight) = &interface.flight else {
@@ -158,8 +159,8 @@ impl SendMachine {
         }
     }
 
-    /// Decides about a message whose connection has ended while the message awaited a reply. The first rule that fits
-    /// applies:
+    /// Decides what happens to a message whose connection has ended while the message awaited a reply. The first rule
+    /// that fits applies:
     ///
     /// 1. A committed message is never sent again. It is held if the application reply is required, and delivered
     ///    otherwise.
@@ -179,7 +180,8 @@ impl SendMachine {
         let is_first = self
             .last_connection(id)
             .is_some_and(|(_, home)| home.messages_written == 1);
-        // The exception is an ACK that may go unanswered, whose wait can outlast the receiver's idle timeout.
+        // A clean close also counts as orderly after a forwarded ACK that may go unanswered, because the wait for its
+        // reply can outlast the receiver's idle timeout.
         let is_orderly =
             (is_first || self.may_go_unanswered(header)) && matches!(end, SocketEnd::Closed);
         let reason = match (&flight.progress, end) {
@@ -205,8 +207,8 @@ impl SendMachine {
             ) => format!("{why}; then {CLOSED}"),
             _ => format!("{CLOSED}{WITHOUT_ACKNOWLEDGEMENT}"),
         };
-        // A receiver with no earlier message to process handles this copy at once, as in HL7's original mode, so the
-        // repeat need not wait for it.
+        // A receiver with no earlier message to process handles the message just sent at once, as in HL7's original
+        // mode, so the repeat need not be delayed.
         let was_idle = self.last_connection(id).is_some_and(|(_, home)| {
             let has_unfiled = !home.bound.is_empty()
                 && home.recent.iter().any(WrittenMessage::may_get_late_reply);

@@ -4,8 +4,8 @@
 use super::SendMachine;
 use super::tables::{ConnectionPhase, FlightPhase};
 
-/// The invariants are not checked with more interfaces than this, so that the cost of a step does not grow with their
-/// number.
+/// The invariants are not checked if there are more interfaces than this, so that the cost of a step does not grow with
+/// the number of interfaces.
 const ROWS_MAX: usize = 32;
 
 impl SendMachine {

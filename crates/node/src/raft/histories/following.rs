@@ -82,8 +82,9 @@ async fn check_former_leader(peers: &Peers, raft: &Raft, leader: NodeName) -> Op
             return None;
         }
     }
-    // The author was reverted, so its entries are now protected. Poll the current leader too, because only its lineage
-    // shows whether a snapshot includes those entries.
+    // The former leader that wrote the end of this node's log was reverted, so those entries must now be kept. Poll the
+    // current leader too, because only its lineage (which leader wrote which entries) shows whether a snapshot includes
+    // them.
     ask_resources(peers, leader.node_id, members.get_node(&leader.node_id)?)
         .await
         .ok()

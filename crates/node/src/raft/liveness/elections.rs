@@ -13,12 +13,13 @@ use ordo_storage::{LeaderId, TypeConfig};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The number of disk writes and, below, of round trips that an election is allowed to take. Both are generous: each
-/// vote may queue behind another write, and a new leader whose lease has expired meanwhile pauses its heartbeats.
+/// The number of disk writes that an election is allowed to take; the next constant is the number of round trips. Both
+/// are generous: each vote may queue behind another write, and a new leader whose lease has expired meanwhile pauses
+/// its heartbeats.
 const ELECTION_WRITES: u32 = 16;
 const ELECTION_ROUND_TRIPS: u32 = 6;
-/// Minimum wait in seconds before supporting another election, indexed by the number of consecutive failed elections.
-/// The last element is also the maximum wait.
+/// Minimum wait in seconds before this node requests or grants another Pre-Vote, indexed by the number of consecutive
+/// failed elections. The last element is also the maximum wait.
 const WAIT_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 12];
 
 /// Number of lease periods for which a link counts as saturated after an append has arrived slowly. Covers two pauses

@@ -15,24 +15,25 @@ use std::ops::Range;
 
 /// The leading sequences of a range, in scan order, that can all be skipped or must all be examined.
 pub(super) enum BlockRun {
-    /// No sequence in this run matches.
+    /// No sequence in this range matches the filter.
     Skipped(Range<u64>),
-    /// Sequences in this run may match.
+    /// Sequences in this range may match the filter.
     Possible(Range<u64>),
 }
 
-/// A cache of the block terms that a scan has most recently read from the index.
+/// A cache of the search index terms that a scan has most recently read, each of which says that a block of sequences
+/// has no match.
 #[derive(Default)]
 pub(super) struct BlockTermCache {
     term: Option<IndexKey>,
-    /// The numbers of the cached blocks. `has_term` says for each of them whether it has `term`.
+    /// The numbers of the cached blocks of sequences. `has_term` says for each of them whether it has `term`.
     read: Range<u64>,
     has_term: Vec<bool>,
 }
 
 impl BlockTermCache {
-    /// Returns the first run of `part`, a range of finished messages, in the order of `direction`. Adds the cost of
-    /// index lookups to `work`.
+    /// Returns the leading sequences of `part`, a range of finished messages, that can all be skipped or must all be
+    /// examined, in the order of `direction`. Adds the cost of index lookups to `work`.
     pub(super) fn first_run(
         &mut self,
         source: &BrowseSource,
@@ -48,8 +49,8 @@ impl BlockTermCache {
         let wants_delivered = criteria.outcome == Some(WantedOutcome::Delivered);
         let term = match criteria.destination_in(&source.config, &source.destinations) {
             Some((number, destination)) => {
-                // Index terms, like records, use the number that the destination had at the time, so end the run where
-                // that number changes.
+                // Index terms, like records, use the number that the destination had at the time, so end the range of
+                // sequences where that number changes.
                 let earlier = destination.extension.earlier_numbers.iter();
                 let changes = earlier.flat_map(|earlier| [earlier.after, earlier.through]);
                 let borders = changes
@@ -100,12 +101,13 @@ impl BlockTermCache {
     }
 }
 
-/// Returns the number of the block that contains `sequence`. Blocks are numbered from 1.
+/// Returns the number of the block of `INDEX_BLOCK` consecutive sequences that contains `sequence`. Blocks are numbered
+/// from 1.
 const fn block_of(sequence: u64) -> u64 {
     sequence.div_ceil(INDEX_BLOCK)
 }
 
-/// Returns the first sequence of a block.
+/// Returns the first sequence of a block of `INDEX_BLOCK` consecutive sequences.
 const fn start_of(block: u64) -> u64 {
     (block - 1) * INDEX_BLOCK + 1
 }

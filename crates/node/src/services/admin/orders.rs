@@ -79,7 +79,7 @@ impl ProducerActions {
     }
 }
 
-/// Returns the role that is needed to finish or abandon an order.
+/// Returns the role that is needed to finish or abandon a multipart order.
 const fn role_to_end(expired: bool) -> Role {
     if expired {
         Role::Operator

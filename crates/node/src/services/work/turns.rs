@@ -5,7 +5,7 @@
 use ordo_core::{Incarnation, Refusal, Turn};
 use ordo_wire::v1::WorkRequest;
 
-/// The amount by which a turn on a work stream exceeds the same turn in the state.
+/// The amount by which a turn on a work stream exceeds the same turn in the replicated state.
 #[derive(Clone, Copy)]
 pub(super) struct TurnOffset(u32);
 
@@ -14,12 +14,13 @@ impl TurnOffset {
         Self(incarnation.turn_offset())
     }
 
-    /// Converts a turn in the state to the turn that a worker sees.
+    /// Converts a turn in the replicated state to the turn that a worker sees.
     pub(super) const fn add_to(self, turn: Turn) -> u32 {
         turn.0.wrapping_add(self.0)
     }
 
-    /// Converts all turns in a worker's frame to the state's numbering.
+    /// Converts all turns in a worker's frame to the numbering of the replicated state, by subtracting the
+    /// incarnation's offset.
     pub(super) fn subtract_from(self, frame: &mut WorkRequest) {
         let holds = frame.hello.iter_mut().flat_map(|hello| &mut hello.holds);
         let held = holds.chain(&mut frame.extends).map(|held| &mut held.turn);

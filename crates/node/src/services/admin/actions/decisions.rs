@@ -156,7 +156,7 @@ impl OperatorActions {
         }
     }
 
-    /// Looks up the message key whose key hold has this generation.
+    /// Looks up the message key whose key hold has this generation number.
     async fn key_of_hold(
         &self,
         interface: &str,
@@ -285,8 +285,8 @@ impl OperatorActions {
                 failure
             })?;
         let may_have_been_sent = match destination {
-            // A cancellation for all destinations precedes the release, so nothing was sent. For a parked message, only
-            // a skip marker was sent.
+            // A cancellation for all destinations happens before the message is released, so nothing was sent. For a
+            // parked message, only a skip marker was sent.
             None => false,
             Some(_) if is_parked => false,
             Some(destination) => {

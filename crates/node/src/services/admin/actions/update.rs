@@ -46,8 +46,9 @@ impl PreparedInterfaceUpdate {
         current: &CurrentInterfaceConfig,
         level: FeatureLevel,
     ) -> Result<Self, Failure> {
-        // Apply refuses an older version, but a newer one could be current by the time of apply. If a request for
-        // version 8 were merged into version 7 here, it would undo the update that created version 8.
+        // Apply refuses a request for an older configuration version, but a newer version could have become current by
+        // then. If a request for version 8 were merged into version 7 here, it would undo the update that created
+        // version 8.
         if request.config_version > current.config_version {
             return Err(Failure::from(&Refusal::ConfigVersion {
                 given: request.config_version,
