@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The name of the counter for revocations that overlap a leader change, the hardest case, which every full sweep must
-/// cover.
+/// The name of the counter for revocations that overlap a leader change, the hardest case, which every full sweep of
+/// simulation seeds must cover.
 pub const ACROSS_LEADER_CHANGES: &str = "revocations across leader changes";
 /// The maximum delay of a frame that is not lost: the slowest link's latency plus a few ticks.
 const DELAY_MAX: Duration = Duration::from_millis(LATENCY_MS_MAX + 100);

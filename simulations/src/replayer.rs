@@ -10,11 +10,12 @@ use tokio::time::sleep;
 
 /// The name of the interface to which the replaying producers send.
 pub const INTERFACE: &str = "outbox";
-/// The number of messages per pass, which exceeds the default number of ids that deduplication keeps in memory.
+/// The number of messages in one replay. It exceeds the default number of ids that deduplication keeps in memory.
 const MESSAGES: u64 = 1_100;
 const PAUSE: Duration = Duration::from_secs(4);
 
-/// Runs both producers and a consumer forever, and counts completed replays in `passes`.
+/// Runs the two producers that repeatedly replay the same messages, and a consumer, forever. Counts completed replays
+/// in `passes`.
 pub async fn run(cluster: &Cluster, passes: &Cell<u64>, notes: &Notes) {
     let relay = async || {
         loop {

@@ -43,7 +43,7 @@ impl fmt::Debug for Notes {
 }
 
 impl Notes {
-    /// Creates an empty record. With `echo`, every trace line is also printed as it is added.
+    /// Creates an empty record of a simulation run. With `echo`, every trace line is also printed as it is added.
     #[must_use]
     pub fn new(echo: bool) -> Self {
         Self(Arc::new(Mutex::new(Inner {

@@ -1,4 +1,5 @@
-//! The contents of a cluster's directory, and the choice of the backup and segments that a restore needs.
+//! The contents of one cluster's directory in a backup repository, and the choice of the backup and segments that a
+//! restore needs.
 
 use crate::directory::{BackupListing, Gap};
 use crate::error::{Error, Result};
@@ -6,27 +7,28 @@ use crate::limits::CLOCK_SKEW_MS_MAX;
 use crate::manifest::{Manifest, SnapshotInfo, time_text};
 use crate::segment::ArchiveSegment;
 
-/// The contents of a cluster's directory.
+/// The contents of one cluster's directory in a backup repository.
 #[derive(Debug)]
 pub struct Inventory {
     /// The directory's path or URL.
     pub directory: String,
     /// The finished backups.
     pub backups: BackupListing,
-    /// The segments, ordered by their last index. They may overlap.
+    /// The log archive's segments, ordered by their last index. They may overlap.
     pub segments: Vec<ArchiveSegment>,
-    /// The gaps that the cluster has recorded.
+    /// The gaps in the log archive that the cluster has recorded.
     pub gaps: Vec<Gap>,
 }
 
 /// Where a restore stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
-    /// At the end of the archive.
+    /// The restore stops at the end of the log archive.
     End,
-    /// After the entry with this index.
+    /// The restore stops after the log entry with this index.
     Index(u64),
-    /// Before the first entry whose wall time is later than this time, in milliseconds since 1970.
+    /// The restore stops before the first log entry whose wall time is later than this time, in milliseconds since
+    /// 1970.
     Time(u64),
 }
 
@@ -45,9 +47,9 @@ pub struct RestorePlan {
 /// if unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// The first index.
+    /// The first log index in the range.
     pub first: u64,
-    /// The last index.
+    /// The last log index in the range.
     pub last: u64,
     /// The earliest wall time in the range.
     pub earliest_ms: u64,
@@ -232,8 +234,8 @@ fn merge(mut spans: Vec<Span>) -> Vec<Span> {
     spans.dedup_by(|next, span| {
         let touches = next.first <= span.last.saturating_add(1);
         if touches {
-            // If the next span's time is far earlier than this span's, this span's time came from a clock that was
-            // ahead. Replace it.
+            // If the next log range ends at a far earlier time than this one, this range's end time came from a clock
+            // that was ahead. Replace it.
             let was_ahead = next.last >= span.last
                 && (1..span.latest_ms.saturating_sub(CLOCK_SKEW_MS_MAX)).contains(&next.latest_ms);
             if was_ahead || next.latest_ms > span.latest_ms {

@@ -35,8 +35,8 @@ pub(crate) const PREFETCH_BYTES: u64 = 64 << 20;
 pub(crate) const PAGE_OBJECTS: usize = 1_000;
 /// Maximum number of segment headers that one repository check reads.
 pub(crate) const CHECKED_HEADERS_MAX: usize = 64;
-/// Maximum number of restore claims that are read, newest first. Also limits the length of a chain of successor
-/// clusters.
+/// Maximum number of restore claims (a restore's reservation of an incarnation number) that are read from a repository,
+/// newest first. Also limits the length of a chain of successor clusters.
 pub(crate) const RESTORES_READ_MAX: usize = 1_000;
 
 /// Maximum clock skew that is tolerated. A wall time further ahead than this is attributed to a wrong clock.

@@ -46,9 +46,9 @@ pub struct Report {
     /// CPU time per message in microseconds, by process name: each node, and the benchmark process, which runs the
     /// producers, workers and consumers.
     pub cpu_us_per_msg: BTreeMap<String, f64>,
-    /// Average CPU load during the step as a percentage of one core, by process name.
+    /// Average CPU load during the benchmark step as a percentage of one core, by process name.
     pub core_percent: BTreeMap<String, f64>,
-    /// Resident memory in MiB at the end of the step, by node name.
+    /// Resident memory in MiB at the end of the benchmark step, by node name.
     pub rss_mib: BTreeMap<String, f64>,
     /// Bytes per message written to the log and the state tables, excluding compaction, by node name.
     pub disk_bytes_per_msg: BTreeMap<String, f64>,
@@ -66,14 +66,14 @@ pub struct Report {
     /// Descriptions of the checks that failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
-    /// How much of each machine limit the step used. Empty without `--limits`.
+    /// How much of each of the machine's measured limits the benchmark step used. Empty without `--limits`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub limits: Vec<Reached>,
 }
 
 impl StepMeasurements {
-    /// Returns the time from the start of the step until the last checkpoint, or with `--mode ingest` until the last
-    /// message was accepted.
+    /// Returns the time from the start of the benchmark step until the last checkpoint, or with `--mode ingest` until
+    /// the last message was accepted.
     pub fn elapsed(&self) -> Duration {
         let received = self.deliveries.as_ref();
         received.map_or(self.ingest.elapsed, |received| received.elapsed)
@@ -81,8 +81,8 @@ impl StepMeasurements {
 }
 
 impl Report {
-    /// Computes the figures of a step, and checks that every message was accepted and, if there is a consumer,
-    /// delivered or skipped.
+    /// Computes the figures of a benchmark step, and checks that every message was accepted and, if there is a
+    /// consumer, delivered or skipped.
     pub fn of(step: StepMeasurements, limits: Option<Limits>, payload_bytes: usize) -> Self {
         let limits =
             limits.map_or_else(Vec::new, |limits| limits.utilization(&step, payload_bytes));
@@ -158,8 +158,8 @@ impl Report {
         }
     }
 
-    /// Adds the delivery gaps measured after leader kills. Fails the report if the run ended before all `kills` were
-    /// measured.
+    /// Adds the pauses in delivery measured after leader kills. Fails the report if the run ended before all `kills`
+    /// were measured.
     pub fn add_kill_gaps(&mut self, kills: u32, standstills: &Latencies) {
         let seen = standstills.count();
         if seen < u64::from(kills) {

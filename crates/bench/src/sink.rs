@@ -1,7 +1,7 @@
 //! The benchmark's receiving side: consumers for all interfaces, which check and acknowledge every delivery.
 //!
 //! One task serves all subscriptions. Each interface's future owns that interface's checker, so a delivery takes only
-//! the `arrivals` lock, which no other task holds during a step.
+//! the `arrivals` lock, which no other task holds while a benchmark step runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,27 +35,27 @@ struct Checkpoints {
     progress: Arc<BenchProgress>,
     /// The highest checkpoint of each interface, by index; `None` until the consumer has the grant.
     recorded: Vec<Option<u64>>,
-    /// The schedule of the current step, from which `latencies` and `last` are measured.
+    /// The schedule of the current benchmark step, from which `latencies` and `last` are measured.
     schedule: Arc<Schedule>,
     latencies: Latencies,
-    /// Time from the start of the step to the latest checkpoint.
+    /// Time from the start of the benchmark step to the latest checkpoint.
     last: Duration,
 }
 
-/// The schedule of the current step, and the latencies with which its messages reached the consumer.
+/// The schedule of the current benchmark step, and the latencies with which its messages reached the consumer.
 struct ArrivalLatencies {
     schedule: Arc<Schedule>,
     latencies: Latencies,
 }
 
-/// Measurements of the deliveries in one step.
+/// Measurements of the deliveries in one benchmark step.
 pub struct DeliveryMeasurements {
     /// Time from when each message was due to be sent until the consumer received it. Skip markers are excluded.
     pub arrivals: Latencies,
     /// Time from when each message was due to be sent until a checkpoint that covers it was durable on a quorum.
     /// Messages selected to fail are excluded, because their latency is dominated by retry backoff.
     pub latencies: Latencies,
-    /// Time from the start of the step until the last checkpoint was committed.
+    /// Time from the start of the benchmark step until the last checkpoint was committed.
     pub elapsed: Duration,
 }
 
@@ -113,7 +113,8 @@ impl DeliverySink {
         })
     }
 
-    /// Resets the measurements for the step with this schedule. All deliveries of the previous step must have arrived.
+    /// Resets the measurements for the benchmark step with this schedule. All deliveries of the previous step must have
+    /// arrived.
     pub fn begin(&self, schedule: &Arc<Schedule>) {
         *self.arrivals.lock() = ArrivalLatencies::of(Arc::clone(schedule));
         let mut checkpoints = self.checkpoints.lock();
@@ -206,7 +207,7 @@ impl ArrivalLatencies {
 
     fn record(&mut self, number: u64) {
         let schedule = &self.schedule;
-        // A message from outside the current step is an error, which the checker reports.
+        // A message from outside the current benchmark step is an error, which the checker reports.
         if (schedule.first()..schedule.end()).contains(&number) {
             let latency = schedule.elapsed().saturating_sub(schedule.due(number));
             self.latencies.record(latency);

@@ -35,8 +35,8 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         state.max(entry)
     }
 
-    /// Returns true if the entry at position `new` directly follows the `last` applied entry in the same proposer run.
-    /// Only then may the entry's ingests be executed (guarantee 3).
+    /// Returns true if the entry at position `new` directly follows the `last` applied entry in the same run (a
+    /// leader's series of consecutive proposals). Only then may the entry's ingests be executed (guarantee 3).
     #[must_use]
     fn is_next_in_run(&self, last: RunPosition, new: RunPosition) -> bool {
         (new.term, new.run, new.n) == (last.term, last.run, last.n + 1)
@@ -140,15 +140,15 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         probe == Some(given)
     }
 
-    /// Returns true if a successful try disproves an earlier failure, which requires that the try began after the
-    /// failure was applied (guarantee 8). Both arguments are log indexes.
+    /// Returns true if a successful try cancels out an earlier failure for the circuit breaker, which requires that the
+    /// try began after the failure was applied (guarantee 8). Both arguments are log indexes.
     #[must_use]
     fn is_acceptance(&self, failed_index: u64, began_index: u64) -> bool {
         failed_index <= began_index
     }
 
-    /// Returns true if a breaker is open because too few messages pass: the number of first failures that successes
-    /// have not canceled out (`listed`) has reached `breaker_failures` (guarantee 8).
+    /// Returns true if a breaker is open because too few messages pass: the number of messages' first failures that
+    /// successes have not canceled out (`listed`) has reached `breaker_failures` (guarantee 8).
     #[must_use]
     fn has_too_few_passes(&self, listed: usize, breaker_failures: usize) -> bool {
         listed >= breaker_failures
@@ -216,8 +216,8 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         destination
     }
 
-    /// Returns true if a message that a repair repeats behind redrives is dropped as unnecessary. `have_failed` says
-    /// that all of those redrives have failed again (guarantee 10).
+    /// Returns true if a later message, which a repair repeats after its redrives to keep a key in order, is dropped as
+    /// unnecessary. `have_failed` is true if all of those redrives have failed again (guarantee 10).
     #[must_use]
     fn drops_repeat(&self, have_failed: bool) -> bool {
         have_failed

@@ -54,8 +54,8 @@ impl SharedInterface {
 
     fn of(interface: &Interface) -> Self {
         if !interface.has_had_messages() {
-            // No message is shared. The counters must be 0, because the uncommitted entries may lower the first
-            // sequence and then add messages.
+            // The interface had no message at the last entry known to be committed. The counters must be 0, because the
+            // uncommitted entries may lower the first sequence and then add messages.
             return Self::default();
         }
         Self {

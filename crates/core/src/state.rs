@@ -75,7 +75,7 @@ pub struct HeldInterfaces {
     pub ingest: u64,
     /// The number of interfaces whose stages and deliveries are held.
     pub delivery: u64,
-    /// The number of interfaces that have at least one of the two holds.
+    /// The number of interfaces that have a restore hold on ingest, on delivery, or on both.
     pub any: u64,
 }
 
@@ -217,7 +217,7 @@ impl State {
     }
 
     /// Returns the position of the last proposal whose ingests were executed. `n` is 0 if the first proposal of the
-    /// current run was lost.
+    /// current run (a leader's series of consecutive proposals) was lost.
     #[must_use]
     pub const fn position(&self) -> RunPosition {
         self.clock.position

@@ -32,13 +32,14 @@ pub struct IdVariant {
     pub retained_since: Option<ClusterTime>,
 }
 
-/// An interface's [`IdVariant`] entries by sequence, with indexes by producer id and by discard time.
+/// An interface's [`IdVariant`] entries by sequence, with indexes by the id that the producer sent and by discard time.
 #[derive(Clone, Debug)]
 pub(crate) struct IdVariants {
     rows: BTreeMap<Sequence, IdVariant>,
-    /// Pairs of (id that the producer sent, sequence), for finding all variants of an id.
+    /// Pairs of (id that the producer sent, sequence), for finding all messages that were sent under an id.
     sent_as: BTreeSet<(MessageId, Sequence)>,
-    /// The (discard time, sequence) pairs of the variants whose ids are retained because of a discard, oldest first.
+    /// The (discard time, sequence) pairs of the messages whose ids stay known to deduplication because their dead
+    /// letters were discarded, oldest first.
     retained: BTreeSet<(ClusterTime, Sequence)>,
 }
 
@@ -72,12 +73,13 @@ impl IdVariants {
         }
     }
 
-    /// Returns the number of variants whose ids are retained because of a discard.
+    /// Returns the number of messages whose ids stay known to deduplication because their dead letters were discarded.
     pub(crate) fn retained(&self) -> u64 {
         self.retained.len() as u64
     }
 
-    /// Returns the discard time and sequence of the retained variant that was discarded first.
+    /// Returns the discard time and sequence of the earliest discarded message whose id is still retained for
+    /// deduplication.
     pub(crate) fn oldest_retained(&self) -> Option<(ClusterTime, Sequence)> {
         self.retained.first().copied()
     }

@@ -42,7 +42,7 @@ pub enum MshError {
         "the message is in UTF-16, which is not supported; send UTF-8 or a single-byte character set"
     )]
     Utf16,
-    /// A batch or file envelope.
+    /// The input is an HL7 batch or file envelope instead of a single message.
     #[error(
         "the message is an HL7 batch or file (FHS or BHS segment); send its messages one by one"
     )]
@@ -66,7 +66,7 @@ pub enum MshError {
     /// The segment ends before MSH-10.
     #[error("MSH-10 message control id is missing: the MSH segment ends at MSH-{last}")]
     HeaderCutShort {
-        /// Number of the last field present.
+        /// Number of the last field that the truncated MSH segment has.
         last: usize,
     },
     /// MSH-10 is present but blank.
@@ -78,7 +78,7 @@ pub enum MshError {
          field separator"
     )]
     Shifted {
-        /// The number of positions by which the fields are shifted; positive if they come too late.
+        /// The number of positions by which the fields are shifted; positive if they are shifted to the right.
         by: isize,
     },
     /// The fields of a header with non-ASCII bytes are shifted, probably by an undeclared double-byte character set.
@@ -87,7 +87,7 @@ pub enum MshError {
          character set that is undeclared or wrongly declared: name the set in MSH-18 or in the gateway's charset setting"
     )]
     ShiftedByCharset {
-        /// The number of positions by which the fields are shifted; positive if they come too late.
+        /// The number of positions by which the fields are shifted; positive if they are shifted to the right.
         by: isize,
     },
 }
@@ -256,7 +256,7 @@ impl<'a> Msh<'a> {
         msh.encoding = EncodingCharacters::from_msh2(msh.field(2));
         msh.charset = msh.find_charset(charset);
         if msh.encoding.contains(separator) {
-            // The separator equals a default for an encoding character that MSH-2 omits, so a reply's components would
+            // MSH-2 omits an encoding character whose default equals the field separator, so a reply's components would
             // be read as fields.
             Err(MshError::FieldSeparator { found: separator })
         } else {
@@ -286,7 +286,8 @@ impl<'a> Msh<'a> {
             said
         } else {
             let multibyte = ReadingMode::MULTIPLE_BYTES.into_iter().find_map(declared);
-            // If no multibyte set finds an MSH-18 that names it, the header is scanned byte by byte.
+            // Scan the header byte by byte, unless a scan in some multibyte character set finds that same set named in
+            // MSH-18.
             let reading = ReadingMode::Bytes;
             multibyte.or(said.map(|said| Charset { reading, ..said }))
         };
@@ -322,7 +323,7 @@ impl<'a> Msh<'a> {
         self.reading().split(&self.segment[4..], self.separator)
     }
 
-    /// Returns how the message's character set is scanned for separators.
+    /// Returns the mode in which the message is scanned for separators, which depends on its character set.
     pub fn reading(&self) -> ReadingMode {
         self.charset.reading
     }

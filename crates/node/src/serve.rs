@@ -145,7 +145,7 @@ fn storage_failed(error: impl fmt::Display) -> ServeError {
 ///
 /// # Errors
 /// If a configured file is unusable, an address is in use, or the data directory is damaged or belongs to another node.
-#[inline(never)] // and boxed, so that the future is compiled in this crate: see Cargo.toml's release profile
+#[inline(never)] // Not inlined, and boxed, so that this crate compiles the future: see Cargo.toml's release profile.
 pub fn start(config: Config, seams: Seams) -> BoxFuture<'static, Result<ServeHandle, ServeError>> {
     Box::pin(start_with(config, seams, Production))
 }

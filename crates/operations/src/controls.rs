@@ -235,7 +235,7 @@ pub async fn plan(
         }
         interfaces
     };
-    // Check only now, because the reads above have located the leader, whose feature level is up to date.
+    // Check the control only now, because the reads above have located the leader, whose feature level is up to date.
     let are_holds_added = control.check(admin).await?;
     let mut plan = ControlPlan::of(control, &interfaces, destination, are_holds_added)?;
     plan.selected = InterfaceNameSet(

@@ -149,14 +149,14 @@ pub struct RepairPlan {
 /// One interface's part of a repair plan, and its progress.
 #[derive(Debug, Default)]
 pub struct RepairPlanPart {
-    /// The request that executes this part.
+    /// The request that executes this interface's part of the repair plan.
     pub request: RepairMessagesRequest,
     /// The leader's plan for this interface, including how many copies have been appended.
     pub response: RepairMessagesResponse,
     instance: String,
     /// Number of messages that earlier runs of the same plan have appended.
     appended_before: u64,
-    /// The error that kept this part from finishing; empty if there is none.
+    /// The error that kept this interface's part of the repair plan from finishing; empty if there is none.
     error: String,
     /// True if a call's outcome is unknown, so that more copies may have been appended than `response` says.
     is_unknown: bool,
@@ -331,8 +331,8 @@ impl RepairPlan {
         self.identify(time_range_of(&self.id))
     }
 
-    /// Plans a repair of sequences that come from a list which the repair itself shortens, such as the differences of
-    /// an earlier repair. `scope` is the interface or prefix that was listed.
+    /// Plans a repair of sequences that come from a list which the repair itself shortens, such as the messages for
+    /// which an earlier repair differs from its preview. `scope` is the interface or prefix that was listed.
     pub async fn of_listed(
         admin: &Admin,
         scope: &MessageListFilter,
@@ -452,7 +452,7 @@ impl RepairPlan {
     }
 
     /// Plans a repair of the given sequences. `selection` tells the leader how they were chosen, which determines
-    /// whether outdated ones are left out.
+    /// whether outdated ones, such as canceled or replaced messages, are left out.
     pub async fn of(
         admin: &Admin,
         selected: Vec<SelectedSequences>,

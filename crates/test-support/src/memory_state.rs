@@ -111,15 +111,15 @@ type RowCorruption = fn(&mut Row);
 /// The store operation that an injected bug affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlawedOperation {
-    /// Flushes omit the selected rows, so a crash loses them.
+    /// Flushes omit the rows that the injected bug affects, so a crash loses them.
     Flushes,
-    /// Flushes keep the previously flushed value of the selected rows.
+    /// Flushes keep the previously flushed value of the rows that the injected bug affects.
     Updates,
-    /// Flushes keep the selected rows even after they were deleted.
+    /// Flushes keep the rows that the injected bug affects even after they were deleted.
     Deletions,
-    /// Reads of the selected rows return the value from before the last flush.
+    /// Reads of the rows that the injected bug affects return the value from before the last flush.
     Reads,
-    /// Snapshots, which are sent to nodes that lag far behind, omit the selected rows.
+    /// Snapshots, which are sent to nodes that lag far behind, omit the rows that the injected bug affects.
     Snapshots,
 }
 

@@ -23,7 +23,7 @@ const _: () = assert!(
 /// shape of the element).
 pub struct MessageShape {
     parts: &'static [(u32, ElementKind, &'static MessageShape)],
-    /// True if only the first [`HEADERS_DECODED`] headers of such a message are decoded.
+    /// True if only the first [`HEADERS_DECODED`] headers of a message with this shape are decoded.
     caps_headers: bool,
 }
 
@@ -90,7 +90,8 @@ const COMPLETE: MessageShape = MessageShape::of(&[
     ),
 ]);
 
-/// The shape of `DeliverRequest`: subscriptions, answers, reports and yields.
+/// The shape of `DeliverRequest`: subscriptions, answers, relays' reports, and yields (interfaces that a prefix's owner
+/// gives up).
 pub const DELIVER: MessageShape = MessageShape::of(&[
     (tags::deliver_request::SUBSCRIBE, ElementKind::Item, &FLAT),
     (tags::deliver_request::ANSWERS, ElementKind::Item, &FLAT),

@@ -61,8 +61,8 @@ async fn write(gateway: usize, port: u16, text: &str) -> Option<Framed<TcpStream
 
 pub(super) async fn send_until_accepted(hospital: &Hospital, port: u16, text: &str) {
     loop {
-        // When two gateways count identical-looking replies concurrently, the replies stay overdue. So after the
-        // faults, send everything to one gateway.
+        // When two gateways concurrently match indistinguishable application replies by counting them, the replies stay
+        // overdue. So after the faults, send everything to one gateway.
         let is_sticky = hospital.plan.is_ambiguous() && hospital.phase.get() >= Phase::Draining;
         let gateway = if is_sticky {
             0

@@ -114,8 +114,8 @@ impl World<'_, Rc<Hospital>> {
                 self.inject(Fault::ClientCrash { down_ms: ms });
             }
             6 => hospital.restarts[at].notify_waiters(),
-            // Spare a laboratory that does not reply to every order, because no sender can detect what such a receiver
-            // silently loses.
+            // Inject no link or laboratory fault for a laboratory that does not reply to every order, because no sender
+            // can detect what such a receiver silently loses.
             _ if !hospital.plan.answers_everything() => {}
             7 if hospital.plan.loses_packets => {
                 self.notes.line(format_args!(

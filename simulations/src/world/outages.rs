@@ -1,5 +1,5 @@
 //! The outages scenario: a [site](crate::site) has an outage, a burst or batch with bad messages, or final rejections,
-//! while leaders change and consumers restart. A lone bad message is sent before and after the incident.
+//! while leaders change and consumers restart. A single bad message is sent before and after the incident.
 
 use super::{TICK_MS, World};
 use crate::faults::{Fault, FaultTarget};
@@ -19,8 +19,8 @@ use std::sync::Arc;
 const WITHIN_MS: u64 = 400_000;
 /// Mean time between two faults during an incident.
 const FAULT_EVERY_MS: u64 = 40_000;
-/// The number of messages that must pass after an incident before a bad message counts as lone. The circuit breaker
-/// remembers this many failures.
+/// The number of messages that must pass after an incident before the circuit breaker treats a bad message as an
+/// isolated failure. The circuit breaker remembers this many failures.
 const LISTED: usize = 20;
 
 /// Selects whether ordinary traffic and faults occur while simulated time passes.
@@ -131,8 +131,8 @@ impl World<'_, Arc<Site>> {
         Some(())
     }
 
-    /// Sends a batch with no other traffic, and waits until the batch is done. Unless the batch is a backlog, also
-    /// checks that the status is never critical until a minute after that.
+    /// Sends a batch of messages with no other traffic, and waits until the batch is done. Unless the batch is a
+    /// backlog from an outage, also checks that the status is never critical, up to a minute after the batch is done.
     fn finish_batch(&mut self, batch: Batch) -> Option<()> {
         let site = Arc::clone(&self.workload);
         let begun_ms = self.now_ms();
@@ -143,8 +143,8 @@ impl World<'_, Arc<Site>> {
         for number in 0..batch.messages {
             let interface = self.rng.random_range(site.plan.interfaces());
             let is_bad = match batch.layout {
-                // Begin a backlog with valid messages. If the only head is bad when the outage ends, no probe can show
-                // the recovery.
+                // Begin a backlog with valid messages. If the only message at a head is a bad one when the outage ends,
+                // no probe can show that the outage is over.
                 _ if batch.is_backlog && number < 2 * FAILURES => false,
                 BadMessageLayout::Block(tenth) => number * 10 / batch.messages == tenth,
                 // Avoid five bad messages in a row. A destination cannot try messages behind its head, so it would
@@ -186,7 +186,7 @@ impl World<'_, Arc<Site>> {
     fn reject_finally(&mut self) -> Option<()> {
         let site = Arc::clone(&self.workload);
         for period in 0..4 {
-            // Once, send more invalid messages in a row than it takes to open the circuit breaker.
+            // In one of the periods, send more invalid messages in a row than it takes to open the circuit breaker.
             let invalid = if period == 2 { FAILURES + 1 } else { 2 };
             for _ in 0..invalid {
                 site.send(
@@ -269,8 +269,8 @@ impl World<'_, Arc<Site>> {
             SiteMessageKind::Valid
         };
         self.workload.send(interface, kind);
-        // Send no filtered messages if the outage is reported as "unavailable". A filtered probe resumes a suspended
-        // stage, which the checks would count as an excess probe.
+        // Send no messages that a stage filters if the outage is reported as "unavailable". Such a message, used as a
+        // probe, would resume the suspended stage, and the checks would count an excess probe.
         if plan.dependency.is_stage()
             && plan.outage_symptom != Symptom::Unavailable
             && self.rng.random_ratio(1, 10)

@@ -138,8 +138,8 @@ impl RestoreTargetArgs {
         let new = report.cluster_id;
         let mut superseded = BTreeSet::from([old]);
         let mut mark = async |repository: &Repository| -> Result<()> {
-            // After a restore, force the mark: the old cluster is known to exist in the source, and the configured
-            // repository may be new and lack its backups.
+            // After a restore, force the superseded mark: the old cluster is known to exist in the source repository,
+            // and the configured repository may be new and have no backups of that cluster.
             let marked = supersede::mark(repository, old, new, source.is_some()).await?;
             note(&supersede::describe(repository, &marked));
             superseded.extend(marked);

@@ -278,7 +278,7 @@ pub(super) fn final_error(refusal: Box<Refusal>, kind: AdminCallKind) -> CallErr
     } else if matches!(refusal.reason, Unspecified | OutcomeUnknown) {
         CallError::OutcomeUnknown(refusal)
     } else {
-        // Any other reason comes from a node that refused the call, even if only temporarily.
+        // Any other refusal reason comes from a node that refused the call, even if only temporarily.
         CallError::Refused(refusal)
     }
 }

@@ -223,7 +223,8 @@ impl Delivery {
     ///
     /// If the `stored` position is behind, returns the answer to give instead of processing this delivery. The
     /// destination is then held, and the cluster's status names the missing messages. An answer is also returned if the
-    /// receiver has recovered lost commits before their resent copies arrived, so that the cluster omits those copies.
+    /// receiver has recovered its lost messages before their resent copies arrived, so that the cluster omits those
+    /// copies.
     #[must_use]
     pub fn answer_if_behind(&self, stored: Position) -> Option<Answer> {
         let own = self.position();

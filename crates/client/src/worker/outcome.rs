@@ -179,8 +179,8 @@ impl Outcome {
         self.kind().map_or(0, body_bytes)
     }
 
-    /// Returns the number of headers and destinations that a completion sets, which count toward a frame's limit on
-    /// parts.
+    /// Returns the number of headers and destinations that a completion sets, which count toward a frame's limit
+    /// `FRAME_PARTS_MAX`.
     pub(super) fn parts(&self) -> usize {
         match self.kind.as_deref() {
             Some(Kind::Complete(complete)) => complete.headers.len() + complete.destinations.len(),

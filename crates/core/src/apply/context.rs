@@ -27,8 +27,8 @@ pub(super) struct CommandContext<'a> {
     /// entry has written so far, it forms a unique key for the next event.
     pub(super) index: u64,
     pub(super) event_count: &'a mut u32,
-    /// True if this entry directly follows the last applied entry of its proposer run. Otherwise a proposal was lost,
-    /// and the entry's ingests are refused so that they cannot overtake it.
+    /// True if this entry directly follows the last applied entry of its run (a leader's series of consecutive
+    /// proposals). Otherwise a proposal was lost, and the entry's ingests are refused so that they cannot overtake it.
     pub(super) may_ingest: bool,
     /// The feature level at which the command is applied.
     pub(super) level: FeatureLevel,

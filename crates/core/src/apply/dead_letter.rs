@@ -233,7 +233,7 @@ impl InterfaceContext<'_> {
                 slot.details_mut().key.clone_from(&edited.key);
                 slot.details_mut().lineage.clone_from(&edited.lineage);
             }
-            // Take the defer state from the dead letter, where a redrive from the original has cleared it.
+            // Take the defer state from the dead letter, because a redrive from the original clears it there.
             if let Some((own, kept)) = slot.details.as_mut().zip(dead_letter.details)
                 && has_originals
             {

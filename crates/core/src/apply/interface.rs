@@ -227,7 +227,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Installs `config` and drops the late rejections of the `removed` destinations. Starts the silence alarm and the
-    /// screening of destinations where only the new configuration needs them.
+    /// screening of destinations (checks that keep each key in order) where only the new configuration needs them.
     fn replace_config(&mut self, config: InterfaceConfig, removed: DestinationSet) {
         let renumbers = !self.interface.keeps_destinations(&config);
         let numbers = (0..self.interface.destinations.len()).map(destination_number);
@@ -260,8 +260,8 @@ impl InterfaceContext<'_> {
             self.forget_unkept_bodies();
         }
         if self.level < FeatureLevel::DESTINATION_START {
-            // Level 1 did not record `since`. Reset it to match any node that applied this entry with a level 1
-            // version.
+            // Feature level 1 did not record `since`, the watermark at which a destination got its number. Reset it to
+            // match any node that applied this entry with a level 1 version.
             for destination in &mut self.interface.destinations {
                 destination.change_details(|details| details.since = Sequence::ZERO);
             }

@@ -57,7 +57,7 @@ impl CommandContext<'_> {
             Arc::make_mut(&mut context.interface.config).draining = false;
         }
         context.interface.forwarding = command.forwarding;
-        // Raise the version, so that a configuration update prepared before the switch is refused.
+        // Raise the configuration version, so that a configuration update prepared before the switch is refused.
         context.interface.config_version += 1;
         context.interface.touch_config();
         context.start_silence_alarm(false);

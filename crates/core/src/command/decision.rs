@@ -1,4 +1,5 @@
-//! Commands that decide about failed or delivered messages: resolve, cancel, redrive, discard and resend.
+//! Commands that carry an operator's decision about failed or delivered messages: resolve, cancel, redrive, discard and
+//! resend.
 //!
 //! The state may change between an operator's query and the decision, so several commands carry the turn or generation
 //! that the operator saw.
@@ -38,14 +39,14 @@ pub struct Resolve {
 pub enum Decision {
     /// Tries the message again.
     Retry,
-    /// Gives the message up, so that later messages can proceed.
+    /// Gives up on the message, so that later messages can proceed.
     Skip,
     /// Replaces the message's contents and tries again.
     Edit(Edit),
     /// Skips the message because its timed failure hold has expired. Proposed by the leader.
     TimeUp,
-    /// Exempts a message that waits for the circuit breaker, and the interface's other current messages, from the
-    /// breaker: the operator believes that the messages are at fault, not the dependency. Since feature level 8.
+    /// Bypasses the circuit breaker for a message that waits for it, and for the interface's other current messages:
+    /// the operator believes that the messages are at fault, not the dependency. Since feature level 8.
     BypassBreaker,
 }
 

@@ -202,7 +202,7 @@ impl DeadLetterGroups {
 
 impl fmt::Debug for DeadLetterGroups {
     // Omits the contents: the counts are derived from the dead letters, and replicas with equal states may have
-    // different bounds.
+    // different bounds on a group's sequences and failure times.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DeadLetterGroups").finish_non_exhaustive()
     }

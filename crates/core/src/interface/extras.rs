@@ -25,7 +25,8 @@ use std::ops::{Deref, DerefMut};
 pub struct InterfaceExtras {
     /// The outage and circuit breaker state of each stage that has any.
     pub stages: BTreeMap<StageNumber, StageState>,
-    /// The interface's current and former stage lists. Empty until the stages are changed live.
+    /// The interface's current and former stage lists. Empty until the stages are changed without draining the
+    /// interface.
     pub stage_lists: StageLists,
     /// Summaries of the dead letters.
     pub dead_letters: DeadLetters,
@@ -58,10 +59,10 @@ pub struct InterfaceExtras {
     /// The final rejections that the status lists for an operator because unusually many occurred. Each entry names the
     /// dependency whose alarm it belongs to.
     pub listed_rejections: BTreeMap<DeadLetterKey, ListedRejection>,
-    /// An index of the unreleased copies that have a key, with which release keeps each key in order. An entry's class
-    /// is true if the copy is a second delivery to one destination, such as a resend.
+    /// An index of the unreleased copies that have a key, used to release each key's messages in order. An entry's
+    /// `class` is true if the copy is a second delivery to one destination, such as a resend.
     pub(crate) unreleased_copies: BTreeSet<CopyIndexEntry<bool>>,
-    /// An index of the messages with a key that redrive one destination's dead letter. An entry is removed when that
+    /// An index of the keyed messages that are redrives of one destination's dead letter. An entry is removed when that
     /// destination has passed the message.
     pub(crate) destination_redrives: BTreeSet<CopyIndexEntry<DestinationNumber>>,
     /// Maps each edited origin to its number of edits.

@@ -187,15 +187,15 @@ impl Interface {
     }
 
     /// Returns true if a different payload under this id would be accepted as a correction, because the id's newest
-    /// message was discarded or finally rejected by a stage.
+    /// message was discarded or got a final rejection from a stage.
     #[must_use]
     pub fn may_be_corrected(&self, id: MessageId) -> bool {
         let newest = self.variants.of(id).next();
         newest.is_some_and(|(_, variant)| variant.discarded)
     }
 
-    /// Returns true if this message was discarded, canceled during a key hold, or finally rejected by a stage, and the
-    /// interface still remembers that.
+    /// Returns true if this message was discarded, was canceled during a key hold, or got a final rejection from a
+    /// stage, and the interface still remembers that.
     #[must_use]
     pub fn was_discarded(&self, sequence: Sequence) -> bool {
         let variant = self.variants.get(sequence);

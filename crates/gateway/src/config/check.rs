@@ -53,8 +53,8 @@ impl GatewayConfig {
 
     /// Reports each `[[send]]` whose messages would loop back to it through this gateway's own listeners.
     fn check_loops(&self, problems: &mut Vec<InvalidSetting>) {
-        // `next[i]` lists the sends that would deliver the messages of send `i` again, after a listener has received
-        // them.
+        // `next[i]` lists the `[[send]]` tables that would deliver the messages of table `i` again, after a listener
+        // has received them.
         let next: Vec<_> = self
             .send
             .iter()
@@ -170,7 +170,7 @@ impl GatewayConfig {
                 let allowed = "host:port for MLLP; a webhook needs a [[send]] with url instead";
                 problems.push(InvalidSetting::new(key("address"), "a URL", allowed));
             } else if !is_address(&send.address) || send.address.contains(['/', ' ']) {
-                // A scheme, as in "mllp://lab:2576", would be looked up as a part of the host's name.
+                // Refuse a scheme, as in "mllp://lab:2576", because it would be looked up as part of the host's name.
                 let found = format!("{:?}", send.address);
                 problems.push(InvalidSetting::new(
                     key("address"),

@@ -114,8 +114,8 @@ impl<K: IngestSink> InboundListener<K> {
             let outcome = &message.outcome;
             let interface = message.interface.as_deref().unwrap_or(&self.interface);
             let refused = self.record_refusal(interface, payload, outcome, peer);
-            // A stored message consumes its sequence number (MSH-13) even if a stage rejects it later, so MSA-4 is
-            // fixed before the wait.
+            // A stored message consumes its sequence number (MSH-13) even if a stage rejects it later, so the next
+            // expected number (MSA-4) is determined before waiting for the stage's outcome.
             message.expected = self.expected_number(payload, outcome.verdict()).await;
             let reply = self.reply(payload, outcome, message.expected);
             self.store_refused_frame(payload, refused, reply.as_ref());
@@ -416,8 +416,8 @@ impl<K: IngestSink> InboundListener<K> {
         (is_whole && msh.control_id().is_ok()).then_some(msh)
     }
 
-    /// If `outcome` is a refusal, logs it, reports it to the cluster and adds it to the list of refusals. Returns the
-    /// new row. The control id counts as message content, so it goes only into the list.
+    /// If `outcome` is a refusal, logs it, reports it to the cluster and adds it to the gateway's list of refusals for
+    /// operators. Returns the list's new row. The control id counts as message content, so it goes only into that list.
     fn record_refusal(
         &self,
         interface: &str,

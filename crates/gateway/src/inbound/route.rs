@@ -41,7 +41,7 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// interfaces too.
 const COUNT_TTL: Duration = Duration::from_secs(5);
 
-/// An interface's name, and the intake that submits messages to that interface.
+/// An interface's name, and the `Intake` that submits messages to that interface.
 pub(crate) struct IngestTarget<K> {
     pub(crate) interface: String,
     pub(crate) intake: Intake<K>,
@@ -55,7 +55,7 @@ pub(crate) enum InterfaceRouter<K> {
     ByHeader(Box<RoutedInterfaces<K>>),
 }
 
-/// A function that creates the intake for the interface with the given name.
+/// A function that creates the `Intake`, which submits messages, for the interface with the given name.
 pub(super) type OpenIntake<K> = dyn Fn(&str) -> Intake<K> + Send + Sync;
 
 /// The routing state of a listener that derives each message's interface from the MSH header.

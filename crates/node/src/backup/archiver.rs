@@ -30,8 +30,8 @@ pub(super) const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
 /// Backoff after the first failure. Doubles with each further failure, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
-/// How long a leader that lacks the next entries waits for a follower to archive them. After this time without
-/// progress, the leader records a gap.
+/// How long a leader that lacks the next log entries to archive waits for a follower to archive them. After this time
+/// without progress, the leader records a gap in the archive.
 const STAND_IN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stopping node archives the remaining committed entries if it was responsible for the archive within this time.
 /// Such a node has just handed over leadership, and the other nodes may be stopping too.
@@ -52,7 +52,7 @@ pub(super) struct Archiver<'a> {
     responsible_at: Option<Instant>,
     /// The most recent retry delay, or `None` if the last attempt succeeded.
     backoff: Option<Duration>,
-    /// The index that the last upload skipped because the archive already reached it. If the same index is skipped
+    /// The log index that the last upload skipped because the archive already reached it. If the same index is skipped
     /// twice in a row, the repository's listings are inconsistent.
     already_archived_index: Option<u64>,
     throttle: LogThrottle,
@@ -70,10 +70,11 @@ struct ArchiveCursor {
     next: u64,
     /// Start time of the last upload, if that upload reached the commit index.
     flushed_at: Option<Instant>,
-    /// When `next` last changed. The waits for other nodes are measured from this time.
+    /// When `next`, the index to archive next, last changed. The archiver's waits for other nodes are measured from
+    /// this time.
     moved_at: Instant,
-    /// The archive end that the nodes were reporting when this node last checked the repository for entries missing
-    /// from its own log.
+    /// The end of the archive, as the nodes were reporting it when this node last checked the repository for entries
+    /// missing from its own log.
     reported: Option<u64>,
     /// The newest backup at the time when this node last asked whether the repository is encrypted. A newer backup
     /// triggers the question again. The outer `None` means that the node has not asked yet.
@@ -82,7 +83,7 @@ struct ArchiveCursor {
 
 /// The outcome of an attempt to upload a segment.
 enum SegmentUpload {
-    /// The uploaded segment, the bytes of its log records, and the archive's new modification time.
+    /// The uploaded segment, the size of its log records in bytes, and the archive's new modification time.
     Segment(ArchiveSegment, usize, Option<SystemTime>),
     /// Nothing was uploaded, because the entries have just been purged from the log.
     Purged,
@@ -171,8 +172,8 @@ impl<'a> Archiver<'a> {
         }
     }
 
-    /// Returns true if this node has no encryption keys, is about to write the first segment, and is still waiting for
-    /// the other members' reports to learn whether they encrypt.
+    /// Returns true if this node has no encryption keys, is about to write the archive's first segment, and is still
+    /// waiting for the other cluster members' backup reports to learn whether they encrypt.
     fn awaits_reports(&self, cursor: ArchiveCursor) -> bool {
         let metrics = self.context.raft.metrics();
         cursor.next == 0
@@ -200,7 +201,8 @@ impl<'a> Archiver<'a> {
     fn is_due(&self, cursor: ArchiveCursor) -> bool {
         let config = &self.status.config;
         let interval = Duration::from_millis(config.archive_interval_ms);
-        // When disk space is short, little unarchived log may be retained, so start the upload at half of that limit.
+        // When disk space is short, the limit on retained unarchived log is low, so start the upload by the time half
+        // of that limit is reached.
         let space = self.context.resources.disk.latest().map(|(space, _)| space);
         let kept_max = self.status.retained_bytes_max(space.as_ref());
         cursor.flushed_at.is_none_or(|at| at.elapsed() >= interval)
@@ -208,8 +210,8 @@ impl<'a> Archiver<'a> {
             || self.log.bytes_from(cursor.next) >= config.archive_bytes.min(kept_max / 2)
     }
 
-    /// Returns the cursor for the current term and history. If there is none, finds where the archive ends, in a
-    /// history that this node's log continues. Returns `None` if that cannot be decided yet.
+    /// Returns the archiver's cursor for the current Raft term and repository history. If there is none, finds the end
+    /// of the archive that this node's log continues. Returns `None` if that cannot be determined yet.
     async fn current_cursor(&mut self) -> Result<Option<ArchiveCursor>, BackupError> {
         let term = self.context.raft.metrics().borrow_watched().current_term;
         let is_current =

@@ -7,7 +7,7 @@ use ordo_wire::v1::LastBackup;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A check's result expires this long after the check began.
+/// A repository check's result expires this long after the check began.
 pub(super) const CHECK_AGE_MAX: Duration = Duration::from_secs(45);
 /// Maximum number of newly written segments remembered for the next check. The check finds any further segments by
 /// listing the repository.
@@ -16,17 +16,17 @@ const WRITTEN_MAX: usize = 10_000;
 /// This node's state concerning repository checks.
 #[derive(Default)]
 pub(super) struct RepositoryCheckState {
-    /// The result of this node's last check, and when that check began.
+    /// The result of this node's last repository check, and when that check began.
     own: Option<(RepositoryCheck, Instant)>,
-    /// The segments that this node has archived since its last check began.
+    /// The segments that this node has archived since its last repository check began.
     written: Vec<ArchiveSegment>,
     /// True if this node does not see the backups that the checking node sees, so the two use different storage.
     pub(super) sees_other_repository: bool,
     /// True if the last entry must be archived again, because the repository has lost the end of the archive.
     wants_end: bool,
-    /// Start time of the last check that found something to restore.
+    /// Start time of the last repository check that found something to restore.
     pub(super) restorable_at: Option<Instant>,
-    /// The most recent damage that any node's check has found.
+    /// The most recent damage that any node's repository check has found.
     pub(super) damage: Option<RepositoryDamage>,
 }
 
@@ -91,8 +91,8 @@ impl BackupStatus {
         (!id.is_empty()).then_some(id)
     }
 
-    /// Clears this node's check error. Called on a non-checking node that has found nothing to contradict the checking
-    /// node.
+    /// Clears this node's repository check error. Called when another node performs the repository checks, and this
+    /// node has found nothing that contradicts that node's result.
     pub(crate) fn record_confirmation(&self) {
         let mut state = self.lock();
         (state.checks.written, state.checks.sees_other_repository) = (Vec::new(), false);
@@ -145,7 +145,7 @@ impl State {
             .min_by_key(|check| check.age_ms)
     }
 
-    /// Returns true if the latest check has found damage, and no backup has been taken since.
+    /// Returns true if the latest repository check has found damage, and no backup has been taken since.
     pub(super) fn needs_replacement(&self) -> bool {
         let check = self.latest_check();
         check.is_some_and(|check| {
@@ -153,7 +153,7 @@ impl State {
         })
     }
 
-    /// Copies from the latest check the facts that outlive it: when the repository was last restorable, and the last
+    /// Copies the facts that outlive the latest repository check: when the repository was last restorable, and the last
     /// damage.
     pub(super) fn remember_latest_check(&mut self) {
         let Some(check) = self.latest_check() else {

@@ -9,7 +9,7 @@ use ordo_core::limits::CLOCK_TOLERANCE_MS;
 /// The difference between another node's wall clock and this node's.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClockOffset {
-    /// A lower bound for the difference: the part that the round-trip time cannot explain.
+    /// A lower bound for the difference between the two clocks: the part that the round-trip time cannot explain.
     pub(super) certain_ms: u64,
     /// The best estimate of the difference, which assumes that the other node read its clock halfway through the round
     /// trip.

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// Maximum number of holds whose expiry proposals are in flight, since reports and answers queue behind those
 /// proposals.
 const HOLDS_AT_ONCE: usize = 64;
-/// Maximum number of held messages that one proposal gives up on.
+/// Maximum number of messages that one proposal skips because their failure hold has expired.
 const MESSAGES_AT_ONCE: usize = 512;
 /// Maximum number of slots that are scanned for one proposal.
 const SCANNED_MAX: u64 = 4_096;
@@ -36,7 +36,7 @@ pub(super) struct HoldTimers {
 impl HoldTimers {
     /// Sets or clears a hold's timer according to the state.
     pub(super) fn track(&mut self, state: &State, place: TimedHoldKey) {
-        // While a proposal is in flight, `handle_result` will set the timer.
+        // While a proposal to end this hold is in flight, `handle_result` will set the timer.
         if !self.proposed.contains(&place) {
             self.schedule_check(state, place, ClusterTime(0));
         }
@@ -90,7 +90,8 @@ impl HoldTimers {
 
     /// Returns the time at which the next hold expires.
     pub(super) fn next(&self) -> Option<ClusterTime> {
-        // At the limit of proposals in flight, the next result wakes the loops, so no timer is needed.
+        // While the maximum number of proposals is in flight, the next result wakes the leader's event loops, so no
+        // timer is needed.
         let is_full = self.proposed.len() >= HOLDS_AT_ONCE;
         if is_full { None } else { self.ends.next() }
     }

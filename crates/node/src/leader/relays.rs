@@ -65,7 +65,8 @@ impl DeliveryQueue {
                 .find(|subscriber| subscriber.key == active.subscription)
         {
             let sent_at_ms = if update.owes_replies { now.0 } else { 0 };
-            // A send error can be ignored: a stream that has ended notifies the releaser itself.
+            // A send error can be ignored: a stream that has ended itself notifies the `Releaser`, which manages the
+            // grants.
             let _ = holder.push.send(DeliverPush::Update(RelayUpdate {
                 sent_at_ms,
                 ..update

@@ -15,7 +15,8 @@ use std::time::Duration;
 use stored_ids::IdSweeper;
 use tokio_util::sync::CancellationToken;
 
-/// Delay before the first sweep, and before another try if a sweep failed or this node was not the leader.
+/// Delay before the first sweep for expired messages, and before another try if a sweep failed or this node was not the
+/// leader.
 const FIRST_SWEEP_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of interfaces examined in one query on the machine thread.
 const INTERFACES_PER_QUERY: usize = 500;
@@ -47,7 +48,7 @@ pub async fn forget_old_records(
             () = stop.cancelled() => return,
             swept = async { ids.sweep(&proposer, &machine).await?; sweep(&proposer, &machine).await } => match swept {
                 Ok(()) => wait = retention_interval(),
-                // This node is probably no longer the leader. The next leader will sweep.
+                // This node is probably no longer the leader. The next leader will delete the expired records.
                 Err(error) => tracing::debug!(%error, "expired records were not deleted; this will be retried"),
             }
         }

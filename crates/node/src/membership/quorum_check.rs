@@ -16,7 +16,8 @@ use ordo_wire::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Timeout for the nodes to store the empty test entry. Refusing a change because of unhealthy nodes takes this long.
+/// Timeout for the nodes to store the empty log entry that tests their health before a membership change. Refusing a
+/// change because of unhealthy nodes takes this long.
 const STORED_WITHIN: Duration = Duration::from_secs(5);
 const ASSESS_EVERY: Duration = Duration::from_millis(20);
 
@@ -61,8 +62,8 @@ impl MembershipManager {
                     return Ok(after);
                 };
                 if obstacle == Obstacle::TooFewVoters || began.elapsed() >= STORED_WITHIN {
-                    // A leader without a quorum cannot append the test entry. Do not blame nodes for lacking an entry
-                    // that was never written.
+                    // A leader without a quorum cannot append the empty log entry that tests the nodes' health. Do not
+                    // blame nodes for lacking an entry that was never written.
                     let after = through(index.min(status.last_log_index));
                     return Err(refusal(change, after.obstacle.unwrap_or(obstacle), &after));
                 }
@@ -76,8 +77,8 @@ impl MembershipManager {
         }
     }
 
-    /// Sends a large probe to every other member now, and returns the ids of those that do not respond. The periodic
-    /// probes take several seconds to detect a broken link.
+    /// Sends a large probe (a padded request that detects MTU problems) to every other cluster member now, and returns
+    /// the ids of those that do not respond. The periodic probes take several seconds to detect a broken link.
     async fn probe_unreachable_members(&self) -> Vec<u64> {
         let members = self.metrics().membership_config;
         let others = members
@@ -95,8 +96,8 @@ impl MembershipManager {
     }
 
     /// Builds the status on which `change` is assessed, with the `unreached` nodes marked as unreachable from this
-    /// leader. A learner being promoted has its rebuild fault removed, because a rebuilt node reports that fault until
-    /// it is a voter again.
+    /// leader. A learner being promoted has its `NodeReplaced` fault removed, because a rebuilt node reports that fault
+    /// until it is a voter again.
     fn status_for(
         &self,
         change: PlannedMemberChange,
@@ -116,9 +117,9 @@ impl MembershipManager {
     }
 }
 
-/// Counts the leader as not having stored the test entry (`proof.index`) if the leader's disk has completed no sync
-/// since the check began. The leader's own index is unreliable then: the log counts purged entries as stored, and the
-/// followers alone may have committed those.
+/// Counts the leader as not having stored the empty log entry that tests the nodes' health (`proof.index`), if the
+/// leader's disk has completed no sync since the check began. The leader's own index is unreliable then: the log counts
+/// purged entries as stored, and the followers alone may have committed those.
 fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: LivenessProof) {
     if leader.log_sync_age_ms > Some(proof.age_ms) {
         for own in leader

@@ -91,7 +91,7 @@ impl MembershipManager {
             loop {
                 let leader = changes.borrow_watched().current_leader;
                 // If this node's disk hangs, this node cannot save the new vote, and learns of the new leader only from
-                // its probes of the peers.
+                // its liveness checks of the peers.
                 let leader = leader.filter(|leader| *leader != own);
                 match leader.or_else(|| liveness.later_leader(metrics.vote)) {
                     Some(leader) if leader != own => return Some(leader),

@@ -15,13 +15,13 @@ use ordo_wire::v1;
 use std::ops::RangeInclusive;
 
 const ANY_SENDER: RangeInclusive<u32> = 0..=u32::MAX;
-/// Maximum number of messages in the result of one reply query.
+/// Maximum number of messages in the result of one lookup for the messages that await a given reply.
 const FOUND_MAX: usize = 32;
 /// Maximum number of entries in the index of awaited replies that one query examines.
 const EXAMINED_MAX: usize = 256;
-/// Number of reply queries answered in one turn on the machine thread.
+/// Number of lookups for awaited replies that are answered at a time on the machine thread.
 const QUERIES_AT_ONCE: usize = 16;
-/// Maximum number of messages with overdue replies that an explanation lists.
+/// Maximum number of messages with overdue replies that are listed when a destination's awaited replies are described.
 const LISTED_MAX: usize = 100;
 
 impl StateReader {

@@ -26,7 +26,8 @@ const EXAMINED_AT_ONCE: usize = 500;
 /// An origin and all copies that were made from it.
 #[derive(Default)]
 struct MessageFamily {
-    /// The sequences in the family. The value is true for a correction and for copies of a correction.
+    /// The sequences of an origin and all its copies. The value is true for a correction and for copies of a
+    /// correction.
     members: BTreeMap<Sequence, bool>,
     is_incomplete: bool,
 }
@@ -141,8 +142,9 @@ fn may_have_relatives(message: &v1::Message) -> bool {
         || events.any(|event| matches!(event.kind(), Redriven | Resent | Reprocessed | Corrected))
 }
 
-/// Finds the families of the `related` pairs of origin and sequence by following the copies named in their histories.
-/// The search also starts from each sequence, because an origin's history expires before those of its copies.
+/// Finds the family (the origin and all its copies) of each (origin, sequence) pair in `related`, by following the
+/// copies named in their histories. The search also starts from each sequence, because an origin's history expires
+/// before those of its copies.
 fn families(
     store: &StateStore,
     interface: InterfaceId,
@@ -247,8 +249,8 @@ fn of_record(record: &Record, places: Vec<DestinationAtRelease>) -> SequenceStat
 }
 
 /// Returns the outcome of `sequence` at each destination that it is addressed to. The outcome is that of the newest
-/// version in the family, except that a delivery is final. If `sequence` itself was delivered, that delivery is the one
-/// reported.
+/// version in the family (the origin and all its copies), except that a delivery is final. If `sequence` itself was
+/// delivered, that delivery is the one reported.
 fn outcomes(
     sequence: Sequence,
     family: &MessageFamily,

@@ -31,8 +31,8 @@ impl StateReader {
         let interfaces = context.in_slices(Vec::new(), move |done, view, slice| {
             for query in queries.by_ref() {
                 let ownership = ownership_of(&query, view);
-                // Digests need no lookup while the interface accepts messages, because ingest then recognizes the
-                // duplicates when they are sent.
+                // The queried digests need no lookup in the store while the interface accepts messages, because ingest
+                // then recognizes the duplicates when they are sent.
                 let asks_store =
                     query.any_contents || !ownership.accepting && !query.digests.is_empty();
                 let interface = view.state.interface_named(&query.interface);

@@ -10,8 +10,8 @@ use proto::peer_service_client::PeerServiceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Polls a member with a timeout, records the history, feature level and state hashes in the response, and returns the
-/// response. The response has no memory and disk figures if the member's version does not report them.
+/// Polls a cluster member with a timeout, records the log history, feature level and state hashes from the response,
+/// and returns the response. The response has no memory and disk figures if the member's version does not report them.
 pub(crate) async fn ask_resources(
     peers: &Peers,
     node_id: u64,
@@ -19,8 +19,8 @@ pub(crate) async fn ask_resources(
 ) -> Result<proto::GetRoomResponse, Status> {
     let to = NodeName::of_member(node_id, member);
     let mut client = peers.client(node_id, &member.peer, ChannelPurpose::Poll)?;
-    // This timeout does not grow after a miss, as other deadlines do. All nodes are polled in one round, so a dead node
-    // would delay the polls of the others.
+    // This timeout does not grow after it expires, unlike those of other peer requests. All nodes are polled together,
+    // so a dead node would delay the polls of the others.
     let delay = peers
         .liveness
         .round_trip(node_id)
@@ -48,8 +48,8 @@ pub(super) async fn ask_resources_with(
     Ok(answer)
 }
 
-/// Makes the poll call, and records only the log history and the marks of superseded clusters from the response.
-/// Suitable for nodes that are not members.
+/// Polls another node with the `GetRoom` call, and records only the log history and the marks of superseded clusters
+/// from the response. Suitable for nodes that are not members.
 pub(super) async fn exchange_histories(
     client: &mut PeerServiceClient<Channel>,
     peers: &Peers,

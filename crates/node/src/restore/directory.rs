@@ -29,10 +29,10 @@ const LOST_AND_FOUND: &str = "lost+found";
 /// directory is removed.
 pub(super) struct LockedDataDir {
     path: PathBuf,
-    /// The subdirectory in which this run builds the new files, [`RESTORING`] or [`RECOVERING`]. While set, dropping
-    /// `self` removes that subdirectory.
+    /// The subdirectory in which the restore or recovery builds the new files, [`RESTORING`] or [`RECOVERING`]. While
+    /// set, dropping `self` removes that subdirectory.
     building: Option<&'static str>,
-    /// The lock file and the directories that this run created, innermost first.
+    /// The lock file and the directories that this restore or recovery created, innermost first.
     created: Vec<PathBuf>,
     _lock: DirectoryLock,
 }
@@ -112,8 +112,8 @@ impl LockedDataDir {
     }
 
     /// Returns the user and group ids that the new files should be given, or `None` to leave them as they are. Only
-    /// root can change the owner. The ids are those of the data directory or, if this run created that, of its nearest
-    /// older ancestor.
+    /// root can change the owner. The ids are those of the data directory or, if this restore created it, of its
+    /// nearest ancestor that already existed.
     fn new_owner(&self) -> Result<Option<(u32, u32)>, IdentityError> {
         let is_old = |path: &&Path| path.exists() && !self.created.iter().any(|new| new == path);
         let old = self.path.ancestors().find(is_old).unwrap_or(Path::new("."));

@@ -13,19 +13,19 @@ use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, DestinationAccount};
 
-/// Maximum number of sequences of one interface that are accounted for at once. The machine thread is blocked while it
-/// examines the unfinished ones.
+/// Maximum number of sequences of one interface whose outcomes are counted at once. The machine thread is blocked while
+/// it examines the unfinished ones.
 const ACCOUNTED_AT_ONCE: u64 = 10_000;
-/// A call across interfaces responds once it has accounted for this many sequences.
+/// A call across interfaces responds once it has counted the outcomes of this many sequences.
 const SEQUENCES_PER_CALL: u64 = 50_000;
-/// Cost of one destination's account, in the work units of a `Walk`. This also keeps the accounts of one slice under
-/// 300 kB.
+/// Cost of counting one destination's outcomes, in the work units of a `Walk`. This also keeps the results of one time
+/// slice of the walk under 300 kB.
 const DESTINATION_WORK: usize = 64;
 /// Cost of one sequence, in the work units of a `Walk`.
 const SEQUENCE_WORK: usize = 4;
 
-/// The account of a range of one interface's sequences, as far as the in-memory state can tell. The stored records
-/// complete it.
+/// The outcome counts for a range of one interface's sequences, as far as the in-memory state can tell. The stored
+/// records supply the rest.
 struct PartialAccount {
     interface: InterfaceId,
     /// The last finished sequence in the range. Messages up to here must be counted from their stored records.
@@ -66,7 +66,8 @@ impl StateReader {
     }
 }
 
-/// Accounts for the sequences of a walk's interfaces.
+/// Counts the message outcomes at each destination of the interfaces that `walk` visits, and returns one page of these
+/// counts.
 pub(crate) async fn account(
     walk: &mut Walk,
     is_first: bool,
@@ -109,7 +110,8 @@ fn visit(
     (through < interface.last_sequence).then_some(through)
 }
 
-/// For each accounted range in which a record is missing: the interface, and the first sequence without a record.
+/// For each counted range of sequences in which a record is missing: the interface, and the first sequence without a
+/// record.
 type MissingRecords = Vec<(InterfaceId, Sequence)>;
 
 fn with_records(
@@ -132,8 +134,8 @@ fn with_records(
     Ok((accounts, gaps))
 }
 
-/// Returns true if any record in `gaps` is absent only because of an expiry or an interface's deletion after the slice
-/// was taken. Such a record must not be reported as missing.
+/// Returns true if any record in `gaps` is absent only because of an expiry or an interface's deletion after the walk
+/// read the in-memory state. Such a record must not be reported as missing.
 async fn is_any_forgotten(walk: &Walk, gaps: MissingRecords) -> Result<bool, Failure> {
     let look = move |view: LeaderView<'_>| {
         gaps.iter().any(|(id, sequence)| {
@@ -145,7 +147,7 @@ async fn is_any_forgotten(walk: &Walk, gaps: MissingRecords) -> Result<bool, Fai
 }
 
 impl PartialAccount {
-    /// Completes the account with the records of the finished messages.
+    /// Completes the outcome counts with the records of the finished messages.
     fn with_records(
         self,
         store: &StateStore,

@@ -7,7 +7,8 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, SearchGapKind};
 use std::sync::Arc;
 
-/// Maximum number of interface names that a response gives as examples of a gap.
+/// Maximum number of interface names that a response gives as examples of a search gap (messages that could not be
+/// examined).
 pub(super) const EXAMPLES_MAX: usize = 5;
 
 /// An interface whose expired records may fall within a search's time range, so that the search may have missed
@@ -78,8 +79,9 @@ pub(super) fn add(gaps: &mut Vec<v1::SearchGap>, kind: SearchGapKind, name: &str
     }
 }
 
-/// Returns a gap for the interfaces whose expired records may have been accepted at `from_ms` or later. Considers only
-/// the interfaces that the walk's first pass has entered between `from` and the current position.
+/// Returns a search gap for the interfaces whose expired records may have been accepted at `from_ms` or later.
+/// Considers only the interfaces that `walk`, in its first pass over the interfaces, began to search between `from` and
+/// its current position.
 pub(super) async fn expired_since(
     walk: &mut Walk,
     from: Option<WalkPosition>,

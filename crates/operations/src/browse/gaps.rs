@@ -5,7 +5,7 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// Maximum number of interface names that a gap keeps as examples.
+/// Maximum number of interface names that a `Gap` (messages that a search could not examine) keeps as examples.
 const EXAMPLES_MAX: usize = 5;
 
 /// A note for every search by header. It is unconditional because no node records when a header began to be indexed.

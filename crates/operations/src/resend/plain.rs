@@ -13,15 +13,16 @@ use super::{RepairOptions, RepairPlan, SelectedSequences};
 /// A preview of a plain resend, from which warnings are derived.
 #[derive(Debug)]
 pub struct PlainResend {
-    /// The plan for the sequences that are not finally rejected. Use it only for warnings; do not execute it.
+    /// The plan for the sequences that did not get a final rejection. Use it only for warnings; do not execute it.
     pub plan: RepairPlan,
-    /// A sentence that names the finally rejected sequences, which the resend omits; `None` if there are none.
+    /// A sentence that names the sequences that got a final rejection, which the resend omits; `None` if there are
+    /// none.
     pub left_out: Option<String>,
 }
 
 impl PlainResend {
-    /// Previews a plain resend. It replans without the finally rejected sequences until none remain, because each
-    /// response lists only the first 1,000.
+    /// Previews a plain resend. Removes the sequences that got a final rejection and plans again until none remain,
+    /// because each response lists only the first 1,000 of them.
     pub async fn of(
         admin: &Admin,
         interface: &str,

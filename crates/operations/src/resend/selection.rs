@@ -13,7 +13,8 @@ use crate::{dead_letters, instance, refused};
 
 /// Page size for listing dead letters.
 const LISTED_AT_ONCE: u32 = 1_000;
-/// Maximum number of calls to spend searching for messages that a time range misses.
+/// Maximum number of calls to spend searching for messages that were accepted before a filter's time range, but
+/// processed or delivered after the range began.
 const MISSED_CALLS_MAX: usize = 10;
 
 /// The messages that a filter matched, grouped by interface, with their time range and the search's notes.

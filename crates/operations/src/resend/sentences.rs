@@ -37,8 +37,8 @@ const OUT_OF_ORDER: LaterMessagesAccessor =
 const MOVED: LaterMessagesAccessor = |counts| (counts.moved, &counts.moved_sequences);
 
 impl RepairPlan {
-    /// Returns sentences about the messages that are left out or outdated, and about those that the search could not
-    /// examine.
+    /// Returns sentences about the messages that the repair leaves out or that are outdated (for example canceled or
+    /// replaced), and about those that the search could not examine.
     pub fn findings(&self) -> Vec<String> {
         [self.findings_with(|_| true), self.notes.clone()].concat()
     }
@@ -50,8 +50,8 @@ impl RepairPlan {
             .collect()
     }
 
-    /// Returns sentences about the outdated messages that are sent anyway, and about messages that could not be
-    /// examined.
+    /// Returns sentences about the outdated (for example canceled or replaced) messages that are sent anyway, and about
+    /// messages that could not be examined.
     pub fn outdated(&self) -> Vec<String> {
         self.outdated_with(|_| true)
     }
@@ -261,8 +261,8 @@ impl RepairPlan {
     }
 
     /// Returns a warning if any redriven messages have no key, so that Ordo cannot tell which later messages should
-    /// follow them. A redrive repeats nothing in that case, because the alternative would duplicate every later message
-    /// of the interface.
+    /// follow them. A redrive repeats nothing in that case, because keeping the order would then duplicate every later
+    /// message of the interface.
     pub fn keyless_redrives(&self) -> Option<String> {
         (self.repair.kind == RepairKind::Redrive && self.without_key() > 0).then(|| {
             format!(
@@ -330,8 +330,8 @@ impl RepairPlan {
         .concat()
     }
 
-    /// Returns the risks of the plan for a plain call, which, unlike a repair, does not move later undelivered messages
-    /// behind the copies.
+    /// Returns the risks of the plan for a plain resend, reprocess or redrive call, which, unlike a repair, does not
+    /// move later undelivered messages behind the copies.
     pub fn risks_without_moves(&self) -> Vec<String> {
         let mut passed = self.about_later(MOVED, |name, count, which| {
             format!(

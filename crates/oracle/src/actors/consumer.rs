@@ -29,8 +29,8 @@ const IDLE: Duration = Duration::from_millis(3);
 /// Maximum delay that the consumer requests in a `retry` or `unavailable` answer.
 const AFTER_MAX: Duration = Duration::from_millis(300);
 
-/// Late rejections hit the sequences that are multiples of this number. The fixed pattern lets the operator actor name
-/// a rejected sequence.
+/// The consumer reports late rejections for the sequences that are multiples of this number. The fixed pattern lets the
+/// operator actor name a rejected sequence.
 pub(super) const REJECTED_LATE_EVERY: u64 = 23;
 /// Delay from handling a delivery to reporting its late rejection.
 const LATE_REJECTION_DELAY: Duration = Duration::from_millis(500);
@@ -384,7 +384,8 @@ impl SubscriptionHandler {
         }
     }
 
-    /// Returns a negative answer if the message's script or the plan's odds call for one, or `None` to acknowledge.
+    /// Returns a negative answer if the script in the message's payload or the plan's failure probabilities call for
+    /// one, or `None` to acknowledge.
     fn refusal(&mut self, delivery: &Delivery) -> Option<(AnswerKind, Answer)> {
         let payload = delivery.message().map(|message| &message.payload)?;
         let at = MessageScript::of(payload)

@@ -98,8 +98,8 @@ fn payloads(history: &InterfaceHistory<'_>) -> BTreeMap<u64, Vec<Payloads>> {
             .redrives
             .get(id)
             .and_then(|parent| payloads.get(parent));
-        // The stage at which the parent failed is not always known, so allow each of the parent's payloads at every
-        // stage.
+        // The stage at which the parent (the redriven message) failed is not always known, so allow each of the
+        // parent's payloads at every stage.
         let mut inherited = Payloads::new();
         for (digest, since) in parent.into_iter().flatten().flatten() {
             add(&mut inherited, *digest, *since);

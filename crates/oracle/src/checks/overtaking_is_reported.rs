@@ -77,7 +77,8 @@ fn call_that_reported_no_overtaking(
                 }),
             ) => (*first..first + messages, *overtaken),
             _ if operate.confirmed_at().is_some() => continue,
-            // The remaining calls have an unknown outcome. One that may concern this origin makes the result uncertain.
+            // The remaining operator calls have an unknown outcome. Any that may concern the origin being checked makes
+            // the result uncertain.
             (OperatorAction::Redrive { .. }, _) if history.origin(operate.sequence) != origin => {
                 continue;
             }
@@ -91,7 +92,7 @@ fn call_that_reported_no_overtaking(
             _ => continue,
         };
         for made in made.filter(|made| *made <= sequence) {
-            // A copy whose origin was never observed may have this origin too.
+            // A copy whose origin was never observed may have the same origin as the message being checked.
             let is_its = history.origin(made).is_none_or(|it| Some(it) == origin);
             if is_its && last.is_none_or(|(before, ..)| before < made) {
                 last = Some((made, operate, overtaken));
@@ -100,7 +101,7 @@ fn call_that_reported_no_overtaking(
     }
     let (made, operate, overtaken) = last?;
     let is_certain = history.origin(made).is_some() && history.is_at_latest_level(operate.at);
-    // The response to a reprocess does not count overtaking.
+    // The response to a reprocess request has no count of overtaken messages.
     let has_count = !matches!(operate.action, OperatorAction::Reprocess { .. });
     (is_certain && has_count && overtaken == 0).then_some((operate.at, operate.confirmed_at()?))
 }

@@ -1,5 +1,5 @@
-//! The drill's worker, which records a simulated side effect for each assignment. Each stage's output contains its
-//! input, so the receiver can detect a report that was applied to the wrong message.
+//! The disaster drill's worker, which records a simulated side effect for each assignment. Each stage's output contains
+//! its input, so the receiver can detect a report that was applied to the wrong message.
 
 use std::time::Duration;
 
@@ -14,10 +14,10 @@ use super::{DrillPlan, STAGES};
 use crate::actors::{random_duration_around, sub_seed};
 
 /// Maximum number of concurrent assignments. High enough that one interface's withheld reports cannot use up the
-/// credits for the others.
+/// worker's capacity for the other interfaces.
 const CONCURRENCY: u32 = 10_000;
 
-/// Starts a worker for all drill stages. The worker withholds its reports while `held` is true.
+/// Starts a worker for all stages of the disaster drill. The worker withholds its reports while `held` is true.
 pub(super) fn start(
     cluster: &Cluster,
     journal: &DrillJournal,
@@ -59,7 +59,7 @@ async fn work(
     };
     journal.record(&assignment.interface().into(), effect);
     tokio::time::sleep(time).await;
-    // The wait fails only if the drill has been dropped.
+    // The wait fails only if the disaster drill has been dropped.
     let _ = held.wait_for(|held| !held).await;
     Outcome::complete_with(output(assignment.payload(), assignment.stage()))
 }

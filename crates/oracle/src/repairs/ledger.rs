@@ -53,17 +53,17 @@ pub(super) struct RepairLedger {
     pub(super) orders: Vec<Order>,
     /// Maps each message origin to the number of its order.
     pub(super) origins: BTreeMap<u64, usize>,
-    /// The numbers of the orders that the current incident affects.
+    /// The numbers of the lab orders that the repair test's current incident affects.
     pub(super) suspects: Range<usize>,
     /// The stage's current fault for each order number, and whether that fault affects only copies.
     pub(super) faults: BTreeMap<usize, (InjectedStageFault, bool)>,
     /// For each (order number, destination), the number of the edit that the receiver must end up with.
     pub(super) edits: BTreeMap<(usize, String), u32>,
-    /// The (order number, destination) pairs that are exempt from the check, because the analyst accepted a difference
-    /// or a warning.
+    /// The (order number, destination) pairs that are exempt from the repair test's check, because the simulated
+    /// operator accepted a difference or a warning.
     accepted: BTreeSet<(usize, String)>,
-    /// The order books: for each (destination, patient), the latest version of each order, sorted by when that version
-    /// arrived.
+    /// What the simulated receivers hold: for each (destination, patient), the latest version of each lab order, sorted
+    /// by when that version arrived.
     books: BTreeMap<(&'static str, u8), Vec<Order>>,
 }
 
@@ -84,15 +84,15 @@ impl RepairLedger {
         }
     }
 
-    /// Exempts all orders of a destination from the check. Used when Ordo reports a difference without naming the
-    /// affected order.
+    /// Exempts all orders of a destination from the repair test's check. Used when Ordo reports a difference without
+    /// naming the affected order.
     pub(super) fn accept_all(&mut self, destination: &str) {
         self.accepted
             .extend((0..self.orders.len()).map(|number| (number, destination.to_owned())));
     }
 
-    /// Checks that each order book has the expected orders, in order and with the right contents, ignoring exempt
-    /// orders. Returns how many of the checked entries belong to the current incident.
+    /// Checks that each receiver has each patient's expected lab orders, in order and with the right contents, ignoring
+    /// exempt orders. Returns how many of the checked entries belong to the repair test's current incident.
     pub(super) fn judge(&self) -> Result<usize, String> {
         let mut judged = 0;
         for destination in DESTINATIONS {

@@ -43,8 +43,8 @@ impl StateStore {
         })
     }
 
-    /// Returns the fingerprint with which a multipart order was finished, against which the leader compares later calls
-    /// about the order. Returns `None` for other messages, and once the message's record has expired.
+    /// Returns the fingerprint that was stored when a multipart order was finished. The leader compares later calls
+    /// about the order with it. Returns `None` for other messages, and once the message's record has expired.
     ///
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.
@@ -133,8 +133,8 @@ impl StateStore {
                 {
                     if let Key::Term(.., sequence) = self.decode(key, value)?.0 {
                         found.insert(sequence);
-                        // The result is full and this sequence did not make the cut. The remaining sequences of this
-                        // hour are even higher.
+                        // The result is full and this sequence is too high to be included. The remaining sequences in
+                        // this hour's part of the index are even higher.
                         if found.len() > limit && found.pop_last() == Some(sequence) {
                             break;
                         }
@@ -193,8 +193,8 @@ impl StateStore {
                         if let Key::Term(.., sequence) = self.decode(key, value)?.0 {
                             let lowest = found.entry(sequence).or_insert(position);
                             *lowest = usize::min(*lowest, position);
-                            // The result is full and this sequence did not make the cut. The remaining sequences for
-                            // this hour and term are even higher.
+                            // The result is full and this sequence is too high to be included. The remaining sequences
+                            // for this hour and term are even higher.
                             if found.len() > limit
                                 && found.pop_last().is_some_and(|(last, _)| last == sequence)
                             {

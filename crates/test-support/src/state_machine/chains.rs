@@ -1,5 +1,5 @@
 //! A differential test of chained stages. A report with a chain of outcomes must leave the same state as one report per
-//! outcome, up to the first outcome that is not allowed to follow.
+//! outcome, up to the first outcome that may not follow its predecessor in a chain.
 
 use super::bench::ReplicaAction;
 use super::driver::OpDriver;

@@ -6,13 +6,14 @@ use super::bench::ReplicaAction;
 #[derive(Clone, Copy, Debug)]
 pub enum EntryPlacement {
     Next,
-    /// The entry follows a lost proposal of the same run.
+    /// The entry follows a lost proposal of the same run (a leader's series of consecutive proposals).
     Gap,
     NewRun,
-    /// The entry belongs to a new run whose first proposal was lost.
+    /// The entry belongs to a new run (a leader's series of consecutive proposals) whose first proposal was lost.
     NewRunGap,
     NewTerm,
-    /// The position was already applied, or belongs to a superseded run.
+    /// The entry's proposal position was already applied, or belongs to a superseded run (a leader's series of
+    /// consecutive proposals).
     Old,
 }
 
@@ -28,8 +29,8 @@ pub enum Op {
         other_payload: u8,
         headers: bool,
         numbered: Option<(bool, i8)>,
-        /// The producer session, and how far the last response that the session claims to have received lags behind the
-        /// next sequence.
+        /// The producer session, and the distance from the interface's next sequence back to the last sequence whose
+        /// response the session claims to have received.
         session: Option<(u8, u8)>,
         /// Selects one of a few message keys, or no key.
         key: Option<u8>,
@@ -107,9 +108,10 @@ pub enum Op {
     },
     /// The leader starts a probe of a suspended stage.
     Probe {
-        /// Whether the command names a stale generation of the stage.
+        /// Whether the command names a stale generation of the stage, one from before the stage was last suspended or
+        /// resumed.
         old: bool,
-        /// The offset of the probe from the first pending message in the stage.
+        /// The offset of the message to probe with, counted from the first pending message in the stage.
         other: u8,
     },
     /// The leader fails a deferred message whose deadline has passed.
@@ -136,7 +138,7 @@ pub enum Op {
         choice: Choice,
     },
     Cancel {
-        /// The offset of the target from the first unfinished message.
+        /// The offset of the message to cancel, counted from the first unfinished message.
         at: i8,
         destination: Option<u8>,
     },
@@ -169,7 +171,7 @@ pub enum Op {
     Order {
         id: u8,
         what: OrderStep,
-        /// Whether an operator, rather than the producer, finishes or abandons the order.
+        /// Whether an operator, rather than the producer, finishes or abandons the multipart order.
         by_hand: bool,
     },
     /// Begins or ends the operator hold of one destination, or of all.
@@ -193,7 +195,7 @@ pub enum OrderStep {
     Begin,
     /// Adds one of a few items. If the flag is set, the item has a conflicting payload.
     Add(u8, bool),
-    /// Finishes the order, stating the correct number of items (true) or a wrong one (false).
+    /// Finishes the multipart order, stating the correct number of items (true) or a wrong one (false).
     Finish(bool),
     Abandon,
     Expire,

@@ -114,7 +114,7 @@ impl Revealed {
         }
     }
 
-    /// Returns test data with every kind of version, and with HTML markup in each text.
+    /// Returns test data with every kind of contents (final, original and reply), and with HTML markup in each text.
     #[cfg(test)]
     pub(super) fn sample(payload: Option<&str>) -> Self {
         let text = || crate::console::testing::MARKUP.to_owned();

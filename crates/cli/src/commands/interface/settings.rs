@@ -177,7 +177,8 @@ impl Settings {
         })
     }
 
-    /// Fails if the options only change settings, but name a stage or destination that `config` does not have.
+    /// Fails if every stage option, or every destination option, carries settings, but one of them names a stage or
+    /// destination that `config` does not have. The whole list would otherwise be replaced by mistake.
     pub fn check_parts_exist(&self, config: &proto::InterfaceConfig) -> Result<()> {
         parts::check_exist(&config.stages, &self.stages)?;
         Ok(parts::check_exist(

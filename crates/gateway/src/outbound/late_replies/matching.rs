@@ -28,10 +28,11 @@ pub(super) enum MatchResult {
 /// The state in the cluster of the message to which a late reply probably refers, judging by the reply's connection.
 #[derive(Clone, Copy, PartialEq)]
 enum HintStatus {
-    /// The connection suggests no message.
+    /// The connection on which the reply arrived suggests no particular message.
     None,
     Listed,
-    /// The cluster does not list the message yet, but the gateway's acknowledgment of it may still be in flight.
+    /// The cluster does not list the message as awaiting a reply yet, but the gateway's acknowledgment of the delivery
+    /// may still be in flight.
     Expected,
     /// The message awaits no further reply.
     Finished,
@@ -49,7 +50,8 @@ fn is_same_destination(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
     one.interface_id == other.interface_id && one.destination == other.destination
 }
 
-/// Removes each candidate that was resent after its reply became overdue, so that only the copy remains a candidate.
+/// Removes each candidate message for a late reply that was resent after its reply became overdue, so that only the
+/// copy remains a candidate.
 fn drop_resent_originals(messages: &mut Vec<AwaitingMessage>) {
     let all = messages.clone();
     messages.retain(|message| {
@@ -87,8 +89,8 @@ impl LateReply {
         }
     }
 
-    /// Returns true if an operator has skipped or canceled `message`, according to the cluster or to the reply's
-    /// connection.
+    /// Returns true if an operator has skipped or canceled `message`, according to the cluster or to the gateway's
+    /// record for the reply's connection.
     pub(super) fn is_for_withdrawn(&self, message: &AwaitingMessage) -> bool {
         let is_hinted = |hint: &MatchHint| hint.is_withdrawn && is_same(&hint.message, message);
         is_withdrawn(message) || self.hint.as_ref().is_some_and(is_hinted)
@@ -111,8 +113,8 @@ impl LateReply {
         address_of: impl Fn(&AwaitingMessage) -> Option<&'a str>,
     ) {
         let messages = &mut found.messages;
-        // The cluster lists the messages of the reply's addressee first. If the last entry has another sender, none of
-        // the addressee's messages was cut off the list.
+        // The cluster first lists the messages that the reply's addressee sent. If the last entry has another sender,
+        // the list's truncation has dropped none of the addressee's messages.
         let has_all_named = messages
             .last()
             .is_some_and(|last| !self.is_addressed_to_sender_of(last));
@@ -121,8 +123,8 @@ impl LateReply {
         if self.source.is_none() {
             self.narrow_by_replier(messages, address_of);
         }
-        // The addressee is evidence only if the receiver does not put the same one into all replies. A message whose
-        // commit was addressed to somebody else shows that.
+        // The reply's addressee (MSH-5 and MSH-6) is evidence only if the receiver does not use the same addressee in
+        // all replies. A commit that was addressed to somebody else proves that the addressee varies.
         let is_singled_out = |message| {
             self.is_addressed_to_sender_of(message) && !awaited_reply_of(message).is_addressed
         };
@@ -141,9 +143,9 @@ impl LateReply {
         }
     }
 
-    /// Narrows the candidates for a reply that arrived at a listener. If the reply's sender (MSH-3 and MSH-4) is the
-    /// replier of some candidates, only those and the withdrawn ones remain. Then, if some receivers owe a reply, only
-    /// their messages remain.
+    /// Narrows the candidate messages for a reply that arrived at a listener. If the reply's sender (MSH-3 and MSH-4)
+    /// is the system that committed some candidates, only those and the withdrawn ones remain. Then, if some receivers
+    /// owe a reply, only their messages remain.
     fn narrow_by_replier<'a>(
         &self,
         messages: &mut Vec<AwaitingMessage>,
@@ -160,9 +162,9 @@ impl LateReply {
         messages.retain(|message| owing.is_empty() || owing.contains(&address_of(message)));
     }
 
-    /// Narrows the candidates by the hint from the reply's connection. A conclusive hint excludes all other candidates.
-    /// A weaker hint is dropped if its message is not listed and the reply's addressee points to another candidate, and
-    /// otherwise only puts its message first.
+    /// Narrows the candidate messages by the hint, the message that the reply's connection suggests. A conclusive hint
+    /// excludes all other candidates. A weaker hint is dropped if the hinted message is not a candidate and the reply's
+    /// addressee points to another one. Otherwise the hinted message is only sorted first.
     fn narrow_by_hint(&mut self, found: &mut AwaitingMessages) {
         let Some(hint) = &self.hint else {
             return;
@@ -175,8 +177,9 @@ impl LateReply {
                     && self.is_addressed_to_sender_of(message)
                     && hint.addressee.is_some() == awaited_reply_of(message).is_addressed
             });
-        // Once an ambiguous reply was counted without being matched, the remaining replies of that group must be
-        // counted too, even with good evidence, so that the last one ends all their waits.
+        // Once an ambiguous reply has been counted against a group of candidate messages without being matched to one,
+        // the group's remaining replies must only be counted too, even if they could be matched. The last reply then
+        // ends all of the group's waits.
         let is_counting = messages
             .iter()
             .any(|message| message.is_doubtful && message.is_owed && !message.is_overdue);
@@ -196,8 +199,9 @@ impl LateReply {
         }
     }
 
-    /// Keeps only the candidates that appeared first, for a reply whose candidates appeared late. A message that
-    /// appears only at the last lookup is no candidate, because its own reply has had no time to arrive.
+    /// For a reply whose first lookups found no candidate message, keeps only the candidates from the earliest lookup
+    /// that found any. A message that appears only at the last lookup is no candidate, because its own reply has had no
+    /// time to arrive.
     fn keep_first_candidates(&mut self, messages: &mut Vec<AwaitingMessage>, lookups: u32) {
         if lookups >= LOOKUPS_MAX {
             self.late_candidates.get_or_insert_default();
@@ -247,14 +251,14 @@ impl LateReply {
         let own = hint.map(|hint| hint.message.clone());
         match (hinted, &messages[..], own) {
             // The gateway's acknowledgment of the reply's message may still be in flight, so the cluster does not list
-            // it yet.
+            // the message as awaiting a reply yet.
             (HintStatus::Expected, ..) if may_wait && !more => MatchResult::Undecided,
             (HintStatus::None, [], _) if may_wait => MatchResult::Undecided,
             (HintStatus::None, [], _) => MatchResult::Unknown,
             // Another interface may have a message with this control id whose acknowledgment is still in flight.
             _ if !is_alone && !is_plain && lookups < LOOKUPS_SETTLED => MatchResult::Undecided,
-            // A candidate that appeared late may have been written after this reply arrived. If so, the candidate's own
-            // reply removes it before the last lookup.
+            // A candidate message that only a later lookup found may have been sent after this reply arrived. If so,
+            // its own reply will remove it from the candidates before the last lookup.
             _ if !is_alone && self.late_candidates.is_some() && may_wait => MatchResult::Undecided,
             (HintStatus::Expected, _, Some(own)) if more => {
                 messages.insert(0, own);

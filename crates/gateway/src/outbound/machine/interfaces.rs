@@ -85,8 +85,8 @@ impl SendMachine {
     /// The connections are drained if `may_drain` is set, and closed at once otherwise.
     fn give_up_interface(&mut self, id: InterfaceId, may_drain: bool) {
         self.withdraw(id);
-        // With the last interface, all connections are closed. The owner of a prefix keeps shared ones for future
-        // interfaces, unless another system is taking over.
+        // When the gateway gives up its last interface, all connections are closed. But the owner of a prefix keeps
+        // shared connections for future interfaces, unless another system is taking over.
         let unneeded: Vec<ConnectionId> =
             if self.owned_interfaces.is_empty() && (may_drain || !self.owns_prefix) {
                 self.connections.keys().copied().collect()
@@ -138,8 +138,8 @@ impl SendMachine {
         if self.receiver.senders.len() < SENDERS_MAX {
             self.receiver.senders.insert(job.header.sender_hash);
         }
-        // With a limited pool, each message may wait only briefly while the backlogs grow. The delay is therefore
-        // reported at once if interfaces have been queueing for `LATE_AFTER` without a break.
+        // With a limited pool of connections, each message may wait only briefly while the backlogs grow. The delay is
+        // therefore reported at once if interfaces have been queueing for `LATE_AFTER` without a break.
         let is_pool_short = self.served_connections().is_some()
             && self
                 .queued_since
@@ -176,8 +176,8 @@ impl SendMachine {
         self.mark(RowId::Interface(id));
     }
 
-    /// Derives an interface's next step from its state: applies the flight's timeout, queues the message for a
-    /// connection, and reports a delay to the cluster when one is due.
+    /// Derives an interface's next step from its state: applies the timeout of the message in flight, queues the
+    /// message for a connection, and reports a delay to the cluster when one is due.
     pub(super) fn examine_interface(&mut self, id: InterfaceId) {
         self.examine_flight(id);
         let interface = &self.interfaces[id];
@@ -189,7 +189,8 @@ impl SendMachine {
         let sequence = job.position.sequence;
         let is_out = !interface.is_idle();
         if !is_out && !interface.wants_to_send() {
-            // The message may not be sent, as during a hold, so the time does not count as a delay.
+            // The message is not allowed to be sent now, for example during a hold, so the time does not count as a
+            // delay.
             interface.late_at = None;
             return;
         }
@@ -201,8 +202,8 @@ impl SendMachine {
         if !self.is_due_or_wake_at(late_at, RowId::Interface(id)) {
             return;
         }
-        // If the receiver's connection limit may explain the silence, that will soon be confirmed or ruled out, so the
-        // reason is updated sooner.
+        // If the receiver's connection limit may explain the missing reply, report the delay again sooner, because that
+        // explanation will soon be confirmed or ruled out.
         let home = self.interfaces[id].last_connection;
         let is_provisional =
             is_out && home.is_some_and(|home| self.limit_behind_silence(home).is_some());
@@ -256,7 +257,7 @@ impl SendMachine {
     ///
     /// While the receiver may still be processing the previous message, the interface queues for that message's
     /// connection. If that connection is gone, the interface first waits for the outstanding replies. Otherwise it
-    /// reuses its own free connection under `"each"`, or joins the machine's queue.
+    /// reuses its own free connection with `connections = "each"`, or joins the queue for any free connection.
     fn enqueue(&mut self, id: InterfaceId) {
         if let Some(at) = self.interfaces[id].not_before
             && !self.is_due_or_wake_at(at, RowId::Interface(id))
@@ -264,8 +265,8 @@ impl SendMachine {
             return;
         }
         if let Some(home) = self.bound_connection(id) {
-            // One interface from the machine's queue goes first. Otherwise two bound interfaces with backlogs could
-            // keep the connection to themselves and starve the others.
+            // One interface from the queue for any free connection goes first. Otherwise two interfaces that are bound
+            // to this connection and have backlogs could monopolize it and starve the others.
             if self.free.is_empty()
                 && !self.may_dial()
                 && self.healthy.contains(&home)
@@ -287,8 +288,8 @@ impl SendMachine {
                 && connection.last_interface == id
         });
         match own {
-            // Under `"each"`, an interface reuses its own connection, unless others are waiting and no new connection
-            // may be opened.
+            // With `connections = "each"`, an interface reuses its own connection, unless others are waiting and no new
+            // connection may be opened.
             Some((home, _)) if !self.is_pool() && (self.queue.is_empty() || self.may_dial()) => {
                 self.assign(id, home)
             }
@@ -297,7 +298,7 @@ impl SendMachine {
     }
 
     /// Returns the connection that carried an interface's last message, unless that connection has ended or is
-    /// lingering.
+    /// half-closed and kept only to read a reply.
     pub(super) fn last_connection(
         &self,
         id: InterfaceId,
@@ -309,7 +310,7 @@ impl SendMachine {
     }
 
     /// Returns the connection of an interface's last message, unless another interface has recently used that
-    /// connection, or any is queued there.
+    /// connection, or any interface is queued for it.
     pub(super) fn own_connection(&self, id: InterfaceId) -> Option<ConnectionId> {
         let (home, connection) = self.last_connection(id)?;
         let mut carried = connection.recent.iter().chain(&connection.writing);
@@ -333,7 +334,8 @@ impl SendMachine {
     }
 
     /// Returns true if the receiver sends application replies and seems to process each connection separately. A
-    /// message on a new connection could then overtake, and outstanding replies are lost with their connection.
+    /// message on a new connection could then overtake earlier ones, and outstanding replies are lost with their
+    /// connection.
     fn is_order_per_connection(&self, id: InterfaceId) -> bool {
         let is_untied = self.interfaces[id].was_closed_after_reply
             || self.receiver.learned.replies_at_listener();
@@ -344,7 +346,7 @@ impl SendMachine {
     /// could overtake messages that the receiver has not processed yet. `None` if the message may be sent now.
     ///
     /// The wait counts from the receiver's last commit or reply for the interface, or for a repeat from the loss of the
-    /// earlier copy's connection. Its length is:
+    /// earlier transmission's connection. Its length is:
     /// - `affinity_ms` if the receiver processes each connection separately;
     /// - zero with `files_in_commit_order = true`, or while the receiver's replies take longer than `short_wait`;
     /// - `short_wait` otherwise.
@@ -410,8 +412,8 @@ impl SendMachine {
         tries.orphaned_at.get_or_insert(self.now);
         if let Some(until) = self.may_overtake_until(id) {
             self.is_due_or_wake_at(until, RowId::Interface(id));
-            // Some receivers send the outstanding replies on any connection that they have, so one is opened for that
-            // purpose.
+            // Some receivers send the outstanding replies on any connection that they have, so a connection is opened
+            // for that purpose.
             let needs_one = self.is_order_per_connection(id) && !self.is_one_per_connection();
             if needs_one && self.pool_size() == 0 && self.may_dial() {
                 self.dial(id);
@@ -440,7 +442,8 @@ impl SendMachine {
         self.mark(RowId::Interface(id));
     }
 
-    /// Ends an interface's binding to its last connection, which may then finish draining.
+    /// Ends the requirement that an interface stay on its last connection. If that connection is draining, it may then
+    /// close.
     pub(super) fn unbind(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
         if interface.binding.take().is_some()

@@ -25,8 +25,8 @@ pub(super) struct ReceiverProfile {
     pub(super) truncates_to_component: bool,
     /// Set if the receiver has closed a connection shortly after a reply.
     pub(super) closes_after: Option<ClosesAfter>,
-    /// The number of messages, at most `PROVEN_AFTER`, on the last connection that the receiver ended while forwarded
-    /// replies may have been unread.
+    /// The number of messages, capped at `PROVEN_AFTER`, that were written to the last connection which the receiver
+    /// ended while it may not have read some outgoing ACKs or responses.
     pub(super) dropped_after: u64,
     /// True if the last wait for an application reply has expired, and no reply has come in time since. Later waits are
     /// then shortened.
@@ -44,7 +44,8 @@ pub(super) struct ReceiverProfile {
     pub(super) addresses_late: bool,
     /// The newest connection on which a message was accepted or refused.
     pub(super) newest_working: ConnectionId,
-    /// The latest end of a pause that an interface without a circuit breaker got because the receiver was unreachable.
+    /// The latest time until which any interface without a circuit breaker was paused because the receiver was
+    /// unreachable.
     pub(super) paused_until: Option<Instant>,
     /// The number of messages that the receiver has accepted or refused.
     pub(super) answers: u64,
@@ -53,12 +54,14 @@ pub(super) struct ReceiverProfile {
 /// How a receiver has treated outgoing ACKs whose MSH-15 asks for a commit.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum AckHandling {
-    /// No such ACK has been sent yet. The first waits `ack_ms` for a reply.
+    /// No outgoing ACK that asks for a commit has been sent yet. The first one will wait `ack_ms` for a reply.
     #[default]
     Untried,
-    /// The receiver has ignored such an ACK and has never answered one. Later ACKs wait only `silence_ms`.
+    /// The receiver has ignored an outgoing ACK that asked for a commit, and has never answered one. Later ACKs of this
+    /// kind wait only `silence_ms`.
     Ignored,
-    /// The receiver has answered such an ACK, so these ACKs wait for a reply like any other message.
+    /// The receiver has answered an outgoing ACK that asked for a commit, so such ACKs wait for a reply like any other
+    /// message.
     Answered,
 }
 
@@ -66,7 +69,8 @@ pub(super) enum AckHandling {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ClosesAfter {
     AnyReply,
-    /// The application reply to the connection's first message, which may come long after the commit.
+    /// The receiver closes the connection after the application reply to the connection's first message, which may come
+    /// long after the commit.
     ApplicationReply,
 }
 

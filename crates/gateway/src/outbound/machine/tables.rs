@@ -1,4 +1,4 @@
-//! The rows of the state machine's two tables: interfaces and connections.
+//! The rows of the two tables of the gateway's sending state machine: interfaces and connections.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,14 +25,14 @@ pub(super) struct InterfaceDelivery {
     /// When the delivery is next reported to the cluster as delayed.
     pub(super) late_at: Option<Instant>,
     pub(super) flight: Option<Box<Flight>>,
-    /// True if the interface is waiting in the machine's queue or in a connection's queue.
+    /// True if the interface is waiting for a connection, either in the shared queue or in the queue of one connection.
     pub(super) is_queued: bool,
     pub(super) not_before: Option<Instant>,
     /// The connection to which the interface's last message was written.
     pub(super) last_connection: Option<ConnectionId>,
     pub(super) binding: Option<ConnectionBinding>,
-    /// True if the receiver closed the connection right after answering this interface's last message, the only one
-    /// that it answered there.
+    /// True if the receiver closed the connection right after answering this interface's last message, and answered no
+    /// other message on that connection.
     pub(super) was_closed_after_reply: bool,
     /// The number of failed tries since the receiver last accepted or refused a message of this interface.
     pub(super) failures: u32,
@@ -49,14 +49,14 @@ pub(super) struct InterfaceDelivery {
 pub(super) struct TryHistory {
     /// True if this gateway also handled the interface's previous message.
     pub(super) has_predecessor: bool,
-    /// The message's header, while a copy that may have reached the receiver has had no reply.
+    /// The message's header, kept while an earlier transmission that may have reached the receiver is unanswered.
     pub(super) unanswered: Option<OutgoingHeader>,
-    /// When the gateway found that the connection of an earlier copy was gone. The receiver may still be processing
-    /// that copy.
+    /// When the gateway found that the connection of an earlier transmission of this message was gone. The receiver may
+    /// still be processing that transmission.
     pub(super) orphaned_at: Option<Instant>,
     /// When the message last timed out. Any connection that has had no reply since then may be dead.
     pub(super) timed_out_at: Option<Instant>,
-    /// The number of earlier copies of the message whose replies need not be waited for any more. A delivery with more
+    /// The number of earlier transmissions of the message whose replies are no longer awaited. A delivery with more
     /// `repeats` than this waits before it uses another connection.
     pub(super) repeats_waited: u32,
     /// True if a working connection broke while this message awaited its reply, so that the message may be the cause.
@@ -65,7 +65,8 @@ pub(super) struct TryHistory {
     pub(super) is_alarmed: bool,
     /// When the receiver first and last reported an internal error (code 206 or 207) for this message.
     pub(super) internal_errors: Option<(Instant, Instant)>,
-    /// The number of the first flight whose reply was not accepted because it could also refer to another message.
+    /// The number of the first flight (delivery attempt) whose reply was not accepted because it could also refer to
+    /// another message.
     pub(super) doubted_flight: Option<u64>,
 }
 
@@ -134,8 +135,8 @@ pub(super) struct Flight {
     pub(super) waiting_since: Instant,
     /// True if the receiver's TCP has acknowledged all bytes of the message.
     pub(super) is_transmitted: bool,
-    /// The receiver's first commit (CA), if the message kept waiting after it. The commit is remembered through all
-    /// later phases.
+    /// The receiver's first commit (CA), if the gateway then kept waiting for the application reply. The commit is kept
+    /// for the rest of this delivery attempt.
     pub(super) commit: Option<MllpReply>,
     pub(super) progress: FlightPhase,
 }
@@ -149,8 +150,9 @@ pub(super) enum FlightPhase {
     Written { unrecognized: Option<String> },
     /// The receiver has sent a commit (CA), and the message is waiting for the application reply.
     Committed,
-    /// An application reply has arrived that may belong to another message with the same control id. It does if a
-    /// commit follows, or if a lookup in the cluster shows so. `question` is the number of that lookup, once started.
+    /// An application reply has arrived that may belong to another message with the same control id. The reply belongs
+    /// to the other message if a commit follows, or if a lookup in the cluster shows this. `question` is the number of
+    /// that lookup, once started.
     Doubted {
         reply: MllpReply,
         question: Option<u64>,
@@ -195,9 +197,9 @@ pub(super) struct ConnectionRow {
     /// Forwarded replies (outgoing ACKs and responses) that were evicted from `recent` although the receiver may not
     /// have read them. They are kept for `ack_ms`.
     pub(super) older: VecDeque<WrittenMessage>,
-    /// The number of the newest flight that got a reply on this connection; 0 for none.
+    /// The number of the newest flight (delivery attempt) that got a reply on this connection; 0 for none.
     pub(super) answered_through: u64,
-    /// When a message was last written to this connection, or last settled on it.
+    /// When a message was last written to this connection, or the outcome of a delivery on it was last recorded.
     pub(super) used_at: Option<Instant>,
     pub(super) replied_at: Option<Instant>,
     pub(super) replied_late_at: Option<Instant>,
@@ -208,7 +210,8 @@ pub(super) struct ConnectionRow {
     pub(super) room_made_at: Option<Instant>,
     /// The number of received frames that matched no message.
     pub(super) ignored_frames: u64,
-    /// The rank and time under which the connection is listed in the machine's `free` set; `None` if it is not free.
+    /// The rank and time under which the connection is listed in the `SendMachine`'s set of free connections; `None` if
+    /// it is not free.
     pub(super) free: Option<(ConnectionRank, Instant)>,
 }
 
@@ -219,7 +222,7 @@ pub(super) enum ConnectionPhase {
     Dialing,
     Open,
     /// A message on the connection has gone unanswered. The connection takes no further message, but stays open for a
-    /// late reply until another message needs its slot.
+    /// late reply until another message needs a new connection in its place.
     Spent,
     /// The connection takes no further message, and is closed once no reply is expected on it.
     Draining {
@@ -254,8 +257,9 @@ impl ConnectionRow {
             && sent.flight > self.answered_through
     }
 
-    /// Returns the later of `since` and the last late reply on this connection. A binding's timeout counts from that
-    /// time, so the binding lasts while the receiver works through its backlog.
+    /// Returns the later of `since` and the time of the last late reply on this connection. The period for which an
+    /// interface must stay on this connection counts from that time, so it lasts while the receiver works through its
+    /// backlog.
     pub(super) fn quiet_since(&self, since: Instant) -> Instant {
         self.replied_late_at.map_or(since, |at| at.max(since))
     }
@@ -274,7 +278,7 @@ pub(super) struct WrittenMessage {
     pub(super) is_addressed: bool,
     /// The hash of the last reply to this message, by which a duplicate of that reply is recognized.
     pub(super) digest: Option<u32>,
-    /// The record of the expected application reply that was sent to the cluster with the acknowledgment.
+    /// The description of the expected application reply, as it was sent to the cluster with the acknowledgment.
     pub(super) awaited: Option<AwaitedReply>,
 }
 

@@ -105,8 +105,8 @@ impl InterfaceView {
     fn is_ongoing(&self, refusals: &RefusalStreak) -> bool {
         let quiet = refusals.latest.elapsed();
         match refusals.reason {
-            // The last sequence is not compared here, because messages admitted before the pause may still get their
-            // sequences.
+            // Do not compare the interface's last sequence to see whether the refusals have ended, because messages
+            // admitted before the pause may still get their sequences.
             Reason::Paused => quiet < WAITS_FOR,
             Reason::TooLarge => quiet < OVERSIZED_FOR,
             _ => {

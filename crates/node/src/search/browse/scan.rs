@@ -20,7 +20,8 @@ use std::ops::Range;
 
 /// Cost of one index lookup, or of reading an isolated record, in work units. Reading the next consecutive row costs 1.
 pub(super) const LOOKUP_WORK: usize = 16;
-/// If a window has more than this many sequences per record to read, each record is charged as a separate lookup.
+/// If a scanned range has more than this many sequences for each record to be read, each record costs as much as a
+/// separate lookup.
 const FAR_APART: u64 = 64;
 /// Cost of one query on the machine thread, in work units.
 const QUESTION_WORK: usize = 64;
@@ -46,18 +47,18 @@ pub(super) struct SequenceScan {
     direction: BrowseDirection,
     /// The sequences that have not been examined yet.
     pub(super) rest: Range<u64>,
-    /// Maximum number of candidates in the next window. Starts small and doubles with each step, so that few records
-    /// are read needlessly where matches are common.
+    /// Maximum number of candidates in the next scan window, the range of sequences that one step examines. Starts
+    /// small and doubles with each step, so that few records are read needlessly where matches are common.
     window: usize,
     /// Estimated number of sequences over which the index has about `window` candidates. Used when scanning backward.
     span: u64,
-    /// True once the index term has filled more than one window. Until then, reading the block terms would cost more
-    /// than it saves.
+    /// True once the filter's index term has matched more candidates than one scan step takes. Until then, reading the
+    /// index terms that rule out whole blocks of sequences would cost more than it saves.
     is_term_common: bool,
     blocks: BlockTermCache,
     /// Ranges of messages that could not be examined, each with the reason.
     pub(super) gaps: Vec<(SearchGapKind, Range<u64>)>,
-    /// Work units spent since the merge last collected them.
+    /// Work units that this scan has spent since they were last collected by the merge of all interfaces' matches.
     pub(super) work: usize,
 }
 
@@ -83,8 +84,8 @@ impl SequenceScan {
         }
     }
 
-    /// Examines the next window, and returns the sequences of at most `wanted` matches. Safe to repeat after a
-    /// [`MachineRequest`] has been answered.
+    /// Examines the next range of sequences, and returns the sequences of at most `wanted` matches. Safe to repeat
+    /// after a [`MachineRequest`] has been answered.
     pub(super) fn step(
         &mut self,
         source: &mut BrowseSource,
@@ -150,7 +151,8 @@ impl SequenceScan {
             }
         }
         self.truncate(&mut covered, &mut candidates, wanted);
-        // Clip the new gaps to the truncated window, since the sequences beyond it will be examined again.
+        // Clip the new gaps (ranges that could not be examined) to the truncated range `covered`, since the sequences
+        // beyond it will be examined again.
         for (_, range) in &mut self.gaps[gaps_before..] {
             *range = overlap(range, &covered);
         }
@@ -163,8 +165,8 @@ impl SequenceScan {
             .collect())
     }
 
-    /// Examines the first window of `part`, in which all messages have records. `term`, if given, is an index term that
-    /// every match there has.
+    /// Examines the first scan window of the sequence range `part`, in which all messages have records. `term`, if
+    /// given, is a search index term that every match in `part` has.
     fn scan_recorded(
         &mut self,
         source: &BrowseSource,
@@ -185,7 +187,8 @@ impl SequenceScan {
                 let window = self.first_of(&run, run.clone());
                 self.filter_finished(source, reading, window, false)
             }
-            // Look up the term over all of `part`, since a lookup reads a whole window however short the run is.
+            // Look up the term over the whole range `part`, since a lookup reads a full scan window of hits, however
+            // few blocks may match.
             (BlockRun::Possible(_), Some(term)) => {
                 let window = self.with_term(source, reading.store, term, &part)?;
                 self.is_term_common |= window.0 != part;
@@ -194,7 +197,7 @@ impl SequenceScan {
         }
     }
 
-    /// Cuts a window down to its first `count` candidates. `count` must be at least 1 if the window has any.
+    /// Cuts a scan window down to its first `count` candidates. `count` must be at least 1 if the window has any.
     fn truncate(
         &self,
         covered: &mut Range<u64>,
@@ -209,7 +212,8 @@ impl SequenceScan {
         }
     }
 
-    /// Returns the first window of `part` in scan order, given all its candidates in `ascending`.
+    /// Returns the first scan window of the sequence range `part`: at most `self.window` candidates in scan order.
+    /// `ascending` yields all candidates in `part`.
     fn first_of(
         &self,
         part: &Range<u64>,
@@ -229,10 +233,10 @@ impl SequenceScan {
         }
     }
 
-    /// Returns the first window of messages in `part` that have the index term `term`.
+    /// Returns the first messages in the sequence range `part`, at most `self.window`, that have the index term `term`.
     ///
     /// The index can only be read forward. A backward scan therefore reads the last `span` sequences of `part`, shrinks
-    /// the span until it has at most a window's worth of hits, and grows the span where hits are sparse.
+    /// the span until it has at most `self.window` hits, and grows the span where hits are sparse.
     fn with_term(
         &mut self,
         source: &BrowseSource,
@@ -312,8 +316,8 @@ impl SequenceScan {
         Ok((direction.through(&part, last), candidates))
     }
 
-    /// Filters a window of finished messages by their records. The records are not read if they cannot change the
-    /// result. `has_term` is true if the window came from an index lookup.
+    /// Filters one scan step's finished messages by their records. The records are not read if they cannot change the
+    /// result. `has_term` is true if the messages came from an index lookup.
     fn filter_finished(
         &mut self,
         source: &BrowseSource,
@@ -433,8 +437,8 @@ impl SequenceScan {
         Ok(matches)
     }
 
-    /// Records a gap for the messages in `covered`, a range before `examined_from`, that still have records but whose
-    /// payloads have expired.
+    /// Records a search gap (messages that could not be examined) for the messages in `covered`, a range before
+    /// `examined_from`, that still have records but whose payloads have expired.
     fn note_expired_payloads(&mut self, source: &BrowseSource, covered: &Range<u64>) {
         let recorded = overlap(covered, &(source.recorded_from..u64::MAX));
         let mut from = recorded.start;

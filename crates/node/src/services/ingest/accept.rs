@@ -83,7 +83,7 @@ struct CheckedBatch {
     after_refusal: u64,
     /// The indexes of the batch's messages in the frame's `plan`.
     places: Range<usize>,
-    /// The number of the batch's messages that passed validation and became candidates.
+    /// The number of the batch's messages that passed validation and may be proposed.
     candidates: usize,
 }
 
@@ -161,8 +161,8 @@ fn result_of(reply: Reply) -> Result<ingest_result::Result, Failure> {
             ..Default::default()
         })),
         Reply::Refused(Refusal::Superseded) => Err(run_ended()),
-        // These refusals end the stream. Otherwise, later messages could be accepted after a repair or a switch, and
-        // overtake this one. On the next stream, the messages are refused before they are proposed.
+        // These refusals end the stream. Otherwise, later messages could be accepted once the interface is repaired or
+        // switched over, and overtake this one. On the next stream, the messages are refused before they are proposed.
         Reply::Refused(
             refusal @ (Refusal::Quarantined { .. }
             | Refusal::SwitchedBack
@@ -218,7 +218,8 @@ impl IngestAcceptor {
         accepted.candidates.reserve_exact(messages);
         let mut batches = Vec::with_capacity(frame.batches.len());
         for batch in &mut frame.batches {
-            // As for an unknown interface, this refusal is permanent, and does not clear an earlier transient refusal.
+            // As with an unknown interface, the refusal for denied access is permanent, and does not clear an earlier
+            // transient refusal.
             if let Err(denied) = caller.check(&batch.interface) {
                 accepted.refuse_all(batch, &permanent(denied.reason, denied.text));
                 continue;
@@ -238,8 +239,8 @@ impl IngestAcceptor {
                 self.admit(&batch, &mut candidates, &mut accepted).await?;
             }
         }
-        // The first permit holds the claim on the ids. If there is no permit, nothing is proposed and the claim can be
-        // dropped.
+        // The first admission permit keeps the frame's message ids reserved. If there is no permit, nothing is proposed
+        // and the claim can be dropped.
         if let Some(permit) = accepted.permits.first_mut() {
             permit.claim = claim;
         }

@@ -23,7 +23,7 @@ const SENT_MAX: usize = 16_384;
 
 /// An assignment that a worker claims to hold, preceded by its index in the frame.
 type Claim = (usize, HeldAssignment);
-/// The failure of each refused claim, by the claim's index in the frame.
+/// The failure of each refused claim of a worker to hold an assignment, by the claim's index in the frame.
 pub(super) type DeniedClaims = BTreeMap<usize, Failure>;
 
 /// The assignments that were sent on one stream and not reported yet. Each message maps to (stage, turn, applied log
@@ -42,8 +42,8 @@ impl SentAssignments {
         );
     }
 
-    /// Removes the reported assignments, and checks the reports for assignments that this stream did not send, if the
-    /// caller is audited. Returns the denied reports, and for each report the applied log index when the assignment was
+    /// Forgets the reported assignments. If the caller is audited, also checks each report whose assignment this stream
+    /// did not send. Returns the denied reports, and for each report the applied log index when the assignment was
     /// sent, or 0 if this stream did not send the assignment.
     pub(super) async fn check_reports(
         &mut self,
@@ -70,7 +70,8 @@ impl SentAssignments {
                 continue;
             }
             let turn = match report.outcome {
-                // A completion also counts in every later turn, so check the claim against the holder in any turn.
+                // A completion is also valid in every later turn, so check the reporting worker against the message's
+                // holder regardless of the turn.
                 Some(work_report::Outcome::Complete(_)) => Turn(u32::MAX),
                 _ => Turn(report.turn),
             };
@@ -108,7 +109,8 @@ impl SentAssignments {
     }
 }
 
-/// Checks the claims against the caller's scope and against their current holders, and returns the refused ones.
+/// Checks a worker's claims to hold assignments against the caller's scope and against the assignments' current
+/// holders, and returns the refused claims.
 pub(super) async fn check(
     stream: &ClientStreamState,
     claims: Vec<Claim>,
@@ -118,8 +120,8 @@ pub(super) async fn check(
     Ok(denied)
 }
 
-/// Splits the claims into those that the caller's grants permit and those that are denied. A claim on an unknown
-/// interface has no effect, and is permitted.
+/// Splits a worker's claims to hold assignments into those that the caller's role grants permit and those that are
+/// denied. A claim on an unknown interface has no effect, and is permitted.
 pub(super) async fn check_scope(
     stream: &ClientStreamState,
     claims: Vec<Claim>,
@@ -158,7 +160,7 @@ pub(super) async fn check_scope(
     Ok((permitted, denied))
 }
 
-/// Returns a denial for each claim on a message that a worker of another identity holds.
+/// Returns a denial for each of a worker's claims to hold a message that a worker of another identity holds.
 pub(super) async fn check_holders(
     stream: &ClientStreamState,
     mut claims: Vec<Claim>,

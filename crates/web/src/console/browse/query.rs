@@ -119,7 +119,7 @@ impl Query {
         )
     }
 
-    /// Returns a query with the same filters, positioned at `cursor`, and without a stored scan.
+    /// Returns a query with the same filters, positioned at `cursor`, and without the id of a search in progress.
     pub(super) fn at(&self, cursor: &str) -> Self {
         Self {
             cursor: cursor.to_owned(),

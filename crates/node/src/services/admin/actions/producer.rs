@@ -45,8 +45,8 @@ impl ProducerActions {
         }
     }
 
-    /// Returns a copy of the service for one call that finishes or abandons an order. Only an operator may end an
-    /// `expired` order, so in that case the copy audits the operator that `request` names.
+    /// Returns a copy of the service for one call that finishes or abandons a multipart order. Only an operator may end
+    /// an `expired` order, so in that case the copy records the caller of `request` in the audit trail.
     pub(crate) fn for_ending<T>(
         &self,
         request: &Request<T>,
@@ -207,8 +207,8 @@ impl ProducerActions {
         let sequence = match reply {
             Reply::Ordered { sequence } => sequence,
             _ if request.expired => Sequence::ZERO,
-            // The order may have been finished long ago and be known only to the store. Return the sequence then, so
-            // that the producer does not believe that the order was withdrawn.
+            // The multipart order may have been finished long ago and be known only to the store. Return the sequence
+            // then, so that the producer does not believe that the order was withdrawn.
             _ => self
                 .versions(&view, order)
                 .await?
@@ -228,8 +228,9 @@ impl ProducerActions {
         OrderVersions::read(&self.reader, &view.name, order).await
     }
 
-    /// Returns the sequence of the finished order that `call` repeats. `failure` is the refusal from the in-memory
-    /// state, if any. That refusal is returned unless it is `UnknownOrder` and the store has a matching version.
+    /// Returns the sequence of the finished multipart order for which `call` is a retry. `failure` is the refusal from
+    /// the in-memory state, if any. That refusal is returned unless it is `UnknownOrder` and the store has a matching
+    /// version.
     async fn find_repeated_order(
         &self,
         view: &InterfaceView,
@@ -249,9 +250,9 @@ impl ProducerActions {
         }
     }
 
-    /// Assembles the order's items into one message and proposes it. Apply checks the item count again, because more
-    /// items may arrive meanwhile. Returns the order's sequence, or `None` if the order was already finished before
-    /// this call.
+    /// Assembles a multipart order's items into one message and proposes it. Apply checks the item count again, because
+    /// more items may arrive meanwhile. Returns the order's sequence, or `None` if the order was already finished
+    /// before this call.
     async fn assemble_and_propose(
         &self,
         view: &Arc<InterfaceView>,
@@ -275,7 +276,8 @@ impl ProducerActions {
         let in_order = open.in_order();
         let payloads = match self.reader.order_parts(interface, order, &in_order).await {
             Ok(payloads) => payloads,
-            // The items may be gone because an earlier attempt of the same call has finished the order meanwhile.
+            // The items may be gone because an earlier attempt of the same call has finished the multipart order
+            // meanwhile.
             Err(failure) => match self.reader.find_order(&request.interface, order).await?.1 {
                 OrderLookup::Sequence(_) => return Ok(None),
                 OrderLookup::Open(_) | OrderLookup::Unknown => return Err(failure),
@@ -320,8 +322,8 @@ impl ProducerActions {
             },
         ];
         let fingerprint = fingerprint::of(&sha256, &compared, open.row.key.as_ref(), digests);
-        // The usual digest does not cover the key, so a correction of only the key would be mistaken for a repeat. In
-        // that case, hash the fingerprint instead.
+        // The usual digest does not cover the multipart order's key, so a correction of only the key would be mistaken
+        // for a duplicate. In that case, hash the order's fingerprint, which covers the key.
         let digest = if level >= FeatureLevel::WHOLE_ORDER_COMPARISON
             && versions.find(&calls[1..]).is_some()
         {
@@ -360,7 +362,7 @@ impl ProducerActions {
         claim: Option<IdClaim>,
     ) -> Result<v1::OrderState, Failure> {
         let mut config = InterfaceConfig::clone(&view.config());
-        // A draining interface refuses only new orders, so that open ones can still be completed.
+        // A draining interface refuses only new multipart orders, so that open ones can still be completed.
         config.draining &= matches!(command, Command::BeginOrder(_));
         let admission = &self.reader.context.admission;
         let (mut permit, _, refusal) = admission.acquire(view, &config, &[bytes]);

@@ -290,8 +290,8 @@ impl OperatorActions {
         Ok(blocks)
     }
 
-    /// Reads the originals of one block of messages, and proposes their reprocessing. Returns the first new sequence
-    /// and the number of messages.
+    /// Reads the originals of one block of messages (as many as fit in one command), and proposes their reprocessing.
+    /// Returns the first new sequence and the number of messages.
     async fn propose_block(
         &self,
         name: &str,
@@ -354,7 +354,7 @@ impl OperatorActions {
 }
 
 /// Returns true if the message was corrected, or was cancelled for one of these destinations. Cancelling a resent copy
-/// does not withdraw the message.
+/// does not count as cancelling the message.
 fn is_withdrawn(message: &v1::Message, destinations: &[&str]) -> bool {
     let mut outcomes = message
         .outcomes
