@@ -101,9 +101,9 @@ bugs! {
     DestinationsNotInSnapshot,
     /// Apply reads the local clock instead of the entry's time.
     ApplyReadsTheClock,
-    /// Apply accepts ingests that follow a lost proposal of the same run.
+    /// Apply accepts ingests that follow a lost proposal in the same run (a series of consecutive proposals).
     GapSteppedOver,
-    /// Apply accepts ingests from a superseded proposal run.
+    /// Apply accepts ingests from a run (a series of consecutive proposals) that a later run has replaced.
     VoidRunAccepted,
     /// A duplicate message gets a new sequence.
     DuplicateTakenAsNew,
@@ -117,7 +117,7 @@ bugs! {
     StaleTurnAccepted,
     /// A report is accepted even if the message is in another stage.
     OtherStageAccepted,
-    /// The later outcomes of a chain are accepted although the first one was stale.
+    /// The outcomes of a chain's later stages are accepted although that of its first stage was stale.
     ChainOnAnotherRun,
     /// A message fails permanently after one failed attempt.
     FailsAtFirstAttempt,
@@ -139,7 +139,7 @@ bugs! {
     EpochNotRaised,
     /// A consumer is told of a grant before the grant is applied.
     GrantBeforeApplied,
-    /// The owner of a prefix never gets a destination back after the destination was idle.
+    /// A consumer that owns an interface prefix never gets a destination back after the destination was idle.
     IdleNeverServedAgain,
     /// An acknowledgment of an earlier sequence moves the checkpoint back.
     CheckpointMovesBack,
@@ -209,9 +209,10 @@ bugs! {
     BreakerOff,
     /// A successful try that began before an outage counts as evidence that the outage is over.
     StaleAcceptanceCounts,
-    /// The circuit breaker opens only if no message passes, and so ignores partial outages.
+    /// The circuit breaker opens only if no message succeeds, and so ignores partial outages.
     PartialOutageIgnored,
-    /// The circuit breaker never clears the failures of bad messages, however many others pass.
+    /// The circuit breaker never rules out an outage as the cause of bad messages' failures, however many others
+    /// succeed.
     FailuresNeverCleared,
     /// Rejections are never final, although the scenario requires `on_reject = final`.
     FinalRejectionsOff,

@@ -58,7 +58,7 @@ pub struct DrillHost {
 }
 
 impl DrillHost {
-    /// Starts the drill against `nodes`. `watch` is the checker of the first cluster.
+    /// Starts the disaster drill against `nodes`. `watch` checks the original cluster, before any restore.
     pub fn begin(
         sim: &mut Sim<'_>,
         nodes: Vec<String>,
@@ -125,7 +125,8 @@ impl Runner {
     async fn run(mut self) -> Result<(), DrillError> {
         let cluster = network::cluster(&self.nodes, self.plan.seed, None);
         let mut drill = Drill::start(&cluster, self.plan.clone()).await?;
-        // Pairs of log index and mark. Every message in the mark was accepted at or before the index.
+        // Pairs of a log index and a snapshot of the accepted sequences. Every message in the snapshot was accepted at
+        // or before the index.
         let mut marks: Vec<(u64, AcceptedSnapshot)> = Vec::new();
         loop {
             self.unfinished.set(self.unfinished.get() - 1);

@@ -271,7 +271,7 @@ impl FaultMix {
         ];
         let mut weights: Vec<(u32, SimFaultKind)> = Vec::new();
         for (weight, kind) in kinds {
-            // A third of the kinds is left out of each run, so that some runs are dominated by a few.
+            // About a third of the fault kinds are left out of each run, so that a few kinds dominate some runs.
             match rng.random_range(0..6) {
                 0 | 1 => {}
                 5 => weights.push((weight * 4, kind)),

@@ -43,7 +43,7 @@ const HOLDS: &str = "holds confirmed";
 const CANCELS: &str = "ignored orders canceled";
 const OUTAGES: &str = "outages reported as 207";
 
-/// The counters that must be nonzero after a full sweep of the gateway scenario.
+/// The counters that must be nonzero after a full sweep of seeds in the gateway scenario.
 pub(crate) const COVERAGE: &[&str] = &[REPEATS, LATE_REJECTIONS, HOLDS, CANCELS, OUTAGES];
 
 /// Identifies a lab order by the ward's index and the ward's running order number.
@@ -71,9 +71,10 @@ pub struct Hospital {
     acknowledged: RefCell<BTreeSet<Order>>,
     /// The number of times that each gateway has started.
     starts: [Cell<u32>; 2],
-    /// Whether the gateways' configuration includes the plan's `change`.
+    /// Whether the gateways' configuration now includes the change that the run's plan specifies.
     is_changed: Cell<bool>,
-    /// For each lab order that asked for no reply, the start count of the gateway to which the order was sent.
+    /// For each lab order that asked for no reply, how many times the gateway to which the order was sent had started
+    /// by then.
     unasked: RefCell<BTreeMap<Order, u32>>,
     are_wards_done: Cell<bool>,
 }

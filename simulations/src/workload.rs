@@ -27,8 +27,8 @@ use turmoil::Sim;
 /// The time limit for delivering everything after the faults have ended. A message that lost a worker is retried alone
 /// on an otherwise idle worker, so a hundred such messages take minutes with slow work and short leases.
 const DRAINED_WITHIN: Duration = Duration::from_secs(500);
-/// The number of new messages sent through each interface after the faults. Reduced, though not below one, to keep the
-/// total within `FRESH_MAX`.
+/// The number of new messages sent through each interface after fault injection has ended. Reduced, though not below
+/// one, to keep the total within `FRESH_MAX`.
 const FRESH: u64 = 10;
 const FRESH_MAX: u64 = 1_000;
 /// The minimum concurrency of a worker. With less, a worker could not catch up with the work that accumulated during
@@ -38,7 +38,8 @@ const CONCURRENCY_MIN: u32 = 4;
 const SLOW_READER_BYTES: u32 = 256;
 /// The maximum time that a message can be in flight once no link is slow any more.
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
-/// The time limit for the interrupted watch to catch up with the events that another watch reported.
+/// The time limit for the watching client, whose stream faults may have interrupted, to catch up with the events that
+/// another watch reported.
 const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 /// Time limit for raising the feature level once there are no more faults.
 const RAISED_WITHIN: Duration = Duration::from_secs(30);
@@ -72,9 +73,10 @@ pub struct Workload {
     hosts: Vec<String>,
     /// Cancelled to stop the clients that create work.
     ending: CancellationToken,
-    /// The result of the final phase, or `None` until that phase has finished.
+    /// The result of the run's final phase, which sends new messages and reads the final state, or `None` until that
+    /// phase has finished.
     ended: Rc<RefCell<Option<Result<(), String>>>>,
-    /// The state shared with the canary client.
+    /// The state shared with the canary, a client whose steady messages show whether the cluster makes progress.
     pub canary: Rc<canary::Canary>,
 }
 
@@ -99,7 +101,7 @@ struct SharedClientContext {
 }
 
 impl SharedClientContext {
-    /// Returns true if consumers may subscribe to prefixes in this run.
+    /// Returns true if consumers may subscribe to interface name prefixes in this run.
     fn has_prefixes(&self) -> bool {
         self.shape.level_raised_after.is_none() && sub_seed(self.seed, "prefixes").is_multiple_of(3)
     }
@@ -173,8 +175,9 @@ impl Workload {
         this.clerk(sim, &common, made);
         this.start_work_creators(sim, &common);
         this.start_work_processors(sim, &common);
-        // Omit the clinics in runs with a canary. Some of those runs check the cluster's status, which a held clinic
-        // would affect.
+        // Omit the clinics (short-lived interfaces that test prefix subscriptions) in runs with the canary client,
+        // which monitors progress. Some of those runs check the cluster's status, which a hold on a clinic would
+        // affect.
         if common.has_prefixes() && !common.shape.canary {
             this.host(sim, &common, "clinics", open_clinics);
             this.host(sim, &common, "clinic-c0", serve_clinics);
@@ -211,8 +214,8 @@ impl Workload {
                 let shapes = declare(&common, &cluster).await;
                 made.send_replace(shapes.clone());
                 common.ending.cancelled().await;
-                // Keep resolving everything that waits for an operator, because holds could block the clients that are
-                // still sending.
+                // Keep resolving the holds and failures that wait for an operator, because holds could block the
+                // clients that are still sending.
                 let names = shapes.iter().map(|shape| shape.name.clone()).collect();
                 let event_log = common.recorder.event_log("person");
                 let settled = CancellationToken::new();
@@ -345,13 +348,14 @@ impl Workload {
         self.ending.cancel();
     }
 
-    /// Returns the send time of the last message that the canary has received.
+    /// Returns the send time of the last message delivered to the canary, the client that monitors the cluster's
+    /// progress.
     #[must_use]
     pub fn delivered_ms(&self) -> u64 {
         self.canary.delivered_ms.get()
     }
 
-    /// Returns true if the final phase has finished.
+    /// Returns true if the run's final phase, which sends new messages and reads the final state, has finished.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.ended.borrow().is_some()
@@ -747,7 +751,8 @@ async fn consume_for(mut life: ClientLifetime, restless: bool) {
         plan.restarts = Some(actors::RestartSchedule::restless(&mut life.random));
         plan.leaves_when_idle_until = Some(life.common.ending.clone());
     } else if life.common.has_prefixes() && !plan.seed.is_multiple_of(4) {
-        // In these runs, consumers with prefixes of different lengths compete with consumers that subscribe by name.
+        // In runs with prefix subscriptions, consumers with prefixes of different lengths compete with consumers that
+        // subscribe by name.
         let length = (plan.seed % 3) as usize;
         plan.prefixes = subscriptions
             .into_iter()

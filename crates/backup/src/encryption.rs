@@ -36,8 +36,8 @@ impl ClusterDirectory {
             .map(|reason| format!("this cluster was restored from {}, and {reason}", old.id())))
     }
 
-    /// Examines only this directory. Returns (whether it has neither a backup nor a segment, the reason why it counts
-    /// as encrypted).
+    /// Examines only this directory, not its predecessors. Returns whether it is empty (no backup or segment), and the
+    /// reason why it counts as encrypted, if it does.
     async fn own_encryption(&self) -> Result<(bool, Option<String>)> {
         let backups = self.backups().await?;
         let newest = backups.readable.last();

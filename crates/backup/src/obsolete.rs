@@ -55,7 +55,7 @@ impl ClusterDirectory {
         };
         serving.check_backup(&newest).await?;
         let mut deleted = PruneSummary::default();
-        // Delete the manifests first, so that an interrupted run leaves no backup with missing files.
+        // Delete the manifests first, so that an interrupted deletion leaves no backup with missing files.
         for directory in [BACKUPS, PENDING, FILES, LOG, GAPS] {
             let listed = self.list(directory).await?;
             if [FILES, LOG].contains(&directory) {
@@ -85,8 +85,8 @@ impl ClusterDirectory {
         (self.id(), self.history()) == (other.id(), other.history())
     }
 
-    /// Returns true if the cluster's mark names a successor. An unreadable mark does not count, since it may be a
-    /// tombstone.
+    /// Returns true if the cluster's superseded mark names a successor. An unreadable mark does not count, since it may
+    /// be the tombstone of a mark that an operator removed.
     async fn is_superseded(&self) -> Result<bool> {
         let mark = self.mark().await?;
         Ok(mark.is_some_and(|mark| mark.successor_id.is_some()))

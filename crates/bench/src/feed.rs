@@ -58,18 +58,18 @@ pub struct LoadGenerator {
     stop: DropGuard,
 }
 
-/// Measurements of the cluster's responses to the messages sent in one step.
+/// Measurements of the cluster's responses to the messages sent in one benchmark step.
 #[derive(Default)]
 pub struct IngestMeasurements {
     /// Time from when each message was due until the producer learned that it was durable on a quorum.
     pub latencies: Latencies,
     /// Number of messages that were accepted.
     pub accepted: u64,
-    /// Time from the start of the step until the last message was accepted.
+    /// Time from the start of the benchmark step until the last message was accepted.
     pub elapsed: Duration,
 }
 
-/// The inputs that the sending thread needs for one step.
+/// The inputs that the sending thread needs for one benchmark step.
 pub struct LoadContext {
     /// The producers. Interface `i` is served by producer `i % producers.len()`.
     pub producers: Arc<[Producer]>,
@@ -155,7 +155,7 @@ impl LoadContext {
                 next += 1;
             }
             if !together.is_empty() {
-                // The receiver is gone if the step was aborted.
+                // The channel's receiver is gone if the benchmark step was aborted.
                 let _ = sent.send(together);
                 continue;
             }

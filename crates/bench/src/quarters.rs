@@ -6,14 +6,14 @@ use super::report::rounded;
 
 const PARTS: usize = 4;
 
-/// Tracks the time at which each quarter of a step's messages was completed.
+/// Tracks the time at which each quarter of a benchmark step's messages was completed.
 #[derive(Debug)]
 pub struct Quarters {
-    /// Number of messages per quarter.
+    /// A quarter of the number of messages in the benchmark step.
     messages_per_quarter: f64,
-    /// The previous sample: seconds since the start of the step, and number of completed messages.
+    /// The previous sample: seconds since the start of the benchmark step, and number of completed messages.
     last_sample: (f64, f64),
-    /// Seconds from the start to the end of each finished quarter.
+    /// Seconds from the start of the benchmark step until each quarter of its messages was complete.
     ends: Vec<f64>,
 }
 
@@ -26,8 +26,8 @@ impl Quarters {
         }
     }
 
-    /// Records that `done` messages were complete at `now`. The end of a quarter is interpolated linearly between two
-    /// samples.
+    /// Records that `done` messages were complete at `now`. The time at which each quarter of the messages was complete
+    /// is interpolated linearly between two samples.
     pub fn record_sample(&mut self, now: Duration, done: u64) {
         let now = now.as_secs_f64();
         let done = done as f64;
@@ -41,7 +41,7 @@ impl Quarters {
         }
     }
 
-    /// Returns the messages per second in each finished quarter.
+    /// Returns the messages per second for each completed quarter of the benchmark step's messages.
     pub fn rates(&self) -> Vec<f64> {
         let starts = std::iter::once(&0.0).chain(&self.ends);
         let times = starts.zip(&self.ends).map(|(start, end)| end - start);

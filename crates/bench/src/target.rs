@@ -160,12 +160,12 @@ impl BenchCluster {
 }
 
 impl Meter {
-    /// Takes the reading at the start of a step. The metrics are scraped first, so that the cost of scraping is not
-    /// charged to the step.
+    /// Reads the resource usage and node counters at the start of a benchmark step. The metrics are scraped first, so
+    /// that the cost of scraping is not charged to the step.
     pub async fn begin(&self) -> Result<MeterReading> {
         let counts = self.counters.read().await?;
-        // Wait for the nodes' cached metrics page to expire. Otherwise a short step would read the same page at its
-        // end, and appear to cost nothing.
+        // Wait for the nodes' cached metrics page to expire. Otherwise a short benchmark step would read the same page
+        // at its end, and appear to cost nothing.
         tokio::time::sleep(METRICS_CACHED_FOR).await;
         Ok(MeterReading {
             usage: self.processes.usage()?,
@@ -173,7 +173,8 @@ impl Meter {
         })
     }
 
-    /// Takes the reading at the end of a step, and returns the difference from `begin`.
+    /// Reads the resource usage and node counters at the end of a benchmark step, and returns the difference from
+    /// `begin`.
     pub async fn end(&self, begin: &MeterReading) -> Result<MeterReading> {
         let usage = self.processes.usage()?;
         let counts = self.counters.read().await?;

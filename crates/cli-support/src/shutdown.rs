@@ -38,7 +38,7 @@ impl Signals {
     }
 
     /// Waits until the debounce period of the last signal is over. Call this before telling the user what a second
-    /// signal does, because an earlier signal would be ignored.
+    /// signal does, because a signal within that period is ignored.
     pub async fn wait_for_debounce(&mut self) {
         if let Some(deadline) = self.ignored_until {
             while timeout_at(deadline, self.next()).await.is_ok() {}

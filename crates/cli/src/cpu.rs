@@ -13,8 +13,8 @@ const EXTENSIONS: [(&str, u32); 5] = [
     ("PCLMULQDQ", 1),
 ];
 
-/// Prints a warning for each required extension that this CPU lacks. This is not an error, because some commands work
-/// without them.
+/// Prints a warning for each required instruction set extension that this CPU lacks. This is not an error, because some
+/// commands work without them.
 pub fn check() {
     let present = __cpuid(1).ecx;
     for (name, bit) in EXTENSIONS {

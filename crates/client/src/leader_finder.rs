@@ -36,7 +36,7 @@ pub(crate) struct LeaderFinder {
     /// The handshakes that failed since the last success, by node address. Only addresses that the [`Cluster`] knows
     /// are recorded.
     handshakes: BTreeMap<String, Refusal>,
-    /// The latest response from a node, if it refused a token that the client expects to be renewed.
+    /// The refusal in a node's latest response, if the node refused a token that the client expects to be renewed.
     refused_token: Option<Refusal>,
 }
 

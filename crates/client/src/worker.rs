@@ -154,7 +154,7 @@ impl Assignment {
         let key = self
             .chained()
             .map_or(assigned, |chained| &chained.idempotency_key);
-        // Nodes of version 0.1 send no key, so derive it locally.
+        // Nodes of version 0.1 send no idempotency key, so derive it locally.
         Uuid::from_slice(key).unwrap_or_else(|_| {
             let parts = KeyParts {
                 interface_id: self.interface_id(),

@@ -83,7 +83,7 @@ number!(
 );
 number!(
     /// Identifies a stage within its interface. The number is the stage's zero-based position, unless the stages were
-    /// changed live.
+    /// changed while the interface had messages (`--live`).
     StageNumber(u8)
 );
 number!(

@@ -142,8 +142,8 @@ pub struct Interface {
     pub destinations: Vec<Destination>,
     /// The unfinished messages, which have the sequences `finished_through + 1 ..= last_sequence`.
     pub(crate) slots: Slots,
-    /// The branch points and restore holds; `None` until the first restore. This field is not part of the boxed extras,
-    /// because a restore would then allocate the extras for every interface.
+    /// The branch points and restore holds; `None` until the first restore. This field is not part of the boxed, rarely
+    /// used fields in `extras`, because a restore would then allocate that box for every interface.
     pub(crate) restored: Option<Box<RestoreState>>,
 
     /// The current incarnation, which each restore raises.
@@ -213,7 +213,7 @@ pub struct Producer {
     pub message_id: MessageId,
     /// The sequence of the producer's last message; `None` if that message was permanently refused.
     pub sequence: Option<Sequence>,
-    /// The digest of the producer's last message. Since feature level 7, and stored in the row's extension.
+    /// The digest of the producer's last message. Recorded since feature level 7, in the extension of the stored row.
     #[serde(skip)]
     pub digest: Option<Digest>,
 }
@@ -508,7 +508,8 @@ impl Interface {
             .map_or("", |destination| destination.name.as_str())
     }
 
-    /// Appends an effect for all outstanding work of this interface, so that a new leader can pick up that work.
+    /// Appends an `Effect` for each piece of outstanding work of this interface, so that a new leader can pick up that
+    /// work.
     pub(crate) fn resume(&self, effects: &mut Vec<Effect>) {
         let interface = self.id;
         let pending = self

@@ -9,8 +9,8 @@ pub const INTERFACE_NAME_BYTES_MAX: usize = 255;
 pub const NAME_BYTES_MAX: usize = 255;
 /// The maximum number of stages of one interface.
 pub const STAGES_MAX: usize = 32;
-/// The maximum number of stage lists that one interface keeps after live changes of its stages, including the current
-/// list.
+/// The maximum number of stage lists that one interface keeps after its stages were changed while it had messages
+/// (`--live`), including the current list.
 pub const STAGE_LISTS_MAX: usize = 16;
 /// The number of distinct stage numbers across all stage lists of one interface. One number is reserved to mark the end
 /// of the stages.
@@ -47,15 +47,17 @@ pub const TRIES_MAX: usize = 8;
 pub const TRY_REASON_BYTES_MAX: usize = 256;
 /// The maximum number of notes (late replies from receivers) that are kept for one message.
 pub const NOTES_MAX: usize = 8;
-/// The number of unmatched rejections per destination whose ids are remembered, so that a repeated report is counted
-/// only once.
+/// The number of a receiver's rejections that match no message whose ids a destination remembers, so that a rejection
+/// reported twice is counted only once.
 pub const UNMATCHED_IDS_MAX: usize = 64;
 /// The maximum number of replies owed by its receiver that one destination tracks individually.
 pub const OWED_REPLIES_MAX: usize = 10_000;
 /// The cluster-wide budget for tracking replies that a receiver does not owe and may never send. The budget applies
-/// separately to requested and optional replies. Each interface gets an equal share, up to [`OWED_REPLIES_MAX`].
+/// separately to replies that a message requested and to optional ones. Each interface gets an equal share, up to
+/// [`OWED_REPLIES_MAX`].
 pub const UNOWED_REPLIES_MAX: usize = 400_000;
-/// The maximum number of awaited replies that one request looks up, closes or marks as doubtful.
+/// The maximum number of awaited receiver replies that one request looks up, closes or marks as doubtful (an earlier,
+/// ambiguous reply may have been the awaited one).
 pub const REPLIES_AT_ONCE: usize = 256;
 /// The maximum length in bytes of the code in a note, which is a receiver's late reply.
 pub const NOTE_CODE_BYTES_MAX: usize = 32;
@@ -96,8 +98,8 @@ pub const REPAIR_SEQUENCES_MAX: usize = 200_000;
 pub const REPAIR_ID_BYTES_MAX: usize = 64;
 /// The number of finished repairs whose ids an interface remembers.
 pub const REPAIRS_REMEMBERED: usize = 32;
-/// The maximum number of separate sequence ranges that a repair's check tracks. A further range is merged into the last
-/// one.
+/// The maximum number of separate sequence ranges in which a repair's copies still have to be compared with its
+/// preview. A further range is merged into the last one.
 pub const REPAIR_RUNS_MAX: usize = 64;
 /// The maximum number of sequences, appended since the plan was made, that a repair's last command scans for newly
 /// arrived messages. With more, the leader has to plan again.
@@ -202,14 +204,16 @@ pub const IDS_FORGOTTEN_AT_ONCE: usize = 2_000;
 /// The cluster-wide cap on discarded messages whose ids are retained for deduplication. At the cap, each interface
 /// retains an equal share.
 pub const DISCARDED_TOTAL_MAX: u64 = 1_000_000;
-/// The work budget that the commands of one log entry share, in steps. A step releases, passes over, reports, screens
-/// or finishes one message. [`Continue`](crate::Continue) commands in later entries do any remaining work.
+/// The work budget that the commands of one log entry share, in steps. A step releases one message, skips it at a
+/// destination, reports it, checks it against key holds, or finishes it. [`Continue`](crate::Continue) commands in
+/// later entries do any remaining work.
 pub const STEPS_PER_ENTRY: u64 = 65_536;
-/// The steps that each command may take in addition to the log entry's shared budget, so that one large backlog does
-/// not delay other interfaces.
+/// The units of work (see `STEPS_PER_ENTRY`) that each command may take in addition to the log entry's shared budget,
+/// so that one large backlog does not delay other interfaces.
 pub const STEPS_PER_COMMAND: u64 = 64;
-/// The number of messages routed only to other destinations that a checkpoint skips after an answer, regardless of the
-/// step budget. The leader never sends past more such messages than this, so the next answer always refers to the head.
+/// The number of messages routed only to other destinations that a checkpoint may skip after an answer, even if the log
+/// entry's work budget is spent. The leader never skips more of them than this when sending, so the next answer always
+/// refers to the head.
 pub const PASSED_AT_ONCE: u64 = 10_000;
 /// The number of sequences beyond a destination's checkpoint that apply checks against that destination's key holds.
 pub const SCREENED_AHEAD: u64 = 1_024;

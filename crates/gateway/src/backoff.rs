@@ -39,8 +39,8 @@ impl Backoff {
     ///
     /// The exception is a receiver that `answers_others`, that is, one that answers other messages while this message
     /// keeps failing. Each of those successes makes the leader wake the waiting messages, so the pause must still grow.
-    /// It grows in full if the try may have left an `unanswered_copy` at the receiver, and otherwise up to the
-    /// breaker's probe interval.
+    /// It grows up to the normal maximum if the try may have left an `unanswered_copy` at the receiver, and otherwise
+    /// up to the breaker's probe interval.
     pub(crate) fn under_breaker(
         &self,
         pause: Duration,

@@ -3,48 +3,48 @@
 //! ```toml
 //! cluster = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"]
 //!
-//! [[listen]]                       # MLLP in: one address is one interface
+//! [[listen]]                       # MLLP in: each address feeds one interface
 //! address = "127.0.0.1:2575"
 //! interface = "RAD"
 //! batch = "refuse"                 # several messages in one frame: "refuse" or "split"
-//! identity = "control_id"          # what a repetition has in common with the first
-//! ignored = []                     # fields that may differ in a repetition, as "MSH-7"
-//! sequence_numbers = false         # MSH-13 is not looked at
+//! identity = "control_id"          # the fields by which a duplicate is recognized
+//! ignored = []                     # fields that may differ in a duplicate, such as "MSH-7"
+//! sequence_numbers = false         # MSH-13 is ignored
 //! reply_codes = "common"           # AE: send it again, AR: change it; "standard": the other way round, as HL7 defines
-//! # headers = ["MSH-10"]            # fields that a message gets as headers, to be found by
+//! # headers = ["MSH-10"]            # fields that are copied into message headers, for searching
 //! # reply_after = "validate"       # replies wait for this stage, for at most reply_within_ms (3000)
-//! # key = "PID-3"                  # what messages of one patient or one order share; by default nothing
+//! # key = "PID-3"                  # the field that related messages share; by default there is no key
 //!
-//! [[send]]                         # MLLP out: one (interface, destination) is one address
-//! interface = "RAD"                # or "in/*": every interface whose name begins so
+//! [[send]]                         # MLLP out: each (interface, destination) goes to one address
+//! interface = "RAD"                # or "in/*": every interface with that prefix
 //! destination = "default"
 //! address = "127.0.0.1:2576"
 //! match = "strict"                 # MSA-2 is MSH-10; "lenient": cut to 20 characters, blanks around it, empty where
-//!                                  # nothing else can be meant, MSA-1 in lower case; "any": MSA-1 alone counts
-//! # await = "commit"               # CA settles a message; "application": AA, AE or AR does. Else as MSH-15 and MSH-16 ask
+//!                                  # unambiguous, MSA-1 in lower case; "any": only MSA-1 is checked
+//! # await = "commit"               # CA completes a delivery; "application": AA, AE or AR. Default: per MSH-15/16
 //! # on_ae = "retry"                # what AE and CE mean: "retry", "reject" or "unavailable"
-//! # on_ar = "reject"               # the same for AR and CR; by default "unavailable" with error 206 or 207, else "reject"
-//! connection = "keep"              # between messages; or "per_message"
-//! connections = "each"             # of several interfaces; or the size of a pool for all, or "shared" for a single one
-//! # charset = "ISO IR87"           # of messages whose MSH-18 does not say it, as in the listener's `charset`
+//! # on_ar = "reject"               # same for AR and CR; default "unavailable" for error 206 or 207, else "reject"
+//! connection = "keep"              # stays open between messages; or "per_message"
+//! connections = "each"             # one per interface; or the size of a pool for all, or "shared" for just one
+//! # charset = "ISO IR87"           # for messages whose MSH-18 names none, like the listener's `charset`
 //!
-//! [inbound]                        # these and the following are the defaults
+//! [inbound]                        # all values from here on are the defaults
 //! connections = 100                # on each address
 //! payload_bytes = 1048576
-//! idle_ms = 3600000                # a connection on which no frame begins is closed
-//! frame_ms = 30000                 # a frame that began must have ended
-//! frame_end_ms = 250               # silence that ends a frame whose FS no CR follows
+//! idle_ms = 3600000                # a connection is closed if no frame begins for this long
+//! frame_ms = 30000                 # time limit for receiving one frame
+//! frame_end_ms = 250               # silence after which a frame that ends in FS without CR is complete
 //!
 //! [outbound]
 //! connect_ms = 5000
-//! ack_ms = 30000                   # for the message to be taken and for its acknowledgement to come
-//! ack_ms_max = 300000              # while nothing comes, on the same connection, before the message is sent again
-//! silence_ms = 1000                # how long a receiver that need not answer (MSH-15) is listened to
+//! ack_ms = 30000                   # time for the receiver to read the message, and to acknowledge it
+//! ack_ms_max = 300000              # wait on a silent connection before the message is sent again
+//! silence_ms = 1000                # wait for a reply from a receiver that need not answer (MSH-15)
 //! pause_ms_min = 1000              # after a try that failed, doubled with each further one
 //! pause_ms_max = 300000
-//! repeats_max = 5                  # a message that was sent again so often without an answer is logged as an error
-//! hold_after_repeats = false       # and is not sent again: the destination is held until an operator decides
-//! frame_end_ms = 250               # silence that ends a reply whose FS no CR follows
+//! repeats_max = 5                  # an error is logged after this many unanswered repeats of a message
+//! hold_after_repeats = false       # if true, the destination is then held until an operator decides
+//! frame_end_ms = 250               # silence after which a reply that ends in FS without CR is complete
 //! ```
 //!
 //! Each `_ms` and `_bytes` key also takes a string with a unit: `ack_ms = "1m30s"`, `payload_bytes = "2MiB"`.
@@ -55,10 +55,10 @@
 //! [[listen]]
 //! address = "127.0.0.1:2575"
 //! interface = "in/{MSH-4}.{MSH-6}" # fields of MSH, or their components as {MSH-4.1}
-//! unknown = "refuse"               # an interface that does not exist; or { template = "in/like", cap = 500 }: it is
-//!                                  # created like that one, until there are so many that begin as these do ("in/")
+//! unknown = "refuse"               # if the interface does not exist; or { template = "in/like", cap = 500 }: it is
+//!                                  # copied from the template, until `cap` interfaces have the prefix "in/"
 //!
-//! [listen.names]                   # what the fields make, where that is not the interface's name
+//! [listen.names]                   # maps an expanded template to the interface's name, where they differ
 //! "in/WARD 3.LAB" = "in/ward-3"
 //! ```
 //!
@@ -95,14 +95,14 @@
 //! - `identity`: how a message is recognized when it is sent again: `"control_id"` (MSH-3, MSH-4 and MSH-10),
 //!   `"control_id_and_time"` (MSH-7, too), `"content"` (the whole message except the ignored fields) or `"none"` (every
 //!   message is new). A message without MSH-10 is always refused, because no reply could refer to it.
-//! - `ignored`: fields in which a repetition may differ from the first message without being a conflict.
+//! - `ignored`: fields in which a duplicate may differ from the first message without being a conflict.
 //! - `sequence_numbers`: whether HL7's sequence number protocol is used. Enable this only if the sender uses the
 //!   protocol too: a message whose MSH-13 is 0 or -1 is then not stored, and a message with an unexpected number is
 //!   refused.
 //! - `key`: the field or component that holds a message's key: `"PID-3"`, `"PID-3.1"`, `"ORC-2"`. On an interface with
 //!   `--hold-key` a message that failed holds back the later ones of its key, and no others. The key is the raw value
 //!   of the field's first repetition, in the first segment of that name. A message without a value there has no key;
-//!   one whose value is longer than 255 bytes is refused, since it could overtake others of its patient.
+//!   one whose value is longer than 255 bytes is refused, since it could overtake other messages for the same patient.
 //! - `headers`: fields or components whose values become message headers of the same names: `["MSH-10", "ORC-2"]`. On
 //!   an interface with `--index-header MSH-10`, messages can be looked up by that header. Values of more than 255 bytes
 //!   are left out.
@@ -188,12 +188,13 @@ pub struct ListenConfig {
     pub reply_after: Option<ReplyAfter>,
 }
 
-/// The stage that the replies of a listener wait for, so that senders learn of final rejections.
+/// The stage that a message must pass before the listener replies, so that senders learn of final rejections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplyAfter {
     /// The stage's name.
     pub stage: String,
-    /// The maximum time that a frame's reply waits for the stage, counted from when the frame's messages are stored.
+    /// The maximum time that the reply to an MLLP frame waits for the `reply_after` stage, counted from when the
+    /// frame's messages are stored.
     pub timeout: Duration,
 }
 
@@ -208,7 +209,8 @@ impl ReplyAfter {
 }
 
 impl ListenConfig {
-    /// Creates a listener for one interface, or for those of a template, with every other setting at its default.
+    /// Creates a listener for one interface, or for the interfaces that a name template yields, with every other
+    /// setting at its default.
     pub fn new(address: SocketAddr, interface: impl Into<String>) -> Self {
         Self {
             address,
@@ -249,10 +251,10 @@ pub struct MessageConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListenerReplies {
-    /// Only messages whose MSH-15, MSH-16 and message type ask for a reply.
+    /// The listener replies only to messages whose MSH-15, MSH-16 and message type ask for a reply.
     #[default]
     AsRequested,
-    /// Every message. A message that asks for no reply gets AA, AE or AR.
+    /// The listener replies to every message. A message that asks for no reply gets AA, AE or AR.
     Always,
 }
 
@@ -349,7 +351,7 @@ pub enum OnUnknownInterface {
         /// template is.
         template: String,
         /// Number of interfaces with this listener's prefix at which the gateway stops creating more. Two gateways that
-        /// create at the same moment may exceed it by one or two.
+        /// create interfaces at the same moment may exceed it by one or two.
         cap: usize,
     },
 }
@@ -373,21 +375,21 @@ pub struct SendConfig {
     pub replies: Option<ReplyPolicy>,
     /// Whether the receiver follows each commit (CA) with an application reply; `None` to learn this from its behavior.
     pub application_replies: Option<bool>,
-    /// Whether the receiver processes messages in commit order, even across connections; `None` to guess from the
-    /// receiver's behavior.
+    /// Whether the receiver processes messages in the order of its commit replies (CA), even across connections; `None`
+    /// to guess from the receiver's behavior.
     pub files_in_commit_order: Option<bool>,
     /// The types of forwarded acknowledgments and responses, such as `ACK` or `ORL`, that the receiver replies to;
     /// `None` to infer this from MSH-15 and from the receiver's behavior.
     pub answers: Option<Vec<String>>,
-    /// How the replies AE and CE are treated. With `None`, they count as unavailable while an error code 206 or 207 may
-    /// indicate an outage, and as retry otherwise.
+    /// How the replies AE and CE are treated. With `None`, the gateway answers `unavailable` while an error code 206 or
+    /// 207 may indicate an outage, and `retry` otherwise.
     pub on_ae: Option<OnReply>,
-    /// How the replies AR and CR are treated. With `None`, they count as unavailable if the error code is 206 or 207,
-    /// and as reject otherwise.
+    /// How the replies AR and CR are treated. With `None`, the gateway answers `unavailable` if the error code is 206
+    /// or 207, and `reject` otherwise.
     pub on_ar: Option<OnReply>,
     /// Whether a connection stays open between messages.
     pub connection: ConnectionUse,
-    /// How the interfaces of a prefix share connections to the receiver.
+    /// How the interfaces that match this receiver's name prefix share connections to the receiver.
     pub connections: Connections,
     /// TLS settings for the connections to the receiver; `None` for plaintext.
     pub tls: Option<SendTls>,
@@ -397,8 +399,8 @@ pub struct SendConfig {
 }
 
 impl SendConfig {
-    /// Returns the keys about the receiver's reply behavior that apply but are not set, so that the gateway has to
-    /// learn or guess their values.
+    /// Returns the configuration keys about the receiver's reply behavior that apply but are not set, so that the
+    /// gateway has to learn or guess their values.
     #[must_use]
     pub fn guessed_keys(&self) -> Vec<&'static str> {
         let may_commit = self.application_replies != Some(false);
@@ -432,9 +434,10 @@ pub enum ReplyMatching {
     #[default]
     Strict,
     /// The reply's MSA-2 may also be MSH-10 truncated to 20 characters or to its first component, or padded
-    /// differently, or empty if only one message can be meant. MSA-1 may be in lower case.
+    /// differently, or empty if the reply can refer to only one message. MSA-1 may be in lower case.
     Lenient,
-    /// MSA-2 need not match. A reply that names no message is accepted if only one message can be meant.
+    /// The reply's MSA-2 need not match the message's MSH-10. A reply that names no message is accepted if it can refer
+    /// to only one message.
     Any,
 }
 
@@ -467,9 +470,9 @@ pub enum OnReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplyPolicy {
-    /// Every message, whatever its MSH-15 and MSH-16 ask for.
+    /// The receiver replies to every message, whatever its MSH-15 and MSH-16 ask for.
     Always,
-    /// Only messages whose MSH-15 and MSH-16 ask for a reply.
+    /// The receiver replies only to messages whose MSH-15 and MSH-16 ask for a reply.
     AsRequested,
     /// The receiver never replies.
     Never,
@@ -479,10 +482,10 @@ pub enum ReplyPolicy {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConnectionUse {
-    /// Kept open for the next message.
+    /// The connection stays open for the next message.
     #[default]
     Keep,
-    /// Closed after one message, once the wait for its reply is over.
+    /// The connection is closed after one message, once the wait for its reply is over.
     PerMessage,
 }
 
@@ -495,8 +498,8 @@ pub enum Connections {
     Each,
     /// All interfaces share one connection.
     Shared,
-    /// All interfaces share a pool of this many connections. Each connection and each interface has one message in
-    /// flight.
+    /// All interfaces share a pool of this many connections. Each connection and each interface has at most one message
+    /// in flight.
     #[serde(untagged)]
     Pool(usize),
 }

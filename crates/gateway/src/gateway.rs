@@ -34,7 +34,7 @@ use crate::webhook::{WebhookEndpoint, WebhookReceiver, WebhookStage};
 /// The name under which the cluster shows a gateway's consumer and workers to operators.
 pub(crate) const NAME: &str = "gateway";
 /// Maximum number of bytes in the producer queue of a listener that serves many interfaces. This is enough for 256
-/// interfaces to use their full share.
+/// interfaces to use their full share, `SHARE_BYTES` each.
 const SHARED_QUEUE_BYTES_MAX: usize = 256 * SHARE_BYTES;
 
 /// Reasons why a gateway can't start.
@@ -115,7 +115,7 @@ impl Gateway {
     /// # Errors
     /// The configuration contains invalid values or names an unusable file, or an address cannot be bound. After an
     /// error, nothing is running.
-    #[inline(never)] // and boxed, so that the future is compiled in this crate: see Cargo.toml's release profile
+    #[inline(never)] // Also boxed, so that the future is compiled in this crate: see Cargo.toml's release profile
     pub fn start(
         config: GatewayConfig,
         cluster: &Cluster,
@@ -487,8 +487,8 @@ impl Gateway {
             consumer.close().await;
         }
         for producer in &self.producers {
-            // Nobody waits for the messages that are still queued. They get a moment to finish, and their senders,
-            // having had no reply, will send them again.
+            // No connection is waiting for the messages that are still queued. They get a short time to finish, and
+            // their senders, having had no reply, will send them again.
             if timeout(CLOSE_MAX, producer.close()).await.is_err() {
                 tracing::debug!("a producer was left with messages unanswered");
             }

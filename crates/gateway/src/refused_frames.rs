@@ -36,8 +36,8 @@ const REPLY_BYTES_MAX: usize = 4 << 10;
 /// record.
 const OVERHEAD_BYTES: usize = 1 << 10;
 const HOUR: Duration = Duration::from_secs(60 * 60);
-/// Timeout for storing one frame in the cluster.
-/// Timeout at shutdown for storing the queued frames, and for closing the consumer.
+/// Timeout for storing one frame in the cluster. `SHUTDOWN_TIMEOUT` limits storing the queued frames at shutdown, and
+/// closing the consumer.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the worker or the consumer for refused frames is restarted after an error.

@@ -11,8 +11,8 @@ use crate::template::Template;
 /// Maximum number of interfaces that one warning lists by name.
 const NAMED_MAX: usize = 3;
 
-/// Checks in the cluster that the interfaces of each listener with `reply_after` have that stage and can reject
-/// finally. Returns a warning for each listener whose senders would not learn of rejections, or that could not be
+/// Checks in the cluster that the interfaces of each listener with `reply_after` have that stage and allow final
+/// rejections. Returns a warning for each listener whose senders would not learn of rejections, or that could not be
 /// checked.
 pub async fn warnings(config: &GatewayConfig, admin: &Admin) -> Vec<String> {
     let mut warnings = Vec::new();

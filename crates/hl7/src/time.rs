@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct Hl7Time(i64);
 
 impl Hl7Time {
-    /// Converts milliseconds since 1970-01-01 UTC.
+    /// Creates a time from milliseconds since 1970-01-01 UTC.
     pub fn from_unix_ms(unix_ms: i64) -> Self {
         Self(unix_ms)
     }

@@ -19,7 +19,7 @@ pub enum ServeError {
     /// The node cannot listen on a configured address.
     #[error("cannot listen on {address} (`{key}` in the configuration): {error}")]
     Listen {
-        /// The configuration key of the address.
+        /// The configuration key that sets the address.
         key: &'static str,
         /// The address that could not be bound.
         address: SocketAddr,
@@ -49,7 +49,7 @@ pub enum ServeError {
     Excluded {
         /// The data directory.
         directory: String,
-        /// The evidence of the revert.
+        /// The evidence that a data directory was reverted.
         reason: Exclusion,
     },
     /// Raft has stopped. Holds the cause.

@@ -64,7 +64,7 @@ const _: () = assert!(
     "every entry can be replicated: it holds at most one large frame, and is the last of its append"
 );
 const _: () = assert!(
-    // In the worst case, each message is in a separate batch.
+    // The factor 2 covers the worst case, in which each message of a frame is in a separate batch.
     2 * FRAME_ITEMS_MAX * DECODED_ITEM as usize + FRAME_PARTS_MAX * DECODED_HEADER as usize
         <= DECODED_BYTES_MAX as usize,
     "a producer's frames are decoded"

@@ -529,7 +529,7 @@ impl MembershipManager {
     }
 
     async fn complete_interrupted_change(&self) {
-        // If this node is in the middle of a change of its own, that change ends before the lock is acquired.
+        // If this node is itself running a membership change, acquiring the lock waits for that change to end.
         let _alone = self.change_lock.lock().await;
         if let Err(failure) = self.require_settled_leader().await {
             tracing::warn!(

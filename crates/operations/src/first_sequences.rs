@@ -63,12 +63,13 @@ impl FirstSequences {
         errors.is_empty().then_some(Self(firsts)).ok_or(errors)
     }
 
-    /// Returns the names of the interfaces in the file.
+    /// Returns the names of the interfaces that the parsed file lists.
     pub fn names(&self) -> InterfaceNameSet {
         InterfaceNameSet(self.0.keys().cloned().collect())
     }
 
-    /// Plans setting the first sequence of each of `interfaces`, all of which must be in the file. Changes nothing.
+    /// Builds a plan that sets the first sequence of each of `interfaces`, all of which must be listed in the parsed
+    /// file. Changes nothing.
     pub async fn plan(
         &self,
         admin: &Admin,
@@ -164,14 +165,14 @@ fn column_of_sequences(file: &InterfaceListFile, wanted: Option<&str>) -> Result
     }
 }
 
-/// Returns true if a heading clearly denotes the last used sequence, like `last_seq` or `max(sequence)`. A column such
-/// as `checkpoint_id` or `seq` might merely number the table's rows.
+/// Returns true if a column heading clearly denotes the last used sequence, like `last_seq` or `max(sequence)`. A
+/// column such as `checkpoint_id` or `seq` might merely number the table's rows.
 fn is_conclusive(heading: &str) -> bool {
     heading.contains("seq") && (heading.contains("last") || heading.contains("max"))
 }
 
-/// Returns true if a heading denotes something other than a sequence, like `port`, `tcp_port_no` or `updated_at`, but
-/// not `last_updated_id`.
+/// Returns true if a column heading denotes something other than a sequence, like `port`, `tcp_port_no` or
+/// `updated_at`, but not `last_updated_id`.
 fn is_other_quantity(heading: &str) -> bool {
     const SUBJECTS: &str = "port ip host address timeout interval ms seconds date time timestamp at year created \
                             updated modified enabled active status priority retries comment description";
@@ -189,8 +190,8 @@ fn may_have_numbers(file: &InterfaceListFile, column: usize) -> bool {
         || cells().all(|cell| cell.is_empty() || cell.eq_ignore_ascii_case("null"))
 }
 
-/// Returns true if the only column besides the names could hold sequences, judging by its heading: true for `max(id)`
-/// or `last_no`, false for `port` or `last_updated`.
+/// Returns true if a file's only column besides the interface names could hold sequences, judging by its heading: true
+/// for `max(id)` or `last_no`, false for `port` or `last_updated`.
 fn may_have_sequences(heading: &str) -> bool {
     const WORDS: [&str; 14] = [
         "", "last", "max", "first", "next", "used", "id", "no", "nr", "num", "number", "position",

@@ -93,7 +93,8 @@ pub fn with_time_range(plan_id: &str, (from, before): (u64, u64)) -> String {
     plan_id.replace('@', &format!("-{from:x}-{:x}@", before - from))
 }
 
-/// Extracts the half-open time range `(from, before)` of the selected messages from a plan's id, if the id has one.
+/// Extracts the half-open time range `(from, before)` of the selected messages from the id of a previewed change (a
+/// plan), if the id contains one.
 pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
     let mut parts = plan_id.split_once('@')?.0.split('-').skip(1);
     let mut next = || u64::from_str_radix(parts.next()?, 16).ok();

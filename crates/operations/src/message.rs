@@ -157,7 +157,7 @@ impl From<proto::Message> for Message {
 }
 
 impl Message {
-    /// Converts a message whose contents the node may have withheld.
+    /// Converts a message from protobuf. `withheld` is true if the node has withheld the message's contents.
     pub fn new(wire: proto::Message, withheld: bool) -> Self {
         Self {
             withheld,

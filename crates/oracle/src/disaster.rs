@@ -148,7 +148,8 @@ impl Drill {
         AcceptedSnapshot(self.interfaces.iter().map(accepted).collect())
     }
 
-    /// Records that everything in `mark` is archived, so the next restore must keep those messages.
+    /// Records that all messages up to the sequences in `mark` are archived, so the next restore must keep those
+    /// messages.
     pub fn archived(&self, mark: AcceptedSnapshot) {
         for (interface, sequence) in mark.0 {
             let event = InterfaceEvent::Archived { sequence };

@@ -13,7 +13,7 @@ use uuid::Uuid;
 pub const MESSAGES: u64 = 100;
 const PAYLOAD: &[u8] = &[b'x'; 250];
 
-/// A generator of log entries. Each entry's log index equals the `n` of its position, and no command is ever refused.
+/// A generator of log entries. Each entry's log index equals its proposal number `n`, and no command is ever refused.
 pub struct TrafficGenerator {
     interfaces: u64,
     stages: u8,

@@ -35,7 +35,7 @@ pub mod gateway {
     pub const AND_UNANSWERED: &str = " and has not answered";
     /// Follows [`COMMITTED`] in the reasons that earlier gateways wrote.
     pub const AND_CLOSED: &str = " and has closed the connection";
-    /// Ends the reason of a message that waits for an operator.
+    /// The suffix of the reason text for a message that waits for an operator.
     pub const NOT_RESENT: &str = "; it is not resent automatically";
     /// The cluster has been silent for so long that another consumer may hold the grant.
     pub const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
@@ -50,7 +50,7 @@ pub mod gateway {
     pub const ENDPOINT_RESPONDED: &str = "the endpoint responded ";
     /// Precedes the sequence of a message that may itself be the cause of a delay or an outage.
     pub const MESSAGE_NUMBER: &str = "message #";
-    /// The setting that the reason for a delay names if the receiver serves too few connections.
+    /// The name of the setting that a delay's reason text mentions if the receiver serves too few connections.
     pub const CONNECTIONS_SETTING: &str = "send.connections";
 }
 
@@ -66,7 +66,7 @@ pub mod sender_refused {
     pub const DRAINING: &str = "draining";
     /// The nodes lack memory or disk space.
     pub const NODE_FULL: &str = "short of capacity";
-    /// Begins the reason if a gateway has refused a message for its size. The limits follow.
+    /// The prefix of the reason text when a gateway has refused a message as too large. The size limits follow it.
     pub const OVERSIZED: &str = "limited to";
 }
 
@@ -80,7 +80,8 @@ pub mod restore_hold {
     pub const BOTH: &str = "ingest and delivery";
 }
 
-/// The CLI's option that a node suggests when it refuses a change of stages. The console names its checkbox instead.
+/// The CLI option that a node suggests when it refuses a change of stages. The web console replaces it with the name of
+/// the equivalent checkbox.
 pub const LIVE_OPTION: &str = "`--live`";
 
 /// Returns true for the reason of a dead letter with which a JMS bridge reports that it has used its error queue.

@@ -1,6 +1,6 @@
 //! The simulated receivers: a laboratory, a second laboratory and an archive. The laboratory avoids the behaviors that
 //! the guarantees list as beyond any sender's control: it drops unread data of an abandoned connection, and files
-//! committed orders within `affinity_ms`.
+//! (processes) committed orders within `affinity_ms`.
 
 use super::plan::{
     FilingDiscipline, Habits, IGNORED, LabReplyRoute, LabReplyStyle, UNASKED, mode_in, order_in,
@@ -26,7 +26,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 pub(super) const FILING_MS_MAX: u64 = 200;
 const SERVED_FEW: usize = 2;
-/// The maximum number of committed orders that wait to be filed.
+/// The maximum number of lab orders that the laboratory has committed (CA) but not yet processed.
 const UNFILED_MAX: usize = 30;
 
 #[derive(Default)]
@@ -34,14 +34,15 @@ pub struct Lab {
     pub is_hung: Cell<bool>,
     /// The simulated time until which the laboratory's database is down.
     pub down_until_ms: Cell<u64>,
-    /// An order that the laboratory will commit once without filing it.
+    /// A lab order that the laboratory will, on one occasion, commit (CA) without processing it.
     pub(super) loses: Cell<Option<Order>>,
     /// Connections numbered up to and including this one silently drop everything that arrives.
     pub(super) dead_through: Cell<u64>,
     pub(super) accepted: Cell<u64>,
     /// The numbers of the connections to the second laboratory.
     of_second: RefCell<BTreeSet<u64>>,
-    /// The lock that serializes filing if the laboratory files orders in commit order.
+    /// The lock that serializes the laboratory's processing of orders, if it processes them in the order of its commits
+    /// (CA).
     queue: Rc<Mutex<()>>,
     /// The channel for writing replies to each open connection, keyed by connection number.
     links: RefCell<BTreeMap<u64, mpsc::UnboundedSender<String>>>,
@@ -57,10 +58,11 @@ pub struct Lab {
     /// The order numbers whose replies no gateway can attribute to the right ward.
     pub(super) confusable: RefCell<BTreeSet<u64>>,
     pub(super) unfiled: Cell<usize>,
-    /// The number of replies that the laboratory sends over its own connections and that no gateway has committed yet.
+    /// The number of replies that the laboratory sends over connections that it opens itself, and that no gateway has
+    /// acknowledged with a commit (CA) yet.
     pub(super) uncommitted: Cell<usize>,
-    /// Connections that began during the faults and have carried nothing. If a gateway is killed before its `connect`
-    /// returns, turmoil sends neither FIN nor RST, so the laboratory's end stays open.
+    /// Connections that were opened during fault injection and have carried no data. If a gateway is killed before its
+    /// `connect` returns, turmoil sends neither FIN nor RST, so the laboratory's end stays open.
     unproven: RefCell<BTreeSet<u64>>,
 }
 
@@ -84,9 +86,9 @@ impl Lab {
         self.links.borrow_mut().remove(&link);
     }
 
-    /// Records a reply that names no ward and is sent on a connection other than its order's. A gateway must mistake
-    /// the reply for another order's if that connection has carried the same control id and no earlier stray reply has
-    /// warned the gateway.
+    /// Records a reply that names no ward and is sent on a connection other than its order's. A gateway will inevitably
+    /// mistake the reply for another order's if that connection has carried the same control id and no earlier stray
+    /// reply has warned the gateway.
     fn note_stray_reply(&self, link: u64, number: u64) {
         if !self.carried.borrow().contains(&(link, number)) {
             self.saw_stray_reply.borrow_mut().insert(link);

@@ -9,17 +9,17 @@ pub const COMMIT_MS: u64 = 300;
 /// The time within which clients resume work after an election or a consumer's crash.
 pub const DISTURBED_MS: u64 = 15_000;
 
-/// Determines how the dependency treats a message.
+/// Determines how the simulated stage or receiver treats a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SiteMessageKind {
     Valid,
-    /// A valid message that passes even during a partial outage.
+    /// A valid message that succeeds even during a partial outage.
     Cached,
     /// A message that the stage filters out without using the broken dependency.
     Unwanted,
-    /// A message that never passes, sent while the dependency is otherwise healthy.
+    /// A message that always fails, sent while the dependency is otherwise healthy.
     LoneBad,
-    /// A message that never passes, sent in a burst or batch, or during an outage.
+    /// A message that always fails, sent in a burst or batch, or during an outage.
     Bad,
     /// A message that is always rejected, with a final rejection.
     Invalid,
@@ -29,7 +29,7 @@ pub enum SiteMessageKind {
 #[derive(Clone, Copy, Debug)]
 pub struct Try {
     pub at_ms: u64,
-    /// How the try failed, or `None` if the message passed or was filtered.
+    /// How the try failed, or `None` if the message succeeded or was filtered.
     pub symptom: Option<Symptom>,
     /// The pause that the worker or consumer asked for.
     pub after_ms: u64,
@@ -50,7 +50,7 @@ pub struct SiteMessage {
     pub done_ms: Option<u64>,
     /// The number of attempts in the message's dead letter, or `None` if there is no dead letter.
     pub failed_after: Option<u32>,
-    /// Whether the status lists the message among a dependency's failures.
+    /// Whether the cluster's status lists the message among the failures of a stage or receiver.
     pub is_listed: bool,
 }
 
@@ -107,7 +107,7 @@ pub struct SiteRecord {
     pub outages: Vec<Range<u64>>,
     pub elections: Vec<u64>,
     pub restarts: Vec<u64>,
-    /// The time at which the operator bypassed the circuit breaker for a burst.
+    /// The time at which the operator bypassed the circuit breaker for a burst of bad messages.
     pub bypassed_ms: Option<u64>,
 }
 

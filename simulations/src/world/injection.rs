@@ -163,7 +163,8 @@ impl<C: ScenarioClients> World<'_, C> {
         }
     }
 
-    /// Returns the host indexes of the nodes that belong to the current cluster: neither spare, removed nor outside.
+    /// Returns the host indexes of the nodes that belong to the current cluster, excluding spare, removed and unused
+    /// machines and those of a replaced cluster.
     pub(super) fn members(&self) -> Vec<usize> {
         let all = 0..self.hosts.len();
         let others = [&self.spare, &self.gone, &self.outside];

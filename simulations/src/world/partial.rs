@@ -24,7 +24,7 @@ const ELECTIONS_MAX: usize = 3;
 /// Duration of a stall of all disks that must not cause an election.
 const SHARED_STALL_MS: u64 = 2_000;
 
-/// The counters that must be nonzero after a full sweep of the partial scenario.
+/// The counters that must be nonzero after a full sweep of seeds in the `partial` scenario.
 pub const COVERAGE: &[&str] = &[
     "fault: hung disks",
     "fault: very slow disks",
@@ -65,7 +65,8 @@ impl World<'_, Workload> {
         (0..self.hosts.len()).for_each(|at| self.switch_on(at));
     }
 
-    /// Runs until the cluster has converged, and has delivered a canary message that was sent after this call began.
+    /// Runs until the cluster has converged, and has delivered a message that the monitoring client (the canary) sent
+    /// after this call began.
     pub(super) fn recover(&mut self) -> Option<()> {
         let begun = self.now_ms();
         self.run_until("everything_heals", RESUMED_WITHIN_MS, |world| {

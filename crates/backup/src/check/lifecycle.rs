@@ -33,7 +33,8 @@ pub(super) fn sample_files(manifest: &Manifest) -> Vec<&StoredFile> {
     samples(&files, |file| file.stored_bytes)
 }
 
-/// Picks the segments after a backup that a lifecycle rule would move to an archive storage class first.
+/// Among the log segments that follow a backup, picks those that a bucket's lifecycle rule would move to an archive
+/// storage class first.
 pub(super) fn sample_segments<'a>(
     manifest: &Manifest,
     segments: &'a [ArchiveSegment],

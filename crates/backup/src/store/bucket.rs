@@ -241,7 +241,7 @@ impl BucketUpload {
             if self.part.content_length() == PART_BYTES {
                 self.send_part().await?;
             }
-            // Some servers require parts of equal length.
+            // Fill each part of the multipart upload exactly, because some servers require parts of equal length.
             let free = PART_BYTES - self.part.content_length();
             self.part.push(chunk.split_to(free.min(chunk.len())));
         }

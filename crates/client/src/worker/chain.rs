@@ -138,7 +138,8 @@ impl ChainProgress {
         };
         let fits = fits && is_valid;
         if !fits && link > 0 {
-            // Leave this outcome out. The node assigns the stage again, and its outcome then gets a report of its own.
+            // Leave this stage's outcome out of the chain's report. The node assigns the stage again, and its outcome
+            // then gets a report of its own.
             return None;
         }
         self.outcomes.push(StageOutcome {

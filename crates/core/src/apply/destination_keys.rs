@@ -25,8 +25,8 @@ use crate::mutation::EventKind;
 enum ScreeningResult {
     Passes,
     SetAside,
-    /// The message must be parked or moved to the tail, but a cap is reached or no unused id could be derived. Delivery
-    /// stops before this message.
+    /// The message must be parked or moved to the tail, but a cap is reached or no unused message id could be derived
+    /// for the copy. Delivery stops before this message.
     Blocks,
 }
 

@@ -44,8 +44,8 @@ impl CommandContext<'_> {
             sent = context.sent_with_ordered_headers(command).unwrap_or(sent);
         }
         if let Lookup::Found(sequence) = command.lookup {
-            // Use the stored message's own id, which for a correction differs from the id sent. A numbered producer's
-            // last message is recorded under that id.
+            // Use the stored message's own id, which is a derived id for a correction (new contents sent under a known
+            // id). If the producer numbers its messages, its last message is recorded under that id.
             let variant = context.interface.variants.get(sequence);
             command.message_id = variant.map_or(sent_as, |variant| variant.message_id);
             if context.rules.duplicate_of(Some(sequence)).is_some() {
@@ -144,8 +144,8 @@ impl InterfaceContext<'_> {
             if given > expected {
                 return Err(Refusal::ProducerGap { given, expected });
             }
-            // Only the message of the producer's last number is remembered. An earlier number cannot be checked, and
-            // may be a legitimate replay.
+            // Only the message with the producer's last sequence number is remembered. An earlier number cannot be
+            // checked, and may be a legitimate replay.
             if known
                 .is_some_and(|known| known.last == given && known.message_id != command.message_id)
             {

@@ -10,17 +10,18 @@ use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// Maximum length of a run of unlisted rejections. A run that reaches this length is listed even without an alarm,
-/// because dropping entries could lose rejections that belong to a later alarm.
+/// Maximum length of a run of closely spaced final rejections that are not yet listed for an operator. A run that
+/// reaches this length is listed even without an alarm, because dropping entries could lose rejections that belong to a
+/// later alarm.
 const RUN_MAX: usize = 1_000;
-/// Ten rejections within this many messages raise an alarm. If a tenth of all messages are invalid, the chance of that
-/// happening by coincidence is 2 in 10^7.
+/// Ten final rejections within this many messages raise an alarm, which lists them for an operator. If a tenth of all
+/// messages are invalid, the chance of that happening by coincidence is 2 in 10^7.
 const CLUSTER_WINDOW: u64 = 15;
 /// This many rejections raise an alarm if they make up at least a quarter of the messages. A coincidence is even less
 /// likely than for `CLUSTER_WINDOW`.
 const SUSTAINED_REJECTIONS: u64 = 40;
-/// An alarm is withdrawn as false if this many messages per listed rejection pass in tries that were already in flight
-/// at the last listed rejection.
+/// An alarm about final rejections is withdrawn as false if, for each rejection listed for an operator, this many
+/// messages succeed in tries that were already in flight at the last such rejection.
 const CONCURRENT_PASSES: u64 = 3;
 /// Time from the start of an alarm after which it can no longer be withdrawn as false, in milliseconds.
 const ONSET_MS: u64 = 30_000;
@@ -34,7 +35,8 @@ pub(crate) struct RecentRejections {
     last: VecDeque<u64>,
     /// The rejections in the current run of closely spaced rejections that have not been listed for an operator.
     run: Vec<UnlistedRejection>,
-    /// True if the current run of rejections has raised an alarm, so that new rejections are listed for an operator.
+    /// True if the current run of closely spaced final rejections has raised an alarm, so that new rejections are
+    /// listed for an operator.
     is_listing: bool,
     onset: Option<AlarmOnset>,
 }
@@ -52,10 +54,11 @@ struct UnlistedRejection {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct AlarmOnset {
     at: ClusterTime,
-    /// The log index of the last listed rejection.
+    /// The log index of the last rejection that was listed for an operator.
     index: u64,
     listed: Vec<TriedMessage>,
-    /// The number of messages that have passed since the alarm began, in tries that started before `index`.
+    /// The number of messages that have succeeded since the alarm began, in tries that started before the log index
+    /// `index`.
     concurrent_passes: u64,
 }
 
@@ -121,8 +124,8 @@ impl RecentRejections {
                 || self.has_rejections_among(SUSTAINED_REJECTIONS, 4 * SUSTAINED_REJECTIONS)
                 || fails_many && self.has_rejections_among(ALARM_FAILURES_MIN, RECENT_MIN),
         );
-        // An alarm stays on for a while after its cause is fixed. Requiring a run of ten keeps the few ordinary invalid
-        // messages of that time from being listed.
+        // An alarm stays on for a while after its cause is fixed. Requiring ten closely spaced rejections keeps the few
+        // ordinary invalid messages of that period off the operator's list.
         let is_long = self.is_listing || self.run.len() as u64 >= ALARM_FAILURES_MIN;
         self.is_listing = is_alarm && is_long || self.run.len() == RUN_MAX;
         if !self.is_listing {
@@ -149,8 +152,8 @@ impl RecentRejections {
         oldest.is_some_and(|number| self.tried - number < messages)
     }
 
-    /// Counts tried messages that were not finally rejected, or whose rejection is to be ignored. Ends the current run
-    /// once more than `GAP_MAX` messages have followed the last rejection.
+    /// Counts tried messages that got no final rejection, or whose rejection is to be ignored. Ends the current run of
+    /// closely spaced rejections once more than `GAP_MAX` messages have followed the last rejection.
     pub(crate) fn count_others(&mut self, messages: u64) {
         self.tried += messages;
         if !self.has_rejections_among(1, GAP_MAX + 1) {
@@ -159,8 +162,9 @@ impl RecentRejections {
         }
     }
 
-    /// Returns how many rejections at the start of the run are ordinary invalid messages and not part of the alarm.
-    /// These have a reason other than the alarm's `reason_hash`, and are not closely followed by another rejection.
+    /// Returns how many rejections at the start of the current run of closely spaced rejections are ordinary invalid
+    /// messages and not part of the alarm. These have a reason other than the alarm's `reason_hash`, and are not
+    /// closely followed by another rejection.
     fn ordinary_before(&self, reason_hash: u64) -> usize {
         let is_ordinary = |pair: &&[UnlistedRejection]| {
             pair[0].reason_hash != reason_hash
@@ -169,15 +173,15 @@ impl RecentRejections {
         self.run.windows(2).take_while(is_ordinary).count()
     }
 
-    /// Removes rejections from the current run because they are being listed through their own interface's count, so
-    /// that none is listed twice.
+    /// Removes the `listed` rejections from the dependency's current run of closely spaced rejections. Their own
+    /// interface's count has already listed them for an operator, and none must be listed twice.
     pub(crate) fn forget(&mut self, listed: &[TriedMessage]) {
         self.run
             .retain(|rejection| !listed.contains(&rejection.message));
     }
 
-    /// Counts messages that have passed. If they show that the current alarm was false, returns the rejections to
-    /// unlist.
+    /// Counts messages that succeeded at the dependency. If they show that the current alarm was false, returns the
+    /// rejections to remove from the operator's list.
     pub(crate) fn count_passes(
         &mut self,
         messages: u64,

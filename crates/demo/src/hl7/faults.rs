@@ -146,7 +146,7 @@ impl FaultScript<'_> {
     }
 
     /// Takes the second laboratory down for `LAB_DOWN`, and measures how soon its deliveries resume. The first
-    /// laboratory keeps receiving.
+    /// laboratory keeps receiving messages.
     async fn close_a_lab(&self, lab: &mut [Lab]) -> Result<LabOutage> {
         self.wait_for((2 * self.total).div_ceil(3)).await?;
         let name = LABS[1];

@@ -94,7 +94,8 @@ struct ScriptedFailures {
 }
 
 impl ScriptedFailures {
-    /// Chooses the positions for interfaces that have `messages` messages each. Returns `None` for fewer than 10.
+    /// Chooses the positions of the scripted failures, for interfaces that have `messages` messages each. Returns
+    /// `None` for fewer than 10.
     fn among(messages: usize) -> Option<Self> {
         let middle = messages / 2;
         (messages >= 10).then_some(Self {

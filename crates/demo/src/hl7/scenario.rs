@@ -130,7 +130,8 @@ pub async fn play(
             .flat_map(|interface| &interface.destinations);
         let outcomes = destinations.map(|destination| destination.delivered + destination.skipped);
         let outcomes = outcomes.sum();
-        // Sending cannot fail, because the follower, which holds the receiver, lives as long as this future.
+        // Sending cannot fail, because the `MessageFollower`, which holds the channel's receiver, lives as long as this
+        // future.
         let _ = events.send(DemoEvent::End { outcomes });
         anyhow::Ok((fed, faults, revocation, interfaces))
     };
@@ -203,7 +204,8 @@ fn failure_text(index: usize, messages: &DemoMessages) -> &'static str {
     }
 }
 
-/// Forwards the events of the cluster's watch stream to the follower until the stream fails, and returns the error.
+/// Forwards the events of the cluster's watch stream to the `MessageFollower` until the stream fails, and returns the
+/// error.
 async fn forward_watch_events(
     mut watch: ordo_client::Watch,
     events: &UnboundedSender<DemoEvent>,

@@ -116,8 +116,8 @@ async fn show(
     for item in stored.items {
         if item.key == CUSTOMER {
             let customer: Customer = serde_json::from_slice(&item.payload)?;
-            // The board may lack this order: the browser that began it may have disconnected, cancelling the request,
-            // before the cluster replied.
+            // The shop's list of orders (`board`) may lack this one: the browser that began it may have disconnected,
+            // cancelling the request, before the cluster replied.
             shop.board.begin(id, &customer);
             basket.customer = Some(customer);
         } else {

@@ -69,7 +69,8 @@ pub struct WebhookConfig {
     pub rejects_max: u32,
     /// Overrides of how each HTTP status is treated.
     pub status: StatusRules,
-    /// Whether a 2xx response must have the header `ordo-outcome`, and a response body a known length, to be accepted.
+    /// Whether a 2xx response is accepted only if it has the header `ordo-outcome`, and a response body only if its
+    /// length is known.
     pub require_outcome: bool,
     /// Whether multipart orders are posted as JSON instead of protobuf.
     pub orders_as_json: bool,
@@ -321,7 +322,7 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     webhook
 }
 
-/// Reads a path without ever quoting the value, which may be the secret itself.
+/// Reads the path of a secret's file. Errors never quote the value, which may by mistake be the secret itself.
 fn secret_path(table: &mut Table<'_>, name: &'static str, allowed: &str) -> Option<PathBuf> {
     let is_secret = |text: &str| {
         let mut prefixes = ["whsec_", "Bearer ", "Basic "].into_iter();

@@ -75,7 +75,8 @@ struct SocketHandles {
     _close: DropGuard,
 }
 
-/// The driver's I/O state for one of the state machine's interfaces, such as the delivery that is being worked on.
+/// The driver's I/O state for one interface that the send state machine serves, such as the delivery that is being
+/// worked on.
 struct InterfaceHandles {
     name: Arc<str>,
     resubscribe: ResubscribeBackoff,
@@ -86,7 +87,7 @@ struct InterfaceHandles {
 }
 
 /// The result of a [`SendAction::FindRivals`]: the interface, the number of the lookup, and the sender hashes of the
-/// other candidate messages.
+/// other messages to which an ambiguous reply may refer.
 type RivalLookupResult = (InterfaceId, u64, Vec<u32>);
 type ClusterCallResult = Result<(), ordo_client::CallError>;
 type SubscriptionItem = (InterfaceId, Option<Result<RelayEvent, ConsumeError>>);
@@ -149,8 +150,8 @@ impl MllpSender {
                 },
                 () = &mut timer => {
                     timer_at = None;
-                    // The socket tasks run first, so that a reply that arrived while this process was stalled does not
-                    // count as a timeout.
+                    // Let the socket tasks run first, so that a reply that arrived while this process was stalled does
+                    // not count as a timeout.
                     tokio::task::yield_now().await;
                 }
                 () = &mut lapsed => {
@@ -213,8 +214,8 @@ impl<'a> SendDriver<'a> {
         self.sources.get_mut(&id).expect("each row has its source")
     }
 
-    /// Handles newly discovered interfaces or a change in the ownership of the prefix, and returns any new
-    /// subscriptions.
+    /// Handles newly discovered interfaces or a change in the ownership of the interface name prefix, and returns any
+    /// new subscriptions.
     fn on_discovery(&mut self, found: DiscoveryEvent) -> Vec<BoxStream<'a, SubscriptionItem>> {
         match found {
             DiscoveryEvent::Listed(listing) => {
@@ -239,7 +240,8 @@ impl<'a> SendDriver<'a> {
         Vec::new()
     }
 
-    /// Returns the row for a new subscription to an interface, or `None` if the interface is already subscribed to.
+    /// Registers an interface for a new subscription and returns its id, or `None` if the interface is already
+    /// subscribed to.
     fn add(&mut self, name: &str) -> Option<InterfaceId> {
         let name = name.into();
         let id = self.machine().add(&name)?;
@@ -274,8 +276,8 @@ impl<'a> SendDriver<'a> {
                 let has_delivered = std::mem::take(&mut source.has_delivered);
                 let resubscribe = &mut source.resubscribe;
                 let pause = resubscribe.pause(&source.name, &to.destination, &error, has_delivered);
-                // A subscription under a prefix is not renewed here, because an interface that still exists is offered
-                // or listed again.
+                // If the `[[send]]` serves a prefix, the subscription is not renewed here, because an interface that
+                // still exists is discovered again.
                 return to.prefix().is_none().then_some(pause);
             }
             // At shutdown the consumer ends all subscriptions, but their messages in flight must be allowed to finish.
@@ -366,8 +368,8 @@ impl<'a> SendDriver<'a> {
                 SendAction::Drop(id) => drop(self.source(id).finish()),
                 SendAction::Accept(id, (code, text), reply) => match self.source(id).finish() {
                     Some(done) if !reply.code.is_empty() => done.ack_with_reply(text, reply),
-                    // The code goes only into the note. A reply without a code does not replace the stored reply of an
-                    // earlier attempt.
+                    // Record the code only as the acknowledgment's note. `reply` has no code here, so it does not
+                    // replace the stored reply of an earlier attempt.
                     Some(done) if !code.is_empty() || reply != ReceiverReply::default() => {
                         done.ack_noting(&code, reply)
                     }
@@ -428,7 +430,8 @@ impl<'a> SendDriver<'a> {
 
     fn dial(&mut self, id: ConnectionId, interface: InterfaceId) {
         let to = &self.sender.to;
-        // The channel can be unbounded, because the machine has at most one write outstanding on a connection.
+        // The channel can be unbounded, because the send state machine has at most one write outstanding on a
+        // connection.
         let (writes, written) = mpsc::unbounded_channel();
         let close = CancellationToken::new();
         let label = match to.connections.pool_size() {
@@ -462,8 +465,8 @@ impl InterfaceHandles {
             return;
         };
         match (&given, &self.waiting) {
-            // The metrics stop counting the message as waiting unless the redelivery comes in time. Otherwise another
-            // gateway has probably taken over.
+            // The metrics keep counting the message as waiting only until its redelivery is overdue, because by then
+            // another gateway has probably taken over.
             (Answer::Retry { after, .. } | Answer::Unavailable { after, .. }, Some(waiting)) => {
                 waiting.ends_after(redelivery_timeout(&delivery, *after))
             }

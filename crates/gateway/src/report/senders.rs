@@ -1,7 +1,7 @@
 //! Tracks the senders whose messages do not get through, to warn of them in the gateway's report.
 //!
 //! A *pass* is the opposite event: a sender's message or connection is accepted, which ends the warnings about that
-//! sender's repeated refusals or repeats. While no sender has a problem, a pass costs only one atomic read.
+//! sender's repeated refusals or duplicates. While no sender has a problem, a pass costs only one atomic read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,24 +26,24 @@ const REPEATS_COMPARED: usize = 64;
 /// Maximum number of tracked sender problems. The oldest is evicted first, and problems that have raised a warning are
 /// evicted last.
 const PROBLEMS_MAX: usize = 4_096;
-/// How long the gateway remembers that a sender got through, in case the leader turns out to have a warning about that
-/// sender.
+/// How long the gateway remembers that a sender's message or connection was accepted, in case the leader turns out to
+/// have a warning about that sender.
 const PASS_KEPT_FOR: Duration = Duration::from_secs(60);
 /// Maximum number of senders whose last success is remembered, apart from those about which the leader is warning.
 const PASSES_MAX: usize = 65_536;
 
-/// Tracks the senders that are refused or keep sending duplicates, and which of them have got through since.
+/// Tracks the senders that are refused or keep sending duplicates, and which of them have been accepted since.
 pub(crate) struct SenderProblems {
     table: Mutex<SenderProblemTable>,
-    /// Whether successful messages must be recorded. False while no success could end a problem, either here or at the
-    /// leader, which lets the hot path skip the lock.
+    /// Whether successfully accepted messages must be recorded. False while no such success could end a sender's
+    /// problem, either here or at the leader, which lets the hot path skip the lock.
     needs_passes: AtomicBool,
 }
 
 #[derive(Default)]
 struct SenderProblemTable {
     problems: BTreeMap<(WarningSubject, Kind), SenderProblem>,
-    /// When each sender last got a message or a connection through.
+    /// When a message or a connection from each sender was last accepted.
     passes: BTreeMap<WarningSubject, Instant>,
     /// The senders about which the leader has a warning. This includes warnings that were raised before this gateway
     /// started.
@@ -94,8 +94,8 @@ impl SenderProblems {
         );
     }
 
-    /// Records that a sender has got through, which ends the warnings about its repeated refusals or duplicates.
-    /// `subjects` computes the sender's hashes, and is called only if some problem could end.
+    /// Records that a sender's message or connection was accepted, which ends the warnings about its repeated refusals
+    /// or duplicates. `subjects` computes the sender's hashes, and is called only if some problem could end.
     pub(crate) fn passed<S: IntoIterator<Item = WarningSubject>>(
         &self,
         subjects: impl FnOnce() -> S,

@@ -20,7 +20,7 @@ use crate::seams::{DialedConnection, TcpControl};
 
 /// A connection that has been idle for longer than this is not reused, because a firewall may have dropped it silently.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// Limit for a response's status line and headers.
+/// Maximum size of a response's status line and headers, in bytes.
 const HEAD_BYTES_MAX: usize = 128 << 10;
 /// Maximum size of a response body that is not needed. Such a body is read only to store it as the reply and to reuse
 /// the connection.

@@ -62,8 +62,8 @@ pub(super) async fn find(
         Continuity::Differs(reason) => {
             let now_ms = (context.wall)();
             let fork = move |writer: RepositoryWriter| async move {
-                // The archiver and the scheduler may find the same difference. Fork from the history that was compared,
-                // so that they do not each start a new one.
+                // The log archiver and the backup scheduler may both find that the log differs from the repository.
+                // Fork from the history that was compared, so that they do not each start a new one.
                 let compared = writer.directory().with_history(history);
                 Ok(compared.fork(now_ms, reason).await?)
             };

@@ -36,8 +36,8 @@ use tokio::time::Instant;
 /// thousand workers together, each with tens of messages.
 const WORKERS_AT_ONCE: usize = 32;
 
-/// Soft limit on the number of messages assigned in one round. A new leader may have work for each of a thousand
-/// workers.
+/// Soft limit on the number of messages assigned in one pass over the worker pools. A new leader may have work for each
+/// of a thousand workers.
 const ASSIGNED_AT_ONCE: usize = 4_096;
 
 /// The loss of an assignment, waiting to be proposed as a `Loss` command.
@@ -74,8 +74,9 @@ pub(crate) struct Dispatcher {
     /// The worker pools, as (queue index, interface prefix), that may have both a worker with capacity and a ready
     /// message. Other pools need not be examined.
     woken_pools: RoundRobin<(usize, Arc<str>)>,
-    /// Pending searches for isolated messages that may now find a worker. The key is (queue index, interface prefix),
-    /// and the value is the position at which the search resumes.
+    /// Pending searches for isolated messages (those that have lost a worker, and so run alone) that may now be
+    /// assignable. The key is (queue index, interface prefix), and the value is the position at which the search
+    /// resumes.
     pub(super) isolated_searches: BTreeMap<(usize, Arc<str>), (IsolatedCursor, Sequence)>,
     /// The current assignment of each message that a worker holds.
     pub(super) assignments: FixedMap<MessageRef, AssignmentRecord>,
@@ -155,8 +156,8 @@ impl Dispatcher {
         }
     }
 
-    /// Forgets an interface that was deleted or quarantined, so that none of its messages is assigned until the next
-    /// scan. Existing assignments last until their workers report or their leases expire.
+    /// Forgets an interface that was deleted or quarantined, so that none of its messages is assigned until the
+    /// interface is scanned again. Existing assignments last until their workers report or their leases expire.
     fn forget_interface(&mut self, id: InterfaceId) {
         let Some(config) = self.configs.remove(&id) else {
             return;
@@ -207,7 +208,7 @@ impl Dispatcher {
     /// handling are queued in bulk.
     fn scan(&mut self, state: &State, interface: &Interface, now: Now) {
         let mut ready = vec![Vec::new(); interface.config.stages_by_number().len()];
-        // Everything up to the watermark is final.
+        // Start after the watermark, because all messages up to it have a final outcome.
         for sequence in interface.watermark.0 + 1..=interface.last_sequence.0 {
             let sequence = Sequence(sequence);
             let message = MessageRef {
@@ -280,8 +281,8 @@ impl Dispatcher {
         }
     }
 
-    /// Queues a PENDING message as delayed, isolated or ready. The caller has checked that the message is not waiting
-    /// for its dependency, or has woken the message from that wait.
+    /// Queues a PENDING message as delayed, isolated (to run alone on a worker) or ready. The caller has checked that
+    /// the message is not waiting for its dependency, or has woken the message from that wait.
     #[inline]
     pub(super) fn enqueue(
         &mut self,
@@ -364,7 +365,8 @@ impl Dispatcher {
         for queue in queues {
             self.queues[queue].pools.leave(prefix, session);
             if self.queues[queue].has_isolated(prefix) {
-                // Isolated messages that were waiting for this worker may now go to another.
+                // Isolated messages, which must run alone on a worker, may have been waiting for this worker and can
+                // now go to another.
                 self.schedule_isolated_search(queue, prefix);
             }
             self.free_queue_if_unused(queue);
@@ -558,12 +560,13 @@ impl Dispatcher {
         self.check_stage_timers(state, now);
         self.end_reservations(now);
         self.assign_isolated(state, now, true);
-        // A worker may be reserved for an isolated message that has just gone to another worker.
+        // A worker may have been reserved to run a message alone, and that message may have just gone to another
+        // worker.
         self.end_reservations(now);
         self.fill_all(state, now);
         if !self.woken_pools.is_empty() {
-            // The round hit its limit. Workers that are not filled yet would wrongly look idle to the second pass over
-            // isolated messages.
+            // `fill_all` stopped at `ASSIGNED_AT_ONCE`. Workers that have not got their messages yet would wrongly look
+            // idle to the second `assign_isolated`, which needs idle workers.
             return;
         }
         self.assign_isolated(state, now, false);
@@ -572,8 +575,8 @@ impl Dispatcher {
         }
     }
 
-    /// Assigns ready messages to the workers of all woken pools, round robin. Stops after about `ASSIGNED_AT_ONCE`
-    /// messages, and leaves the rest to the next round.
+    /// Assigns ready messages to the workers of all pools in `woken_pools`, round robin. Stops after about
+    /// `ASSIGNED_AT_ONCE` messages, and leaves the rest to the next call.
     fn fill_all(&mut self, state: &State, now: Now) {
         self.assign_retries(state, now);
         let most = self.assignments.len() + ASSIGNED_AT_ONCE;
@@ -678,7 +681,7 @@ impl Dispatcher {
         self.schedule_lease_check(session);
     }
 
-    /// Sends each worker the assignments that were collected in this round.
+    /// Sends each worker the assignments that were collected for it since the last flush.
     pub(crate) fn flush(&mut self) {
         for session in std::mem::take(&mut self.dirty) {
             let Some(worker) = self.workers.get_mut(&session) else {

@@ -60,7 +60,7 @@ impl RecentLosses {
         of_worker.insert((message, held.turn), is_charged.then_some(held.stage));
     }
 
-    /// Removes a loss from the refund candidates, as when a late report proves that the assignment arrived.
+    /// Stops tracking a loss as possibly miscounted, as when a late report proves that the assignment arrived.
     pub(super) fn confirm_loss(&mut self, worker: WorkerId, message: MessageRef, turn: Turn) {
         if let Some(of_worker) = self.in_doubt.get_mut(&worker) {
             of_worker.remove(&(message, turn));
@@ -70,7 +70,8 @@ impl RecentLosses {
         }
     }
 
-    /// Uses up a refund from an earlier turn. Returns false if the message has none in this stage.
+    /// Consumes a refund: a wrongly counted loss from an earlier turn, which excuses this loss. Returns false if the
+    /// message has none in this stage.
     fn take_refund(&mut self, message: MessageRef, held: &AssignmentRecord) -> bool {
         let mut earlier = self.refunds.range((message, Turn(0))..(message, held.turn));
         let found = earlier.find_map(|(key, stage)| (*stage == held.stage).then_some(*key));
@@ -133,9 +134,9 @@ impl Dispatcher {
         None
     }
 
-    /// Finds the assignments that never reached a worker that has just reconnected, and refunds those already counted
-    /// as losses. An assignment was missed if it was never extended, was recently lost or is `left` over from the
-    /// previous stream, and is not among the `holds` in the worker's hello.
+    /// Finds the assignments that never reached a worker that has just reconnected, and for each one already counted as
+    /// a loss, excuses a later loss of that message. An assignment was missed if it was never extended, was recently
+    /// lost or is `left` over from the previous stream, and is not among the `holds` in the worker's hello.
     pub(super) fn note_missed(
         &mut self,
         state: &State,
@@ -160,7 +161,8 @@ impl Dispatcher {
         if missed.is_empty() {
             return;
         }
-        // One miss is normal when a connection breaks, so warn only about a repeated miss.
+        // It is normal for assignments to miss a worker once when its connection breaks, so warn only if that happens
+        // again.
         if now.cluster < worker.bad_link_until && recent.missed_log.may_log() {
             tracing::warn!(
                 worker = ?worker.name,
@@ -193,8 +195,8 @@ fn schedule_last_loss(held: &mut AssignmentRecord, timed_out: bool, now: Now) ->
     *held.loss_waits_until.get_or_insert(until)
 }
 
-/// Returns the length of the worker's prefix, as recorded with a loss. The length is zero if it does not fit in a byte,
-/// or if the cluster's feature level has no circuit breaker.
+/// Returns the length of the interface name prefix that the worker serves, as recorded with a loss. The length is zero
+/// if it does not fit in a byte, or if the cluster's feature level has no circuit breaker.
 fn measure_prefix(state: &State, worker: &Worker) -> u8 {
     if state.level() >= FeatureLevel::CIRCUIT_BREAKER {
         u8::try_from(worker.prefix.len()).unwrap_or(0)

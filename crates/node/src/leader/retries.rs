@@ -15,7 +15,7 @@ use crate::log_throttle::LogThrottle;
 use ordo_core::{ClusterTime, State, Status};
 use std::collections::{BTreeMap, VecDeque};
 
-/// How long a retry that was set aside waits for the chosen worker, in milliseconds.
+/// How long a retry that was reserved for a different worker waits for that worker, in milliseconds.
 pub(super) const SET_ASIDE_MS: u64 = 30_000;
 /// Maximum number of failed messages whose last worker is remembered. Entries of canceled messages stay until this
 /// limit is reached and the map is cleared.
@@ -93,8 +93,8 @@ impl Dispatcher {
         let pools = self.queues[queue]
             .pools
             .serving(&state.interface(message.interface)?.name);
-        // The search begins at the failed worker, so that with many workers a message does not bounce between the same
-        // two.
+        // The search for another worker begins at the one on which the message failed, so that with many workers a
+        // message does not bounce between the same two.
         let sessions = pools.flat_map(|(_, pool)| {
             pool.workers
                 .range(failed..)

@@ -24,7 +24,7 @@ impl<T> Default for RoundRobin<T> {
 }
 
 impl<T: Ord + Clone> RoundRobin<T> {
-    /// Adds a key at the end, unless it is queued already.
+    /// Adds an element at the back of the queue, unless it is already queued.
     pub(crate) fn push_back(&mut self, thing: T) {
         if self.turn_of.contains_key(&thing) {
             return;
@@ -34,7 +34,7 @@ impl<T: Ord + Clone> RoundRobin<T> {
         self.by_turn.insert(self.last, thing);
     }
 
-    /// The first key.
+    /// Returns the element at the front of the queue, without removing it.
     pub(crate) fn first(&self) -> Option<&T> {
         self.by_turn.values().next()
     }

@@ -74,7 +74,8 @@ impl Dispatcher {
         }
     }
 
-    /// Handles the waiters that their wait queues have woken: queues the messages, and schedules probes for the stages.
+    /// Handles the messages and suspended stages whose wait for a dependency has ended: queues the messages, and
+    /// schedules probes for the stages.
     pub(super) fn wake_waiters(&mut self, state: &State, now: Now) {
         for waiter in self
             .probes

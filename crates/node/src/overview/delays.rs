@@ -32,7 +32,7 @@ pub(super) struct HeadDelay {
 }
 
 impl HeadMessage {
-    /// Returns the earliest time since which this message can have been waiting at the head, judging by the state
+    /// Returns the earliest time at which this message can have started waiting at the head, judging by the state
     /// alone, in milliseconds since 1970.
     pub(super) fn due_ms(self, interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
         let slot = interface.slot(self.sequence)?;
@@ -101,7 +101,7 @@ impl HeadMessage {
 }
 
 /// Returns the id of the stage or receiver at `place`, which is the same for all interfaces that share it. Only the
-/// leader knows the workers' prefixes, so a stage is identified by its name alone.
+/// leader knows the interface prefixes that workers serve, so a stage is identified by its name alone.
 pub(super) fn dependency_at(interface: &Interface, place: DeadLetterPlace) -> DependencyId {
     match place {
         DeadLetterPlace::Stage(stage) => DependencyId::of_stage(interface.stage_name(stage), ""),

@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 /// How long a survey is cached and shared among callers.
 const VALID_FOR: Duration = Duration::from_secs(2);
-/// Once a survey has this many findings, each remaining interface reports at most [`GROUPS_MIN`] groups of dead
-/// letters.
+/// Once a survey has this many findings (problems on single interfaces), each remaining interface reports at most
+/// [`GROUPS_MIN`] groups of dead letters.
 const FINDINGS_MANY: usize = 200_000;
 const GROUPS_MIN: usize = 4;
 
@@ -61,7 +61,7 @@ pub(crate) struct SurveyRow {
     pub(super) activity: InterfaceActivity,
     /// When the interface's oldest undelivered message was accepted, in milliseconds since 1970.
     pub(crate) oldest_at_ms: Option<u64>,
-    /// The interface's findings. `identify` sorts them worst first.
+    /// The problems found on this interface. `identify` sorts them worst first.
     pub(super) findings: Vec<InterfaceFinding>,
 }
 
@@ -226,7 +226,7 @@ impl SurveyRow {
         }
     }
 
-    /// Gives each finding the id of its problem, and puts the worst first.
+    /// Sets the problem id of each of the interface's findings (its problems), and sorts them worst first.
     pub(super) fn identify(&mut self) {
         for finding in &mut self.findings {
             let place = finding.place.map_or("", |place| place.name(&self.config));
@@ -253,7 +253,8 @@ impl SurveyRow {
         finding.map_or(&[], |finding| &finding.members)
     }
 
-    /// Returns a problem's dependency, if the problem counts final rejections in this interface.
+    /// Returns the stage or receiver that a problem is about, if that problem includes final rejections in this
+    /// interface.
     pub(crate) fn rejecting_dependency(&self, id: ProblemId) -> Option<DependencyId> {
         let finding = self.findings.iter().find(|finding| finding.id == id)?;
         let part = finding.outage.as_ref()?;

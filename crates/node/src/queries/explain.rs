@@ -115,7 +115,8 @@ fn draft_explanation(interface: &Interface, view: &LeaderView<'_>) -> DraftExpla
             interface.watermark
         )),
         Some(slot) => {
-            // A copy inherits the timestamps of its source message, so only an origin has a meaningful waiting time.
+            // A copy inherits the timestamps of its source message, so only a message that is not a copy has a
+            // meaningful waiting time.
             if slot.origin() == head {
                 response.head_waiting_ms = view.age_ms(slot.last_progress());
             }
@@ -137,7 +138,8 @@ fn draft_explanation(interface: &Interface, view: &LeaderView<'_>) -> DraftExpla
         }
     }
     let head = response.head.as_ref();
-    // The sentence about the head already mentions an outage of the head's stage, unless a worker has the head.
+    // The sentence about the head already mentions an outage of the head's stage, unless the head is assigned to a
+    // worker.
     let head_stage = head.filter(|head| head.worker.is_empty());
     let head_stage = head_stage.map_or("", |head| head.stage.as_str());
     for stage in interface.suspended_stages() {

@@ -50,7 +50,8 @@ impl ReleaseBatch {
         counts.receivers_ahead += ahead.count() as u64;
     }
 
-    /// Adds the interfaces in `scope` whose names sort after `after`, as many as one command may release.
+    /// Adds the interfaces in `scope` whose names sort after `after`, as many as one command may release from their
+    /// restore holds.
     pub(crate) fn add_after(&mut self, state: &State, scope: &InterfaceScope, after: &str) {
         let mut found = scope.interfaces_after(state, after);
         let mut last = "";

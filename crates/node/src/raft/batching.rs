@@ -20,8 +20,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-/// Time for which a request to a follower is held back, in case a later request arrives that can carry the new commit
-/// index too.
+/// Time for which an append request without entries is held back from a follower, in case a later request with entries
+/// can carry the new commit index instead.
 pub(super) const COMMIT_WAIT: Duration = Duration::from_millis(10);
 /// Time within which the other nodes must commit an entry that is held back from a batched follower. Otherwise batching
 /// ends for that follower.

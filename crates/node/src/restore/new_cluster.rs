@@ -84,7 +84,8 @@ pub(super) struct OldCluster {
     pub(super) backup: Option<String>,
     /// The last log index known to be committed, or `None` in a restore.
     pub(super) committed_index: Option<u64>,
-    /// Each interface's progress at `committed_index`, if the recovery also applied later entries.
+    /// Each interface's progress at `committed_index`, the last log index known to be committed. Set only if the
+    /// recovery also applied later entries.
     pub(super) shared: Option<SharedHistory>,
     /// True if the repository has several histories of the cluster.
     pub(super) has_forked: bool,
@@ -157,7 +158,7 @@ impl<'a> NewCluster<'a> {
         };
         let Some(free) = free else { return Ok(()) };
         let limits = DiskLimits::of(self.config);
-        // Use the same margin as when a node receives a snapshot from a leader.
+        // Use the same free disk space margin as when a node receives a snapshot from a leader.
         let needed = bytes.saturating_add(limits.floor / 2);
         if free < needed {
             return Err(RestoreError::Storage(format!(
@@ -337,8 +338,8 @@ impl<'a> NewCluster<'a> {
         payloads.into_iter().zip(index..).map(entry).collect()
     }
 
-    /// Writes the log, the identity and the loss report next to the closed state in `building`, and then moves
-    /// everything into the data directory.
+    /// Writes the log, the node's identity and the report of lost data next to the closed state store in the directory
+    /// `building`, and then moves everything into the data directory.
     pub(super) async fn finish(
         mut self,
         directory: LockedDataDir,

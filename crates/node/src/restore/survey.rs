@@ -197,7 +197,8 @@ pub(super) fn open(
         Some(_) => Role::Learner,
         None => Role::None,
     };
-    // Ignore markers with another storage id. They refer to data that a rebuild or a recovery has since replaced.
+    // Ignore divergence and rebuild marker files with another storage id. They refer to data that a rebuild or a
+    // recovery has since replaced.
     let ids = (cluster_id, storage_id);
     let diverged =
         Diverged::read(path)?.filter(|marker| (marker.cluster_id, marker.storage_id) == ids);

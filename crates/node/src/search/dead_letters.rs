@@ -65,7 +65,8 @@ impl<T> DeadLetterSelection<T> {
     fn candidates(&self, interface: &Interface, after: Sequence) -> DeadLetterCandidates {
         let wanted = self.limit.clamp(READ_AT_LEAST, EXAMINED_AT_ONCE);
         let mut filter = self.filter.clone();
-        // Once the limit is exceeded, only earlier origins can change the result.
+        // Once the limit is exceeded, only a dead letter with an earlier origin than the last one found can change the
+        // result.
         let latest = if self.more { self.places.last() } else { None };
         filter.origin_before = latest.map(|(origin, _)| *origin);
         let is_enough = |examined, candidates| examined >= EXAMINED_AT_ONCE || candidates >= wanted;
@@ -182,7 +183,7 @@ impl StateReader {
     }
 }
 
-/// Lists the dead letters of a walk's interfaces.
+/// Lists the dead letters of the interfaces that `walk` iterates over.
 pub(crate) async fn list(
     walk: &mut Walk,
     filter: &v1::DeadLetterFilter,
@@ -222,8 +223,8 @@ pub(crate) async fn list(
     })
 }
 
-/// Converts the dead letters that were found to protobuf, each with the walk position just after it. Dead letters that
-/// have been resolved in the meantime are omitted.
+/// Converts the dead letters that were found to protobuf, each with the position just after it, from which the search
+/// can resume. Dead letters that have been resolved in the meantime are omitted.
 async fn convert(
     walk: &Walk,
     all: Vec<DeadLetterCandidates>,

@@ -22,7 +22,7 @@ const BY_TIME_PER_CALL: usize = 500;
 /// Cost of preparing the search of one interface, in the work units of a `Walk`.
 const PROBE_WORK: usize = 24;
 
-/// The inputs and results of one slice of a message search on the machine thread.
+/// The inputs and results of one time slice of a message search on the machine thread.
 struct MessageSearchSlice {
     query: Arc<MessageSearchQuery>,
     readable: InterfaceScope,
@@ -30,12 +30,12 @@ struct MessageSearchSlice {
     probes: Vec<InterfaceSearch>,
 }
 
-/// The search of one interface within a slice: what must be read from the store, and the matches so far.
+/// The search of one interface within one time slice: what must be read from the store, and the matches so far.
 struct InterfaceSearch {
     interface: InterfaceId,
     config: Arc<InterfaceConfig>,
     position: WalkPosition,
-    /// The last sequence that this slice covers, if the interface continues in the next slice.
+    /// The last sequence that this time slice of the search covers, if the interface continues in the next slice.
     through: Option<Sequence>,
     is_readable: bool,
     hours: Vec<u32>,
@@ -44,7 +44,7 @@ struct InterfaceSearch {
     found: BTreeMap<Sequence, MatchedField>,
 }
 
-/// A search hit, with the walk position just after it.
+/// A search hit, with the position just after it, from which the search can resume.
 type Hit = (WalkPosition, v1::MessageHit);
 
 pub(crate) async fn search(
@@ -93,8 +93,8 @@ pub(crate) async fn search(
     })
 }
 
-/// Rewinds the walk to just after `last`, the last match in the response. That match may belong to the first pass even
-/// if the walk has begun the second.
+/// Rewinds the iteration over interfaces to just after `last`, the last match in the response. That match may belong to
+/// the first pass even if the second, which matches by sequence, has begun.
 fn continue_after(walk: &mut Walk, last: Option<(&WalkPosition, MatchedBy)>) {
     if let Some((position, by)) = last {
         walk.next = Some(position.clone());

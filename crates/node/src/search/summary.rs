@@ -28,8 +28,8 @@ const GROUPS_TRACKED: usize = 20_000;
 /// Number of groups for which one query on the machine thread finds an example dead letter.
 const EXAMPLES_AT_ONCE: usize = 2;
 
-/// The results of one slice of a dead letter summary: interfaces counted from memory, and candidates whose rows must be
-/// read.
+/// The results of one time slice of a dead letter summary: interfaces counted from memory, and candidates whose rows
+/// must be read.
 struct SummarySlice {
     scan: DeadLetterScan,
     by_reason: bool,
@@ -52,8 +52,8 @@ struct GroupTotal {
     interfaces: (InterfaceId, InterfaceId),
 }
 
-/// The key of a total: the group's id, and the id of one exact reason in the group. The latter is empty unless reasons
-/// are counted separately.
+/// The key of a dead letter count: the group's id, and the id of one exact reason in the group. The latter is empty
+/// unless reasons are counted separately.
 type GroupTotalId = (DeadLetterGroupId, String);
 
 #[derive(Default)]

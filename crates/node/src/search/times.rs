@@ -17,17 +17,17 @@ use std::ops::Range;
 /// The result of a bisection: a point between two consecutive messages that have their own timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BisectionBorder {
-    /// The time of the last timestamped message before the border, or 0 if there is none.
+    /// The time of the last timestamped message before the point that the bisection found, or 0 if there is none.
     pub(super) time_before_ms: u64,
-    /// `copies_from..copies_end` are the sequences between the timestamped messages on either side of the border, or
-    /// the ends of the searched range. All of them are copies without a timestamp.
+    /// `copies_from..copies_end` are the sequences between the timestamped messages on either side of the point that
+    /// the bisection found, or the ends of the searched range. All of them are copies without a timestamp.
     pub(super) copies_from: u64,
     pub(super) copies_end: u64,
 }
 
-/// Finds the border before the first timestamped message in `sequences` for whose sequence and time `is_later` returns
-/// true. Times are capped at `latest_ms`. `first_original` returns the first timestamped message in a range, as its
-/// sequence and time.
+/// Finds, by bisection, the point just before the first timestamped message in `sequences` for whose sequence and time
+/// `is_later` returns true. Times are capped at `latest_ms`. `first_original` returns the first timestamped message in
+/// a range, as its sequence and time.
 pub(super) fn bisect<E>(
     sequences: Range<u64>,
     mut latest_ms: u64,

@@ -10,18 +10,20 @@ use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use std::sync::Arc;
 
-/// Work budget of one slice. One unit is the cost of matching a dead letter's summary against a filter.
+/// Work budget of one time slice on the machine thread. One unit is the cost of matching a dead letter's summary
+/// against a filter.
 pub(super) const SLICE_WORK: usize = 32_000;
 /// Base cost of visiting an interface, in work units. It accounts for the CPU cache misses.
 const INTERFACE_WORK: usize = 8;
-/// A call responds with a cursor once it has taken this many slices.
+/// A call responds with a cursor once it has taken this many time slices on the machine thread.
 const SLICES_PER_CALL: usize = 200;
 
 /// The position at which a walk resumes: the first interface whose name is `name` or sorts after it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct WalkPosition {
     pub(super) name: Arc<str>,
-    /// The last completed sequence of the interface called exactly `name`.
+    /// The last sequence that was already processed in the interface `name`. Applies only to an interface with exactly
+    /// that name.
     pub(super) after: Sequence,
     /// Number of interfaces that the walk has passed before this position.
     pub(super) passed: u64,
@@ -29,14 +31,14 @@ pub(super) struct WalkPosition {
 
 /// The position and work budget that a visitor gets along with an interface.
 pub(super) struct Visit {
-    /// The interface's name, and the last sequence that earlier slices have completed.
+    /// The interface's name, and the last sequence that earlier time slices of the iteration have processed.
     pub(super) position: WalkPosition,
-    /// The remaining work budget of this slice.
+    /// The remaining work budget of this time slice on the machine thread.
     pub(super) work: usize,
 }
 
-/// A function that visits one interface and updates the state `S`. Returns the last completed sequence if the interface
-/// must continue in another slice, and otherwise `None`.
+/// A function that visits one interface and updates the state `S`. Returns the last processed sequence if the visit
+/// must continue in another time slice, and otherwise `None`.
 pub(super) type Visitor<S> = fn(&mut S, &Interface, &mut Visit) -> Option<Sequence>;
 
 /// An iteration over the interfaces that one call selects, with the current position.
@@ -45,7 +47,8 @@ pub(crate) struct Walk {
     scope: InterfaceScope,
     /// The name of the single interface to visit, if the request names one.
     pub(super) only: Option<Arc<str>>,
-    /// The position at which the next slice starts, or `None` once all interfaces have been visited.
+    /// The position at which the next time slice of the iteration starts, or `None` once all interfaces have been
+    /// visited.
     pub(super) next: Option<WalkPosition>,
     /// True during the second pass over the interfaces, in which a message search finds matches by sequence.
     pub(super) is_second_pass: bool,
@@ -114,13 +117,13 @@ impl Walk {
         &self.scope
     }
 
-    /// Returns true if interfaces remain and this call may take another slice.
+    /// Returns true if interfaces remain and this call may take another time slice on the machine thread.
     pub(super) const fn may_continue(&self) -> bool {
         self.next.is_some() && self.slices < SLICES_PER_CALL
     }
 
-    /// Calls `visitor` for the next interfaces until the slice's work budget is spent. The replicated state may change
-    /// between slices.
+    /// Calls `visitor` for the next interfaces until the work budget of one time slice is spent. The replicated state
+    /// may change between slices.
     pub(super) async fn slice<S: Send + 'static>(
         &mut self,
         mut state: S,
@@ -196,7 +199,8 @@ impl Walk {
     }
 }
 
-/// Parses a cursor into whether the walk is in its second pass, the total number of interfaces, and the position.
+/// Parses a cursor into whether the iteration is in its second pass over the interfaces, the total number of
+/// interfaces, and the position.
 fn read_cursor(cursor: &str) -> Option<(bool, u64, WalkPosition)> {
     if cursor.is_empty() {
         return Some((false, 0, WalkPosition::default()));

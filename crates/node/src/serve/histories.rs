@@ -1,5 +1,5 @@
-//! Background tasks that persist findings about reverted disks and conflicting logs, and stop the node if it is
-//! excluded: see `raft/histories.rs`.
+//! Background tasks that persist findings about reverted disks and conflicting logs, and stop the node if it must leave
+//! the cluster as a result. See `raft/histories.rs`.
 
 use crate::context::Context;
 use crate::error::ServeError;

@@ -70,8 +70,8 @@ impl HttpEndpoints {
             .surveyed_at
             .is_none_or(|at| at.elapsed() >= SURVEY_EVERY)
         {
-            // A scan that a busy leader does not finish in time leaves the gauges unchanged. The survey of problems
-            // runs as a separate task, so a late result still appears on a later page.
+            // If a busy leader does not finish the scan of its interfaces in time, the gauges stay unchanged. Problems
+            // are collected in a separate task, so a late result still appears in a later scrape.
             let context = Arc::clone(&self.context);
             let is_running = cached
                 .problems

@@ -69,8 +69,8 @@ pub(super) async fn poll_members(
         });
         let mut reached = false;
         for (node_id, answer) in join_all(answers).await {
-            // Only a response from a voter counts, because a learner that has not received the membership yet would not
-            // poll this node in return.
+            // Only a response from a voter shows that other nodes should be polling this one, because a learner that
+            // has not received the membership yet would not poll this node in return.
             let votes = raft.voter_ids().any(|voter| voter == node_id);
             reached |= votes && matches!(&answer, Ok(answer) if answer.room.is_some());
             if let (Some(backups), Ok(answer)) = (&backups, &answer) {

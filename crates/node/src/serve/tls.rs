@@ -1,8 +1,8 @@
 //! Reloads the TLS files when they change, and checks that new connections between nodes still work.
 //!
 //! Connections between nodes stay open for months, so a broken TLS setup would go unnoticed until a node restarts. Each
-//! node therefore regularly makes a test handshake with every other member, and also tests changed files against the
-//! members before using them.
+//! node therefore regularly makes a test handshake with every other member, and also tests changed files in handshakes
+//! with the members before using them.
 
 use crate::config::Config;
 use crate::context::Context;
@@ -17,7 +17,8 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-/// Interval between test handshakes with a member: while they succeed and, below, while they fail.
+/// Interval between test handshakes with another node while they succeed. `RETRY_EVERY` is the interval while they
+/// fail.
 const TRY_EVERY: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// Number of consecutive failed test handshakes after which a timeout or connection error is reported. An explicit

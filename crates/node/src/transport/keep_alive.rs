@@ -24,8 +24,9 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of consecutive checks without a received byte after which a connection counts as dead. Bounds how long a node
 /// lags because a partition left a connection half open.
 const SILENT_CHECKS_MAX: u32 = 4;
-/// A receiver that has sent no response for this long reports that bytes are arriving, provided that at least
-/// `REPORTED_BYTES_MIN` arrived in that time. That minimum is more than pings alone account for.
+/// A node that is receiving a request, and has sent no response for this long, tells the sender that bytes are
+/// arriving, provided that at least `REPORTED_BYTES_MIN` arrived in that time. That minimum is more than pings alone
+/// account for.
 const REPORT_AFTER: Duration = Duration::from_millis(250);
 pub(crate) const REPORTED_BYTES_MIN: u64 = 1_024;
 

@@ -25,8 +25,8 @@ impl ChangePlan {
         }
         let mut edited = self.edited.clone();
         let mut rest = edit_others(admin, options, &edit, &mut edited, report).await;
-        // Retry after a version conflict: the gateway also propagates the template's change, once, and may have won the
-        // race.
+        // Retry after a version conflict: a gateway also copies a template interface's change, once, to the interfaces
+        // created from it, and may have won the race.
         if rest
             .as_ref()
             .is_ok_and(|rest| rest.has_failure(Reason::ConfigVersion))

@@ -44,7 +44,7 @@ impl ControlPlan {
         calls::run(batches.len(), BATCHES_AT_ONCE, call, record).await;
     }
 
-    /// Applies the control to one batch, and returns one result per interface.
+    /// Places or ends the holds on one batch of interfaces, and returns one result per interface.
     async fn run_batch(
         &self,
         admin: &Admin,

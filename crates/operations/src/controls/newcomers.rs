@@ -1,4 +1,4 @@
-//! Extends the placing or ending of holds to interfaces that were created while that was in progress.
+//! Extends the placing or ending of holds to interfaces that were created during the operation.
 //!
 //! A gateway creates an interface by copying a template interface, including the holds. A copy made after planning, but
 //! before the template was changed, would keep the old state. Later copies get the new state, so one extra round is
@@ -37,8 +37,8 @@ impl ControlPlan {
         rest.interfaces
             .retain(|planned| !self.selected.0.contains(&planned.interface));
         rest.run_into(admin, &mut outcome).await;
-        // Placing a hold removes an interface from the problem that selected it, so the second read would miss it. Use
-        // the original selection in that case.
+        // Placing a hold removes an interface from the problem that selected it, so reading the selection again would
+        // miss that interface. Use the original selection in that case.
         let mut busy = if selection.problem_id.is_empty() {
             rest.busy
         } else {

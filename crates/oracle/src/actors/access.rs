@@ -264,7 +264,7 @@ impl Prober<'_> {
         join_all(kinds).await;
     }
 
-    /// Probes with a stale-OK list of interfaces, a call that followers serve too.
+    /// Probes access by listing interfaces with `stale_ok`, a call that followers serve too.
     async fn list(&self) -> Option<()> {
         let request = proto::ListInterfacesRequest {
             stale_ok: true,

@@ -290,7 +290,7 @@ async fn decide_one(
     let wish = |random: &mut StdRng| match random.random_range(0..3) {
         0 => PlannedDecision::Retry,
         1 => PlannedDecision::Skip,
-        // The new payload has an empty script, so the edited message succeeds.
+        // The new payload contains no scripted instructions for workers or consumers, so the edited message succeeds.
         _ => PlannedDecision::Edit(MessageScript::default().payload(0, random)),
     };
     let before = decided.take().filter(|before| {

@@ -19,8 +19,8 @@ pub(super) fn marks<'a>(
     marks
 }
 
-/// Builds the mark header, as (name, value), for run `run` of `stage`. The value extends the longest of the marks in
-/// `seen`.
+/// Builds the `run-` header, as (name, value), that identifies execution `run` of `stage`. The value appends `run` to
+/// the longest of the earlier stages' values in `seen`.
 pub(super) fn header(sequence: u64, stage: &str, seen: &[&str], run: u64) -> (String, String) {
     let value = match seen.last() {
         Some(before) => format!("{before}{run:x}/"),
@@ -29,8 +29,8 @@ pub(super) fn header(sequence: u64, stage: &str, seen: &[&str], run: u64) -> (St
     (format!("{PREFIX}{stage}"), value)
 }
 
-/// Returns true if each mark is a prefix of the next, which means that every stage ran on the committed results of the
-/// earlier stages.
+/// Returns true if each mark (the value of a stage's `run-` header) is a prefix of the next, which means that every
+/// stage ran on the committed results of the earlier stages.
 pub(super) fn are_of_one_run(marks: &[&str]) -> bool {
     marks.windows(2).all(|pair| pair[1].starts_with(pair[0]))
 }

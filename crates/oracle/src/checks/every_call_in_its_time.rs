@@ -12,8 +12,8 @@ pub(super) const HEALED_ONLY: bool = false;
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     // The highest sequence observed so far, and the index of the event that showed it.
     let mut top = (0, 0);
-    // The value of `top` when each message id was first sent (`floors`), and when each operator call began
-    // (`redrives`).
+    // The highest observed sequence (`top`) at the time when each message id was first sent (`floors`), and when each
+    // operator call began (`redrives`).
     let mut floors = BTreeMap::new();
     let mut redrives = BTreeMap::new();
     for step in &history.steps {

@@ -351,7 +351,8 @@ impl SharedLogState {
                 file_end,
                 index_end,
             });
-            // The first region does not count toward the limit, because most of it may lie before `plan.start`.
+            // The first file region does not count toward `plan.bytes_max`, because most of it may lie before
+            // `plan.start`.
             bytes += if plan.regions.len() == 1 {
                 0
             } else {
@@ -467,8 +468,8 @@ impl SharedLog {
         };
         if let Some(first) = records.first() {
             if state.is_empty() && state.next_index != first.index {
-                // An empty log that was never purged may begin at any index. The writer will write a jump to that
-                // index, and decrement `pending_truncations` once the jump is synced.
+                // An empty log that was never purged may begin at any index. The writer will record on disk that the
+                // log restarts at that index, and decrement `pending_truncations` once that is synced.
                 state.pending_truncations += 1;
                 state.first_index = first.index;
                 state.next_index = first.index;
@@ -519,9 +520,9 @@ impl SharedLog {
                 expected: state.first_index.saturating_sub(1),
             });
         }
-        // The log restarts at `next` if the point is beyond the last record, or if the log is empty, was never purged,
-        // and would have continued at a higher index. For example, with records 1 to 20, a purge through 100 jumps to
-        // 101, while a purge through 20 only empties the log.
+        // The log restarts at `next` if the purge point is beyond the last record, or if the log is empty, was never
+        // purged, and would have continued at a higher index. For example, with records 1 to 20, a purge through 100
+        // jumps to 101, while a purge through 20 only empties the log.
         let jumps = next > state.next_index || next < state.first_index;
         state.purge = Some(point);
         while state.tail.front().is_some_and(|record| record.index < next) {

@@ -143,7 +143,8 @@ impl RowTable {
         self.bytes
     }
 
-    /// Returns true if no rows are stored by interface, so that [`Self::next`] can iterate over all rows in key order.
+    /// Returns true if the unordered per-interface maps hold no rows, so that [`Self::next`] can iterate over all rows
+    /// in key order.
     pub(super) fn is_in_order(&self) -> bool {
         self.interfaces.is_empty()
     }
@@ -183,7 +184,7 @@ impl RowTable {
     }
 
     /// Returns the first changed row that satisfies the lower bound `from`, as the key and the new value (`None` for a
-    /// deletion). Ignores the rows that are stored by interface.
+    /// deletion). Ignores the rows in the unordered per-interface maps.
     pub(super) fn next(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
         let (key, change) = self.others.next(from)?;
         Some((key, change.value()))

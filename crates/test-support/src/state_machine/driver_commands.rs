@@ -662,7 +662,7 @@ fn dead_letter_key(there: &Interface, which: u16, off: bool) -> Option<DeadLette
     Some(DeadLetterKey { sequence, ..key })
 }
 
-/// Picks the turn that a command for a dead letter names: the current turn, a stale one or none. Always `None` if the
+/// Picks the turn to put in a command about a dead letter: the current turn, a stale one or none. Always `None` if the
 /// message is already released.
 fn dead_letter_turn(there: &Interface, key: DeadLetterKey, which: u16) -> Option<Turn> {
     let slot = there.slot(key.sequence);

@@ -84,7 +84,7 @@ impl KeyOrder {
                 self.apply(command, step.replica);
             }
         }
-        // Send `Continue` after only a third of the steps, so that unfinished work often spans several entries.
+        // Send `Continue` after only a third of the test's steps, so that unfinished work often spans several entries.
         if step.passed_ms.is_multiple_of(3) {
             let interface = self.driver.id(0);
             self.apply(Command::Continue(Continue { interface }), step.replica);
@@ -111,7 +111,7 @@ impl KeyOrder {
             .then_some(command)
     }
 
-    /// Converts about half of the commands to their variants of feature level 5.
+    /// Converts about half of the commands to their feature level 5 variants.
     fn of_level_5(&self, command: Command) -> Command {
         let is_turned = self
             .driver
@@ -406,8 +406,8 @@ fn next_draining_command(there: &Interface) -> Option<Command> {
             key: key.clone(),
             destination,
             generation: held.generation,
-            // Skip if a destination was removed, because a message without any remaining destination would fail again
-            // after every retry.
+            // Decide to skip the message if a destination was removed, because a message without any remaining
+            // destination would fail again after every retry.
             decision: if there
                 .destinations
                 .iter()
@@ -462,8 +462,8 @@ fn next_draining_command(there: &Interface) -> Option<Command> {
     }))
 }
 
-/// Asserts that operator holds, the first sequence and the forwarding mark change only through their own commands, and
-/// that a new destination starts out held exactly if all existing ones were held.
+/// Asserts that operator holds, the first sequence and the switched-back flag change only through their own commands,
+/// and that a new destination starts out held exactly if all existing ones were held.
 fn migration_is_kept(before: &Interface, after: &Interface, command: &Command) {
     let mut earlier = before.numbered_destinations();
     let were_all_held = earlier.all(|(_, there)| there.operator_hold().is_some());

@@ -174,8 +174,8 @@ impl Model {
             | Command::Continue(_) => unreachable!("the model does not have {command:?}"),
         };
         modelled.settle(now);
-        // Fill in the checkpoint only now, so that it includes the messages that `settle` passed over for the
-        // destination.
+        // Fill in the checkpoint only now, so that it includes the messages that `settle` skipped because the
+        // destination does not get them.
         Ok(match (reply, command) {
             (Reply::Answered { .. }, Command::Answer(c)) => Reply::Answered {
                 checkpoint: Sequence(modelled.checkpoint(c.destination.0.into())),
@@ -595,8 +595,9 @@ impl InterfaceModel {
         Ok(Reply::Done)
     }
 
-    /// Replaces the list of stages. From the first live change on, every stage keeps its number. The limit on the
-    /// number of stage lists is not modelled, because the driver stays below it.
+    /// Replaces the list of stages. Once stages have been changed in the mode that allows existing messages
+    /// (`is_live`), every stage keeps its number. The limit on the number of stage lists is not modelled, because the
+    /// driver stays below it.
     fn set_stages(&mut self, stages: &[StageConfig], is_live: bool) {
         let end = self.list[self.list.len() - 1];
         if is_live && self.stages.len() == end {

@@ -1,4 +1,5 @@
-//! The reference model of the steps that follow an outcome: releasing, parking, passing over and finishing messages.
+//! The reference model of the steps that follow a message's outcome: releasing it, parking it, skipping it at
+//! destinations that do not get it, and finishing it.
 
 use super::model::{
     DeadLetter, DeliveredContent, DeliveryEnd, InterfaceModel, Message, ModelWait, Status,
@@ -8,7 +9,8 @@ use super::model_holds::PARKED;
 use ordo_core::{EventKind, FailCause, FeatureLevel, GiveUpCause, InterfaceConfig, OnFailure};
 
 impl InterfaceModel {
-    /// Releases, passes over, finishes and screens messages until nothing changes any more. Runs after every command.
+    /// Until nothing changes any more: releases messages, skips them at destinations that do not get them, finishes
+    /// them, and checks them for key order. Runs after every command.
     pub fn settle(&mut self, now: u64) {
         while self.release_one() || self.pass_over_one() || self.finish_one(now) || self.screen() {}
         self.release_rejected();
@@ -21,8 +23,9 @@ impl InterfaceModel {
                 message.variant = false;
                 let own_id = message.id;
                 let sent_as = message.sent_as;
-                // The variant expires here, but a producer's latest number is remembered permanently. Record the
-                // producer's own id with that number, instead of the derived id.
+                // The deduplication entry for this variant of the message id expires here, but a producer's latest
+                // sequence number is remembered permanently. Record the producer's own id with that number, instead of
+                // the derived id.
                 let producers = self.producers.iter_mut();
                 for producer in producers.filter(|there| there.message_id == own_id) {
                     producer.message_id = sent_as;
@@ -124,7 +127,8 @@ impl InterfaceModel {
 
     /// Returns true if a ready or failed message must be parked on release, because its key is held.
     fn is_parked_next(&self, message: &Message) -> bool {
-        // A resend or a redrive for one destination passes the hold if its origin is earlier than the held messages.
+        // A resend or a redrive for one destination bypasses the key hold if its origin is earlier than those of the
+        // held messages.
         let is_resend = message.resend_of.is_some() && message.only_for.is_none();
         let may_pass = is_resend
             || message

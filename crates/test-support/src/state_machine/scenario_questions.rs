@@ -152,7 +152,8 @@ impl Scenario {
         names.join(" ")
     }
 
-    /// Lists the final rejections that are listed for an operator, each as interface name followed by sequence.
+    /// Formats the final rejections that are listed for an operator, each as the interface name followed by the
+    /// sequence.
     pub fn listed(&self) -> String {
         let listed = self.bench.state.interfaces().flat_map(|interface| {
             let keys = interface.listed_rejections.keys();

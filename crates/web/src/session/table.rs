@@ -11,7 +11,8 @@ use super::{Session, digest, random_id};
 
 /// Maximum lifetime of a logged-in session, regardless of activity.
 const LIFETIME_MAX: Duration = Duration::from_secs(12 * 3_600);
-/// Maximum total number of sessions. At this limit and at the two below, the least recently used session is evicted.
+/// Maximum total number of sessions. At this limit, and at `PER_IDENTITY_MAX` and `ANONYMOUS_MAX`, the least recently
+/// used session is evicted.
 const SESSIONS_MAX: usize = 10_000;
 /// Maximum number of sessions of one logged-in identity.
 const PER_IDENTITY_MAX: usize = 50;

@@ -66,8 +66,9 @@ impl DisasterRun<'_> {
         let loss = serde_json::to_value(&report).and_then(serde_json::from_value);
         let loss: Loss = loss.expect("the drill reads the JSON form of a report");
         let index = report.restored_index;
-        // The drill tolerates repeats beyond the reported shared sequences. So check here that, without an uncommitted
-        // tail, the report counts every restored message as shared.
+        // The disaster drill tolerates repeats beyond each interface's reported `shared_sequence`, the last one that
+        // the old and new cluster certainly agree on. So check here that it covers every restored message, unless the
+        // log has an uncommitted tail.
         let has_tail = report.committed_index.is_some_and(|it| it < index);
         let mut interfaces = loss.interfaces.iter();
         if !has_tail && interfaces.any(|it| it.shared_sequence != it.last_sequence) {

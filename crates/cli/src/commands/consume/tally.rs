@@ -14,8 +14,8 @@ pub(super) struct FailureTally {
     has_acknowledged: bool,
     has_used_up_attempts: bool,
     dead_letters: u64,
-    /// Sequence of the latest message, if that message was rejected or failed on the last attempt. The message is
-    /// counted as a dead letter once the destination's checkpoint passes this sequence.
+    /// Sequence of the latest message, if that message was rejected or failed on its last allowed attempt. The message
+    /// is counted as a dead letter once the destination's checkpoint passes this sequence.
     failed_sequence: Option<u64>,
     /// True if the message in `failed_sequence` failed on its last allowed attempt. The circuit breaker may still
     /// excuse that attempt.
@@ -60,8 +60,8 @@ impl FailureTally {
         if self.failed_sequence.is_some() {
             let states = fetch_interface(waiter).await.destinations;
             let own = states.iter().find(|state| state.name == waiter.destination);
-            // A held destination has not passed the message, but its attempt count shows whether the attempts were used
-            // up.
+            // A held destination's checkpoint has not passed the failed message, but its attempt count shows whether
+            // the attempts were used up.
             self.has_used_up_attempts |= self.was_last_attempt
                 && own.is_some_and(|state| state.attempts >= self.max_attempts);
             self.settle_failure(own.map_or(u64::MAX, |state| state.checkpoint));
@@ -93,7 +93,8 @@ impl FailureTally {
     }
 }
 
-/// Fetches the interface. If the call fails, returns an empty default, for which the tally assumes the worse outcome.
+/// Fetches the interface. If the call fails, returns an empty default, with which a failed message is counted as a dead
+/// letter.
 async fn fetch_interface(waiter: &DeliveryWaiter) -> Interface {
     waiter
         .admin

@@ -143,8 +143,8 @@ async fn a_chain_ends_after_the_stage_with_which_its_results_are_large() {
 #[tokio::test(start_paused = true)]
 async fn an_outcome_that_does_not_fit_into_the_report_is_left_out() {
     let bytes = [CHAIN_BYTES_TARGET, BODY_BYTES_MAX].map(|it| Outcome::complete_with(vec![0; it]));
-    // Each outcome has half the allowed parts. The chained outcome counts as one more part itself, which exceeds the
-    // limit.
+    // Each outcome has half of the parts (here destinations) that a report may have. The chained outcome itself counts
+    // as one more part, which exceeds the limit.
     let parts = Outcome::complete().for_destinations(vec!["d"; FRAME_PARTS_MAX / 2]);
     for [first, second] in [bytes, [parts.clone(), parts]] {
         let (in_flight, inputs) = run([first, second, Outcome::complete()]);

@@ -148,7 +148,8 @@ impl DestinationAtSequence {
         }
         result.is_committed = result.reply() == v1::ReplyKind::Accepted && result.code == COMMIT;
         if result.is_committed && result.text.is_empty() {
-            // Hide the bare commit code, because clients treat an acceptance with a code as a remark from the receiver.
+            // Hide the commit code (CA) if it has no text, because clients treat an acceptance with a code as a remark
+            // from the receiver.
             result.code.clear();
         }
         Some(result)
@@ -187,7 +188,8 @@ impl DestinationAtSequence {
         let mut own = events.iter().filter(|event| event.place == self.name);
         if let Some(event) = own.find(|event| event.kind == EventKind::DeliveryRejected) {
             result.decided_at_ms = event.at.0;
-            // In such an old record, this reason text is the only sign that an operator decided.
+            // In a record from below feature level 5, this reason text is the only sign that an operator made the
+            // decision.
             if event.reason == GIVEN_UP {
                 result.set_decided_by(v1::Decider::Operator);
             }
@@ -233,8 +235,8 @@ impl<'a> NotedReply<'a> {
         notes.max_by_key(|note| (note.is_rejection, note.code != COMMIT))
     }
 
-    /// Returns `attempts` with its last reply updated by this note. A late rejection replaces any reply, and another
-    /// note turns "no reply" into an acceptance.
+    /// Returns `attempts` with its last reply updated by this note, a receiver's late reply. A late rejection replaces
+    /// any reply, and any other note turns "no reply" into an acceptance.
     pub(crate) fn apply_to(&self, attempts: Attempts) -> Attempts {
         let reply = match attempts.reply {
             _ if self.is_rejection => ReplyKind::Rejected,

@@ -38,7 +38,8 @@ pub(super) fn of<'a>(
 }
 
 impl OrderCall {
-    /// Describes how this call differs from the finished order with this fingerprint; `None` if the call is a repeat.
+    /// Describes how this call differs from the finished order with this fingerprint; `None` if the call merely repeats
+    /// an earlier one.
     pub(super) fn difference(&self, fingerprint: &[u8]) -> Option<String> {
         let (sha256, hashes) = fingerprint.split_at_checked(SHA_BYTES).unwrap_or_default();
         let ([finished_headers, finished_key, finished @ ..], []) = hashes.as_chunks::<16>() else {
@@ -81,7 +82,7 @@ impl OrderCall {
     }
 }
 
-/// Returns the headers without the trace headers, which a repeated call may change from feature level 4 on.
+/// Returns the headers without the trace headers, which may differ in a repeated call at feature level 4 or higher.
 pub(super) fn without_trace(headers: &[Header]) -> Vec<Header> {
     let is_compared = |header: &&Header| !TRACE_HEADERS.contains(&header.name.as_str());
     headers.iter().filter(is_compared).cloned().collect()
