@@ -10,7 +10,7 @@ use ordo_backup::object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
     ObjectStore, ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::fmt;
@@ -58,10 +58,6 @@ impl Bucket {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
-    }
-
     /// Returns a backup repository on this bucket, with delays and faults, for the simulated hosts.
     pub fn repository(&self) -> Repository {
         Repository::on_store(Arc::new(self.clone()))
@@ -74,7 +70,7 @@ impl Bucket {
 
     /// Degrades the bucket with a random maximum delay and failure rate.
     pub fn degrade(&self) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.delay_ms_max = state.rng.random_range(HEALTHY_DELAY_MS_MAX..300);
         state.failure_percent = state.rng.random_range(0..8);
     }
@@ -84,29 +80,29 @@ impl Bucket {
         self.notes
             .line(format_args!("FAULT the bucket is down for {ms} ms"));
         self.notes.count("fault: outages of the bucket");
-        self.lock().down_until_us = self.notes.now_us() + ms * 1_000;
+        self.state.lock().down_until_us = self.notes.now_us() + ms * 1_000;
     }
 
     /// Ends all faults.
     pub fn heal(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.delay_ms_max = HEALTHY_DELAY_MS_MAX;
         (state.failure_percent, state.down_until_us) = (0, 0);
     }
 
     /// Returns the number of requests and responses that were lost so far.
     pub fn failures(&self) -> u64 {
-        self.lock().failures
+        self.state.lock().failures
     }
 
     /// Simulates the transit of one request or response: waits for a random delay, and may then fail.
     async fn travel(&self) -> Result<()> {
         let delay_ms = {
-            let state = &mut *self.lock();
+            let state = &mut *self.state.lock();
             state.rng.random_range(1..=state.delay_ms_max)
         };
         sleep(Duration::from_millis(delay_ms)).await;
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         let is_down = self.notes.now_us() < state.down_until_us;
         if is_down || state.rng.random_ratio(state.failure_percent, 100) {
             state.failures += 1;

@@ -8,7 +8,7 @@ use openraft::vote::RaftLeaderId;
 use ordo_core::{Incarnation, InterfaceId, RunPosition, Sequence, StageNumber, State};
 use ordo_storage::{Entry, EntryPayload, LeaderId, LogId, Vote};
 use ordo_test_support::MemoryRows;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -158,10 +158,6 @@ impl ClusterChecker {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock()
-    }
-
     fn broken(&self, check: &str, what: impl std::fmt::Display) {
         if !self.has_revert() {
             self.notes.violation(check, what);
@@ -183,14 +179,19 @@ impl ClusterChecker {
     /// Returns the highest log index that any node has applied.
     #[must_use]
     pub fn last_applied(&self) -> u64 {
-        self.lock().committed.keys().next_back().map_or(0, |it| *it)
+        self.inner
+            .lock()
+            .committed
+            .keys()
+            .next_back()
+            .map_or(0, |it| *it)
     }
 
     /// Returns true if `entry` was committed, assuming a cluster of three voters. An entry that is durable on two nodes
     /// counts, because the nodes may have been destroyed before any of them applied it.
     #[must_use]
     pub fn is_committed(&self, entry: &Entry) -> bool {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let index = entry.log_id.index;
         let stamp = stamp(entry);
         let has = |node: &&NodeObservation| {
@@ -205,7 +206,7 @@ impl ClusterChecker {
     /// Returns the last committed log index that is durable on the node's disk.
     #[must_use]
     pub fn committed_on(&self, host: &SimHost) -> u64 {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.nodes.get(&host.id).map_or(0, |node| {
             let mut safe = node.log.range(..=node.acknowledged);
             let last = safe.rfind(|(index, stamp)| inner.committed.get(index) == Some(stamp));
@@ -215,7 +216,7 @@ impl ClusterChecker {
 
     /// Records that a node starts with an empty disk.
     pub fn wiped(&self, host: &SimHost) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(node) = inner.nodes.remove(&host.id) {
             inner.before_wipe.insert(host.id, node);
         }
@@ -230,7 +231,7 @@ impl ClusterChecker {
         entries: &[Entry],
         vote: Option<Vote>,
     ) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let node = inner.nodes.entry(host.id).or_default();
         if node.vote.is_some() && vote < node.vote {
             let before = node.vote;
@@ -286,7 +287,7 @@ impl ClusterChecker {
 
     /// Records a vote that the node reports as durable, and checks that votes never go back.
     pub fn vote_saved(&self, host: &SimHost, vote: &Vote) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let node = inner.nodes.entry(host.id).or_default();
         if node.vote.as_ref() > Some(vote) {
             let before = node.vote;
@@ -302,7 +303,7 @@ impl ClusterChecker {
 
     /// Records entries that a node appends to its log, and checks Raft's log matching property.
     pub fn appended(&self, host: &SimHost, entries: &[Entry]) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for entry in entries {
             let index = entry.log_id.index;
             let stamp = stamp(entry);
@@ -329,7 +330,7 @@ impl ClusterChecker {
     /// Records that a node reports its log as durable up to `last`.
     pub fn acknowledged(&self, host: &SimHost, last: Option<LogId>) {
         let Some(last) = last else { return };
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let node = inner.nodes.entry(host.id).or_default();
         // The entry may have been truncated since the write began.
         if node
@@ -343,7 +344,7 @@ impl ClusterChecker {
 
     /// Records that a node truncates its log after `kept`, and checks that no committed entry is removed.
     pub fn truncated(&self, host: &SimHost, kept: Option<LogId>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let inner = &mut *inner;
         let node = inner.nodes.entry(host.id).or_default();
         let kept = kept.map_or(0, |kept| kept.index);
@@ -368,7 +369,7 @@ impl ClusterChecker {
 
     /// Records that a node purges its log up to and including `through`.
     pub fn purged(&self, host: &SimHost, through: LogId) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let node = inner.nodes.entry(host.id).or_default();
         node.purged = node.purged.max(through.index);
         node.log = node.log.split_off(&(through.index + 1));
@@ -382,7 +383,7 @@ impl ClusterChecker {
     /// Checks a node that has applied entries up to log index `last`: the entries must match those applied elsewhere,
     /// and the resulting state must agree with the other replicas.
     pub fn applied(&self, host: &SimHost, voters: &Voters, state: &State, last: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let first = inner.nodes.entry(host.id).or_default().applied + 1;
         for index in first..=last {
             let Some(stamp) = inner.nodes[&host.id].log.get(&index).copied() else {
@@ -611,7 +612,7 @@ impl ClusterChecker {
     /// Checks leader completeness when a node's leader loops start in `term`: the node must have every entry that was
     /// applied under earlier leaders. Entries of later leaders, which may already exist, are ignored.
     pub fn leads(&self, host: &SimHost, term: u64, applied: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let inner = &mut *inner;
         self.notes.count("leaders");
         self.notes
@@ -633,7 +634,7 @@ impl ClusterChecker {
 
     /// Checks the state that a node has installed from a snapshot ending at log index `last`.
     pub fn installed(&self, host: &SimHost, state: &State, last: u64) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         self.notes.count("snapshots installed");
         self.notes
             .line(format_args!("{} installs a snapshot at {last}", host.name));
@@ -669,7 +670,7 @@ impl ClusterChecker {
         if !indexes.is_sorted() {
             self.broken("order_of_indexes", format_args!("{}: {now:?}", host.name));
         }
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let node = inner.nodes.entry(host.id).or_default();
         if let Some(before) = node.status.replace(now)
             && (now.term < before.term

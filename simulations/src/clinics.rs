@@ -10,7 +10,7 @@ use ordo_client::proto::{Interface, InterfaceConfig};
 use ordo_client::{
     Admin, Answer, Cluster, Delivery, Message, Position, PositionStore, Producer, SubscribeTo,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,12 +44,8 @@ pub struct Database {
 }
 
 impl Database {
-    fn positions(&self) -> MutexGuard<'_, BTreeMap<String, Position>> {
-        self.positions.lock()
-    }
-
     fn store(&self, delivery: &Delivery) {
-        let mut positions = self.positions();
+        let mut positions = self.positions.lock();
         let stored = positions
             .entry(delivery.interface().to_owned())
             .or_insert(delivery.position());
@@ -60,7 +56,7 @@ impl Database {
         self: Arc<Self>,
         interfaces: Vec<String>,
     ) -> Result<BTreeMap<String, Position>, Infallible> {
-        let mut found = self.positions().clone();
+        let mut found = self.positions.lock().clone();
         found.retain(|name, _| interfaces.contains(name) && !self.lost.borrow().contains(name));
         sleep(READ_TIME).await;
         Ok(found)

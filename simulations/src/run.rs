@@ -1,6 +1,6 @@
 //! The record of one simulation run: the trace, event counters and violations.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -56,25 +56,20 @@ impl Notes {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Ignore poisoning: a panic cannot leave this data inconsistent.
-        self.0.lock()
-    }
-
     /// Sets the current simulated time in microseconds, which stamps the following trace lines.
     pub fn set_now(&self, us: u64) {
-        self.lock().now_us = us;
+        self.0.lock().now_us = us;
     }
 
     /// Returns the simulated time since the start of the run, in microseconds.
     #[must_use]
     pub fn now_us(&self) -> u64 {
-        self.lock().now_us
+        self.0.lock().now_us
     }
 
     /// Adds a line to the trace.
     pub fn line(&self, line: impl fmt::Display) {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let line = format!(
             "{:>6}.{:03} {line}",
             inner.now_us / 1_000_000,
@@ -93,13 +88,13 @@ impl Notes {
 
     /// Increments the event counter named `what`.
     pub fn count(&self, what: &'static str) {
-        *self.lock().counts.entry(what).or_default() += 1;
+        *self.0.lock().counts.entry(what).or_default() += 1;
     }
 
     /// Records a violation of the named check.
     pub fn violation(&self, check: &str, what: impl fmt::Display) {
         self.line(format_args!("VIOLATION {check}: {what}"));
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         let at_ms = inner.now_us / 1_000;
         if inner.violations.len() < VIOLATIONS_KEPT {
             inner.violations.push(Violation {
@@ -113,19 +108,19 @@ impl Notes {
     /// Returns true if any violation has been recorded.
     #[must_use]
     pub fn is_broken(&self) -> bool {
-        !self.lock().violations.is_empty()
+        !self.0.lock().violations.is_empty()
     }
 
     /// Returns the violations so far.
     #[must_use]
     pub fn violations(&self) -> Vec<Violation> {
-        self.lock().violations.clone()
+        self.0.lock().violations.clone()
     }
 
     /// Returns the event counters by name.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<String, u64> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let counts = inner.counts.iter();
         counts.map(|(what, n)| ((*what).to_owned(), *n)).collect()
     }
@@ -133,13 +128,13 @@ impl Notes {
     /// Returns the hash of the whole trace, which identifies the run for determinism checks.
     #[must_use]
     pub fn trace_hash(&self) -> u128 {
-        self.lock().hasher.digest128()
+        self.0.lock().hasher.digest128()
     }
 
     /// Returns the last `count` lines of the trace.
     #[must_use]
     pub fn last_lines(&self, count: usize) -> Vec<String> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let from = inner.lines.len().saturating_sub(count);
         inner.lines[from..].to_vec()
     }

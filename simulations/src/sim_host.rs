@@ -245,7 +245,6 @@ impl SimHost {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Ignore poisoning: the panic hook reports the panic and ends the run.
         self.state.lock()
     }
 

@@ -1,7 +1,7 @@
 //! The message counters and failed checks of a benchmark run, shared by the sending thread, the consumers and the main
 //! task.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum number of problems whose text is kept. Further problems are only counted.
@@ -41,7 +41,7 @@ impl BenchProgress {
 
     /// Records a failed check, which makes the run fail.
     pub fn record_problem(&self, problem: String) {
-        let mut problems = self.problems();
+        let mut problems = self.problems.lock();
         if problems.named.len() < NAMED_MAX {
             problems.named.push(problem);
         } else {
@@ -51,20 +51,15 @@ impl BenchProgress {
 
     /// Returns true if a problem was recorded since the last call of `take_problems`.
     pub fn has_problems(&self) -> bool {
-        !self.problems().named.is_empty()
+        !self.problems.lock().named.is_empty()
     }
 
     /// Removes and returns the problems recorded since the last call.
     pub fn take_problems(&self) -> Vec<String> {
-        let Problems { mut named, more } = std::mem::take(&mut *self.problems());
+        let Problems { mut named, more } = std::mem::take(&mut *self.problems.lock());
         if more > 0 {
             named.push(format!("and {more} more"));
         }
         named
-    }
-
-    fn problems(&self) -> MutexGuard<'_, Problems> {
-        // Poisoning is ignored, because a panic cannot leave the list of problems inconsistent.
-        self.problems.lock()
     }
 }

@@ -288,7 +288,6 @@ impl Cluster {
     }
 
     fn known(&self) -> MutexGuard<'_, ClusterKnowledge> {
-        // Poisoning is ignored, because a panic cannot leave this state inconsistent.
         self.shared.known.lock()
     }
 }

@@ -4,7 +4,7 @@ use crate::error::{ConnectError, Refusal};
 use ordo_tls::{Connector, Protocol, Reload, Settings};
 use ordo_wire::token::{FIRST_METADATA, METADATA, SCHEME, Secret, SecretError, is_jwt};
 use ordo_wire::v1::Reason;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -187,7 +187,7 @@ struct CredentialsInUse {
 impl LoadedCredentials {
     /// Returns the version of the credentials in use, which rises whenever changed files are loaded.
     pub(crate) fn version(&self) -> u64 {
-        self.current().version
+        self.current.lock().version
     }
 
     /// Rereads the credential files with blocking I/O, and returns the resulting version and token. While
@@ -195,7 +195,7 @@ impl LoadedCredentials {
     /// if `must_go` is true, meaning that the current token has to be replaced.
     pub(crate) fn reload(&self, must_go: bool) -> (u64, Bearer) {
         // Hold the lock throughout, so that no caller sees the new files with the old version.
-        let mut current = self.current();
+        let mut current = self.current.lock();
         if self.tls.as_ref().is_some_and(|tls| tls.connector.reload()) {
             current.version += 1;
         }
@@ -209,7 +209,7 @@ impl LoadedCredentials {
 
     /// Returns true if `secret` is the token that new calls carry.
     pub(crate) fn uses(&self, secret: &Secret) -> bool {
-        self.current().bearer.current == Some(authorization(secret))
+        self.current.lock().bearer.current == Some(authorization(secret))
     }
 
     /// Records that a node has accepted a call with these credentials.
@@ -227,16 +227,12 @@ impl LoadedCredentials {
         if !is_renewable || self.token_file.is_none() || !self.has_worked.load(Ordering::Relaxed) {
             return false;
         }
-        let mut current = self.current();
+        let mut current = self.current.lock();
         if current.refused_version != Some(current.version) {
             current.refused_version = Some(current.version);
             tracing::error!("waiting for a new token in the token file: {refusal}");
         }
         true
-    }
-
-    fn current(&self) -> MutexGuard<'_, CredentialsInUse> {
-        self.current.lock()
     }
 }
 

@@ -130,7 +130,6 @@ impl ClusterHealth {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // Ignore poisoning: a panic cannot leave the state inconsistent.
         self.state.lock()
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_client::Refusal;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 /// Pause before a request that the cluster denied is retried.
@@ -38,7 +38,7 @@ impl DenialTracker {
         }
         let now = Instant::now();
         let text = format!("the cluster refuses the gateway's credentials or role: {refusal}");
-        let mut latest = self.latest();
+        let mut latest = self.0.lock();
         let ongoing = latest.take().filter(|denial| now < denial.until);
         let logged_at = ongoing.as_ref().map(|denial| denial.logged_at);
         let logged_at = logged_at.filter(|at| now - *at < LOG_EVERY);
@@ -68,15 +68,11 @@ impl DenialTracker {
 
     /// Describes the latest denial, or returns `None` if there is none or it has expired.
     pub(crate) fn current(&self) -> Option<String> {
-        let latest = self.latest();
+        let latest = self.0.lock();
         let ongoing = latest
             .as_ref()
             .filter(|denial| Instant::now() < denial.until);
         ongoing.map(|denial| denial.text.clone())
-    }
-
-    fn latest(&self) -> MutexGuard<'_, Option<Denial>> {
-        self.0.lock()
     }
 }
 

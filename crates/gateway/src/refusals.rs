@@ -16,7 +16,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ordo_hl7::msh::printable;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of rows in the list of refusals. The oldest row is evicted first.
@@ -113,18 +113,13 @@ impl RefusalList {
             // If the writer's queue is full, the row is kept only in memory.
             let _ = file.try_send(refused.clone());
         }
-        push(&mut self.rows(), refused);
+        push(&mut self.0.rows.lock(), refused);
     }
 
     /// Returns all rows, oldest first.
     #[must_use]
     pub fn list(&self) -> Vec<Refused> {
-        self.rows().iter().cloned().collect()
-    }
-
-    fn rows(&self) -> MutexGuard<'_, VecDeque<Refused>> {
-        // Ignore poisoning: a panic cannot leave the list inconsistent.
-        self.0.rows.lock()
+        self.0.rows.lock().iter().cloned().collect()
     }
 }
 
@@ -213,7 +208,7 @@ fn line(refused: &Refused) -> Vec<u8> {
 impl std::fmt::Debug for RefusalList {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Refusals")
-            .field("rows", &self.rows().len())
+            .field("rows", &self.0.rows.lock().len())
             .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,6 @@
 //! Records a history during a run.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,7 +46,7 @@ impl Recorder {
 
     /// Appends an event of `actor` to the history, with the current time.
     pub fn record(&self, actor: &Name, body: EventBody) {
-        let mut events = self.events();
+        let mut events = self.shared.events.lock();
         // Read the clock while holding the lock, so that timestamps in a history never decrease.
         let at_us = u64::try_from((self.shared.clock)().as_micros()).unwrap_or(u64::MAX);
         events.push(Event {
@@ -89,7 +89,7 @@ impl Recorder {
     #[must_use]
     pub fn take(&self) -> History {
         History {
-            events: std::mem::take(&mut self.events()),
+            events: std::mem::take(&mut self.shared.events.lock()),
         }
     }
 
@@ -97,25 +97,20 @@ impl Recorder {
     #[must_use]
     pub fn snapshot(&self) -> History {
         History {
-            events: self.events().clone(),
+            events: self.shared.events.lock().clone(),
         }
     }
 
     /// Returns the number of events recorded so far.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.events().len()
+        self.shared.events.lock().len()
     }
 
     /// Returns true if nothing was recorded yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.events().is_empty()
-    }
-
-    fn events(&self) -> MutexGuard<'_, Vec<Event>> {
-        // Poisoning is harmless: a push either happens or does not, so a panic can't leave the list inconsistent.
-        self.shared.events.lock()
+        self.shared.events.lock().is_empty()
     }
 }
 

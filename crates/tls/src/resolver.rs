@@ -4,7 +4,7 @@
 //! each name has at most one in flight. Lookups run on plain threads, because a runtime would wait for its blocking
 //! tasks at shutdown. A result that comes too late for one connection is used by the next.
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -75,7 +75,7 @@ impl Resolver {
 
     /// Returns a human-readable explanation if the last lookup of `name` has failed, or the current one is overdue.
     pub fn describe_problem(&self, name: &str) -> Option<String> {
-        let hosts = self.hosts();
+        let hosts = self.hosts.lock();
         let host = hosts.get(name)?.borrow();
         let is_late = host
             .lookup_started_at
@@ -88,7 +88,7 @@ impl Resolver {
 
     /// Starts a lookup of `name` unless one is in flight. Returns the channel that holds the name's state.
     fn refresh(&self, name: &str) -> watch::Sender<HostLookupState> {
-        let mut hosts = self.hosts();
+        let mut hosts = self.hosts.lock();
         if hosts.len() >= NAMES_MAX && !hosts.contains_key(name) {
             tracing::warn!("forgetting an address: the nodes have more than {NAMES_MAX} names");
             hosts.pop_first();
@@ -117,10 +117,6 @@ impl Resolver {
             host.send_modify(|state| state.finish_lookup(Err(error)));
         }
         host
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<HostLookupState>>> {
-        self.hosts.lock()
     }
 }
 

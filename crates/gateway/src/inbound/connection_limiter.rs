@@ -82,7 +82,6 @@ impl ConnectionLimiter {
     }
 
     fn state(&self) -> MutexGuard<'_, LimiterState> {
-        // Ignore poisoning: a panic cannot leave the state inconsistent.
         self.state.lock()
     }
 }

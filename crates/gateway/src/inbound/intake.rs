@@ -287,6 +287,5 @@ impl<K: IngestSink> Intake<K> {
 }
 
 fn lock(all: &Mutex<InFlightMessages>) -> MutexGuard<'_, InFlightMessages> {
-    // Ignore poisoning: a panic cannot leave the map inconsistent.
     all.lock()
 }

@@ -268,7 +268,6 @@ impl<K: IngestSink> RoutedInterfaces<K> {
     }
 
     fn known(&self) -> MutexGuard<'_, KnownInterfaces<K>> {
-        // Ignore poisoning: a panic cannot leave the cache inconsistent.
         self.known.lock()
     }
 }

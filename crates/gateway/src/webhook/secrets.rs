@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use http::HeaderValue;
 use ordo_tls::{FileStatus, LoadError, Reload};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::config::{InvalidSetting, WebhookConfig};
 
@@ -54,18 +54,14 @@ impl WebhookSecrets {
     }
 
     pub(super) fn keys(&self) -> Arc<LoadedSecrets> {
-        Arc::clone(&self.loaded().0)
-    }
-
-    fn loaded(&self) -> MutexGuard<'_, (Arc<LoadedSecrets>, Option<LoadError>)> {
-        self.loaded.lock()
+        Arc::clone(&self.loaded.lock().0)
     }
 }
 
 impl Reload for WebhookSecrets {
     fn reload(&self) -> bool {
         let read = LoadedSecrets::read(&self.secret_file, self.authorization_file.as_deref());
-        let (keys, last_error) = &mut *self.loaded();
+        let (keys, last_error) = &mut *self.loaded.lock();
         match read {
             Ok(new) => {
                 *last_error = None;
@@ -88,7 +84,7 @@ impl Reload for WebhookSecrets {
 
     fn status(&self) -> FileStatus {
         FileStatus {
-            error: self.loaded().1.clone(),
+            error: self.loaded.lock().1.clone(),
             ..FileStatus::default()
         }
     }

@@ -80,7 +80,7 @@ impl IdentityUsage {
     /// its last use.
     pub(super) fn in_use(&self) -> BTreeMap<Arc<str>, Duration> {
         let open: Vec<_> = self.open().keys().cloned().collect();
-        let mut last_used = self.last_used();
+        let mut last_used = self.last_used.lock();
         last_used.retain(|_, at| at.elapsed() < IN_USE_FOR);
         let recent = last_used
             .iter()
@@ -92,15 +92,11 @@ impl IdentityUsage {
 
     /// Records that a call with a token has ended, or was refused because the token has expired.
     pub(super) fn note_use(&self, token: &Arc<str>) {
-        let mut last_used = self.last_used();
+        let mut last_used = self.last_used.lock();
         last_used.insert(Arc::clone(token), Instant::now());
         if last_used.len() > TOKENS_MAX {
             last_used.pop_first();
         }
-    }
-
-    fn last_used(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Instant>> {
-        self.last_used.lock()
     }
 
     fn open(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, IdentityCalls>> {

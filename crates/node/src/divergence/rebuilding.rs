@@ -5,7 +5,7 @@ use crate::identity::markers::{Marker, RebuildRecord};
 use crate::identity::{IdentityError, NodeIdentity};
 use ordo_storage::Membership;
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -26,23 +26,19 @@ impl LocalRebuild {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<RebuildRecord>> {
-        self.record.lock()
-    }
-
     /// Loads the file REBUILD, which exists if a rebuild was in progress when the node last stopped.
     pub(crate) fn load(&self) -> Result<(), IdentityError> {
-        *self.lock() = RebuildRecord::read(self.identity.data_dir())?;
+        *self.record.lock() = RebuildRecord::read(self.identity.data_dir())?;
         Ok(())
     }
 
     pub(crate) fn record(&self) -> Option<RebuildRecord> {
-        self.lock().clone()
+        self.record.lock().clone()
     }
 
     /// Persists a rebuild record sent by the leader, and triggers a restart if the record permits dropping the data.
     pub(crate) fn accept(&self, new: RebuildRecord) -> Result<(), IdentityError> {
-        let mut record = self.lock();
+        let mut record = self.record.lock();
         // A delayed older request must not revoke the permission to delete the data.
         if self.restart.is_cancelled() {
             return Ok(());
@@ -60,7 +56,7 @@ impl LocalRebuild {
     pub(crate) fn finish(&self, applied: &Membership) -> Result<(), IdentityError> {
         let node_id = self.identity.node_id();
         let storage_id = self.identity.storage_id();
-        let mut record = self.lock();
+        let mut record = self.record.lock();
         let (Some(begun), Some(cluster_id)) = (&*record, self.identity.cluster_id()) else {
             return Ok(());
         };
@@ -79,7 +75,7 @@ impl LocalRebuild {
     /// Returns a problem for the cluster status while this node's rebuild is unfinished.
     pub(crate) fn problem(&self) -> Option<ClusterProblem> {
         let node_id = self.identity.node_id();
-        self.lock().is_some().then(|| {
+        self.record.lock().is_some().then(|| {
             ClusterProblemKind::NodeReplaced.problem(format!(
                 "node {node_id} is being rebuilt; if that was interrupted, run `ordo cluster rebuild {node_id}` again"
             ))

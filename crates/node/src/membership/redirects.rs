@@ -7,7 +7,6 @@ use super::{ANSWER_WITHIN, MembershipManager};
 use crate::raft::{identify, membership};
 use ordo_storage::Member;
 use ordo_wire::status::Failure;
-use parking_lot::MutexGuard;
 use tokio::time::timeout;
 
 impl MembershipManager {
@@ -62,7 +61,7 @@ impl MembershipManager {
                 .marks
                 .check_for_own_mark(&self.identity, &found.predecessors);
             if found.process_id == self.identity.process_id {
-                *self.lock_confirmed_address() = Some(peer);
+                *self.confirmed_peer_address.lock() = Some(peer);
             }
         }
     }
@@ -71,15 +70,11 @@ impl MembershipManager {
     /// address.
     fn unconfirmed_member(&self) -> Option<Member> {
         let member = self.member(self.own_id())?;
-        (self.lock_confirmed_address().as_ref() != Some(&member.peer)).then_some(member)
+        (self.confirmed_peer_address.lock().as_ref() != Some(&member.peer)).then_some(member)
     }
 
     fn member(&self, node_id: u64) -> Option<Member> {
         let members = membership(&self.raft);
         members.get_node(&node_id).cloned()
-    }
-
-    fn lock_confirmed_address(&self) -> MutexGuard<'_, Option<String>> {
-        self.confirmed_peer_address.lock()
     }
 }

@@ -4,7 +4,7 @@
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_core::{BUCKET_BOUNDS_MS, Durations, State};
 use ordo_wire::v1;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl ActivityHistory {
         let rate = |earlier: u64, later: u64| later.saturating_sub(earlier) as f64 / seconds;
         let mut latency = Durations::default();
         latency.add_between(&earlier.latency, &later.latency);
-        let mut samples = self.lock();
+        let mut samples = self.0.lock();
         samples.retain(|(steady_ms, _)| steady_ms + KEPT_MS > later.steady_ms);
         // If the wall clock has stepped, shift the timestamps of the older samples to match.
         for (steady_ms, sample) in &mut *samples {
@@ -83,13 +83,9 @@ impl ActivityHistory {
 
     /// Returns the samples whose wall-clock time is later than `after_ms`.
     pub(crate) fn after(&self, after_ms: u64) -> Vec<v1::ActivitySample> {
-        let samples = self.lock();
+        let samples = self.0.lock();
         let all = samples.iter().map(|(_, sample)| *sample);
         all.filter(|sample| sample.at_ms > after_ms).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(u64, v1::ActivitySample)>> {
-        self.0.lock()
     }
 }
 

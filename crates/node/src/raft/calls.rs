@@ -28,7 +28,7 @@ use ordo_storage::{Member, TypeConfig};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::v1::GetClusterStatusRequest;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use proto::peer_service_client::PeerServiceClient;
 use std::collections::BTreeMap;
 use std::io;
@@ -135,12 +135,12 @@ impl Peers {
             let name = (*node_id, member.storage_id);
             (name, member.peer.clone())
         });
-        *self.lock_member_addresses() = places.collect();
+        *self.member_addresses.lock() = places.collect();
     }
 
     /// Returns the node's peer address in the current membership, or `address` if the node is not a member.
     pub(crate) fn address_of(&self, node: NodeName, address: &str) -> String {
-        let places = self.lock_member_addresses();
+        let places = self.member_addresses.lock();
         let place = places.get(&(node.node_id, node.storage_id));
         place.map_or_else(|| address.to_owned(), String::clone)
     }
@@ -148,11 +148,7 @@ impl Peers {
     /// Returns true if the membership lists this node with its current storage id.
     pub(crate) fn is_member(&self) -> bool {
         let own = (self.identity.node_id(), self.identity.storage_id());
-        self.lock_member_addresses().contains_key(&own)
-    }
-
-    fn lock_member_addresses(&self) -> MutexGuard<'_, BTreeMap<(u64, Uuid), String>> {
-        self.member_addresses.lock()
+        self.member_addresses.lock().contains_key(&own)
     }
 
     /// Returns a client for a node, which connects to `address` or, if the node is not found there, to the node's

@@ -9,7 +9,7 @@
 use super::handle::Raft;
 use super::handshake::NodeName;
 use ordo_storage::{Membership, StoredMembership};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 /// Enables and disables this node's candidacy in elections, according to the membership.
 pub(crate) struct Candidacy {
@@ -31,7 +31,7 @@ impl Candidacy {
     /// Raft starts, if a peer has committed a newer membership than this node has. Without that membership, this node
     /// could win only with the votes of nodes that were removed or reverted to old data.
     pub(crate) fn require_membership_at(&self, index: u64) {
-        *self.lock() = index.checked_sub(1);
+        *self.foreign_index.lock() = index.checked_sub(1);
     }
 
     /// Disables elections if `membership` lists this node's id with another storage id. Must be called before openraft
@@ -43,7 +43,7 @@ impl Candidacy {
         membership: &Membership,
     ) {
         if membership.get_node(&self.own.node_id).is_some() && !self.own.is_in(membership) {
-            let mut foreign_index = self.lock();
+            let mut foreign_index = self.foreign_index.lock();
             *foreign_index = foreign_index.max(Some(index));
             raft.runtime_config().elect(false);
         }
@@ -63,14 +63,10 @@ impl Candidacy {
     ) {
         let is_listed = effective.get_node(&self.own.node_id).is_some();
         let deciding = if is_listed { effective } else { committed };
-        let foreign_index = self.lock();
+        let foreign_index = self.foreign_index.lock();
         let is_later = deciding.log_id().map(|id| id.index) > *foreign_index;
         raft.runtime_config()
             .elect(is_later && self.own.is_in(deciding.membership()));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<u64>> {
-        self.foreign_index.lock()
     }
 }
 

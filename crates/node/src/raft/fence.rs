@@ -170,7 +170,7 @@ impl PeerFence {
     /// Fails if the leader `vote` has found that the peer lost entries, and must therefore not replicate to the peer. A
     /// later leader, even on the same node, is not blocked, because it relies on none of the lost acknowledgments.
     pub(crate) fn check(&self, vote: LeaderId) -> Result<(), LostEntries> {
-        let closed = self.state().detected_loss;
+        let closed = self.state.lock().detected_loss;
         closed
             .filter(|lost| lost.leader == vote)
             .map_or(Ok(()), Err)
@@ -178,7 +178,7 @@ impl PeerFence {
 
     /// Records that the peer's process `process_id` has stored `vote`, and under that vote the log through `index`.
     pub(crate) fn record_position(&self, process_id: u64, vote: LeaderId, index: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let place = state.index_of_process(process_id);
         let (_, shown) = &mut state.shown[place];
         // Positions compare by vote first. A higher vote wins even with a lower index, because the new leader may have
@@ -189,7 +189,7 @@ impl PeerFence {
     /// Records that `process_id` answered at the peer's address, and so is the real peer. Processes that first made
     /// contact after that process must be running on clones of the peer's disk, so their positions are discarded.
     pub(crate) fn record_answering_process(&self, process_id: u64) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let place = state.index_of_process(process_id);
         state.shown.truncate(place + 1);
         state.answering_process = Some(process_id);
@@ -198,12 +198,12 @@ impl PeerFence {
     /// Returns true if `process_id` is the process that answers at the peer's address, and so not a clone. Also true
     /// for 0, because versions before 0.6 send no process id.
     pub(crate) fn is_at_its_address(&self, process_id: u64) -> bool {
-        process_id == 0 || self.state().answering_process == Some(process_id)
+        process_id == 0 || self.state.lock().answering_process == Some(process_id)
     }
 
     /// Returns the highest log position that any of the peer's processes has shown.
     pub(crate) fn highest_position(&self) -> LogPosition {
-        highest(&self.state().shown)
+        highest(&self.state.lock().shown)
     }
 
     /// Returns the highest log position of each of the peer's processes (one per start of the peer), in order of first
@@ -213,7 +213,7 @@ impl PeerFence {
             process_id,
             position: Some(position.into()),
         };
-        self.state().shown.iter().map(to_proto).collect()
+        self.state.lock().shown.iter().map(to_proto).collect()
     }
 
     /// Returns the highest position that the peer showed before its process `process_id`. That process must have found
@@ -223,7 +223,7 @@ impl PeerFence {
     /// reaches 50 before B's starting position is checked. The result for B is 10; comparing with 50 would report a
     /// false loss.
     pub(crate) fn shown_before(&self, process_id: u64) -> LogPosition {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let place = state.index_of_process(process_id);
         highest(&state.shown[..place])
     }
@@ -238,7 +238,7 @@ impl PeerFence {
     /// loss is logged once.
     pub(crate) fn check_conflict(&self, vote: LeaderId, index: u64) -> Result<(), LostEntries> {
         self.check(vote)?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let shown = highest(&state.shown);
         // Acknowledgments under another vote went to another leader, whose entries may have been replaced since. Index
         // 0 means a vote without entries, which is normal in a new cluster.
@@ -254,10 +254,6 @@ impl PeerFence {
         state.detected_loss = Some(lost);
         tracing::error!(node_id = self.node_id, log_index = index, "{lost}");
         Err(lost)
-    }
-
-    fn state(&self) -> parking_lot::MutexGuard<'_, State> {
-        self.state.lock()
     }
 }
 

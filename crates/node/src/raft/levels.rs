@@ -9,7 +9,7 @@ use crate::level::{BASE, ClusterLevel, SUPPORTED};
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::entry::rules_of;
 use ordo_storage::{EntryPayload, LeaderId, TypeConfig};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -71,13 +71,9 @@ impl PeerLevels {
         }
     }
 
-    fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, NodeLevel>> {
-        self.nodes.lock()
-    }
-
     /// Records the highest feature level that a peer supports, and logs an error if that is below the cluster's level.
     pub(super) fn record_supported(&self, node_id: u64, supported: u32) {
-        let mut nodes = self.nodes();
+        let mut nodes = self.nodes.lock();
         if nodes.get(&node_id).map(|node| node.supported) == Some(supported) {
             return;
         }
@@ -97,7 +93,7 @@ impl PeerLevels {
 
     /// Returns the highest feature level that a peer supports, or `None` if the peer has not reported one.
     pub(crate) fn supported(&self, node_id: u64) -> Option<u32> {
-        self.nodes().get(&node_id).map(|node| node.supported)
+        self.nodes.lock().get(&node_id).map(|node| node.supported)
     }
 
     /// Fails if the peer is known not to support the cluster's feature level.
@@ -115,7 +111,7 @@ impl PeerLevels {
         leader: LeaderId,
     ) -> Result<(), UnsupportedLevel> {
         self.check(node_id)?;
-        match self.nodes().get(&node_id) {
+        match self.nodes.lock().get(&node_id) {
             Some(&NodeLevel {
                 supported,
                 withheld: Some((by, needed)),
@@ -141,7 +137,7 @@ impl PeerLevels {
         });
         let needed = levels.max().unwrap_or(0);
         check_level(node_id, supported, needed).inspect_err(|_| {
-            if let Some(node) = self.nodes().get_mut(&node_id) {
+            if let Some(node) = self.nodes.lock().get_mut(&node_id) {
                 node.withheld = Some((request.vote.leader_id, needed));
             }
         })

@@ -10,7 +10,7 @@ use crate::identity::markers::Marker;
 use crate::identity::{IdentityError, NodeIdentity};
 use ordo_backup::SupersededMark;
 use ordo_wire::internal::v1::ClusterMark;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The file SUPERSEDES, with the marks of the clusters that a restore or recovery has superseded.
@@ -42,7 +42,12 @@ impl Marks {
     }
 
     pub(super) fn predecessors(&self) -> Vec<ClusterMark> {
-        self.lock().predecessors.iter().map(mark_to_proto).collect()
+        self.0
+            .lock()
+            .predecessors
+            .iter()
+            .map(mark_to_proto)
+            .collect()
     }
 
     /// Copies the marks of superseded clusters from another member's poll response, unless this node already has marks.
@@ -54,7 +59,7 @@ impl Marks {
     /// marks can be left in the file, because a recovery gives the data directory a new cluster id.
     fn keep_own(&self, identity: &NodeIdentity, marks: impl Iterator<Item = SupersededMark>) {
         let own = marks.filter(|mark| mark.successor_id == identity.cluster_id());
-        let predecessors = &mut self.lock().predecessors;
+        let predecessors = &mut self.0.lock().predecessors;
         if predecessors.is_empty() {
             predecessors.extend(own);
         }
@@ -65,7 +70,7 @@ impl Marks {
     pub(crate) fn check_for_own_mark(&self, identity: &NodeIdentity, marks: &[ClusterMark]) {
         let mut marks = marks.iter().filter_map(mark_from_proto);
         let own = marks.find(|mark| Some(mark.cluster_id) == identity.cluster_id());
-        let heard = &mut self.lock().superseded_by;
+        let heard = &mut self.0.lock().superseded_by;
         *heard = own
             .into_iter()
             .chain(*heard)
@@ -74,10 +79,6 @@ impl Marks {
 
     /// Returns the newest mark by which another cluster has reported superseding this node's cluster.
     pub(crate) fn superseding_mark(&self) -> Option<SupersededMark> {
-        self.lock().superseded_by
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.0.lock().superseded_by
     }
 }

@@ -358,24 +358,20 @@ struct CallTrackerState {
 }
 
 impl CallTracker {
-    fn calls(&self) -> parking_lot::MutexGuard<'_, CallTrackerState> {
-        self.0.lock()
-    }
-
     /// Records the start of a call.
     pub fn begin(&self) {
-        self.calls().open += 1;
+        self.0.lock().open += 1;
     }
 
     /// Records the end of a call, and restarts the idle timer.
     pub fn end(&self) {
-        let mut calls = self.calls();
+        let mut calls = self.0.lock();
         calls.open -= 1;
         calls.idle_since = Instant::now();
     }
 
     fn is_idle(&self, limit: Duration) -> bool {
-        let calls = self.calls();
+        let calls = self.0.lock();
         calls.open == 0 && calls.idle_since.elapsed() >= limit
     }
 }

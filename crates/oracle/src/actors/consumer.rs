@@ -184,7 +184,6 @@ pub async fn consume(
 }
 
 fn lock(positions: &Positions) -> parking_lot::MutexGuard<'_, BTreeMap<(Name, Name), Position>> {
-    // Poisoning is harmless: every change is a single insert, so a panic can't leave the map inconsistent.
     positions.lock()
 }
 

@@ -109,15 +109,15 @@ impl Raw {
             let request = self.request(ReceiverStream::new(frames));
             match timeout(OPEN_MAX, call(channel, request)).await {
                 Ok(Ok(response)) => {
-                    *self.leader() = Some(address);
+                    *self.shared.leader.lock() = Some(address);
                     let responses = response.into_inner();
                     return RawStream {
                         requests,
                         responses,
                     };
                 }
-                Ok(Err(status)) => *self.leader() = Refusal::from(status).leader,
-                Err(_) => *self.leader() = None,
+                Ok(Err(status)) => *self.shared.leader.lock() = Refusal::from(status).leader,
+                Err(_) => *self.shared.leader.lock() = None,
             }
             sleep(PAUSE).await;
         }
@@ -127,15 +127,10 @@ impl Raw {
     /// leader, which is set again only by a response.
     fn next_address(&self) -> String {
         let shared = &self.shared;
-        self.leader().take().unwrap_or_else(|| {
+        self.shared.leader.lock().take().unwrap_or_else(|| {
             let next = shared.cursor.fetch_add(1, Ordering::Relaxed);
             shared.addresses[next % shared.addresses.len()].clone()
         })
-    }
-
-    fn leader(&self) -> parking_lot::MutexGuard<'_, Option<String>> {
-        // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
-        self.shared.leader.lock()
     }
 }
 

@@ -75,7 +75,6 @@ impl Bookmark {
     }
 
     fn cursors(&self) -> MutexGuard<'_, ResumeCursors> {
-        // Poisoning is harmless: the value is replaced as a whole, so a panic can't leave it inconsistent.
         self.0.lock()
     }
 }

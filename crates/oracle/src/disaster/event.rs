@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::loss::Loss;
@@ -94,7 +94,7 @@ pub(super) struct DrillJournal(Arc<Mutex<(Vec<DrillEvent>, DrillProgress)>>);
 
 impl DrillJournal {
     pub(super) fn record(&self, interface: &Name, event: InterfaceEvent) {
-        let (events, progress) = &mut *self.lock();
+        let (events, progress) = &mut *self.0.lock();
         let HighestSequences {
             accepted,
             assigned,
@@ -110,20 +110,16 @@ impl DrillJournal {
     }
 
     pub(super) fn restored(&self, loss: &Loss) {
-        let (events, progress) = &mut *self.lock();
+        let (events, progress) = &mut *self.0.lock();
         events.push(DrillEvent::Restored(loss.clone()));
         *progress = DrillProgress::default();
     }
 
     pub(super) fn progress(&self) -> DrillProgress {
-        self.lock().1.clone()
+        self.0.lock().1.clone()
     }
 
     pub(super) fn events(&self) -> Vec<DrillEvent> {
-        self.lock().0.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (Vec<DrillEvent>, DrillProgress)> {
-        self.0.lock()
+        self.0.lock().0.clone()
     }
 }

@@ -401,8 +401,6 @@ impl SharedLog {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, SharedLogState> {
-        // Poisoning is ignored. Only a failed invariant check can leave the state half updated, and that panic already
-        // stops the node.
         self.state.lock()
     }
 

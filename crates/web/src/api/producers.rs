@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use ordo_client::{OnRefusal, Producer, Secret};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ impl ProducerPool {
     pub(super) fn get_or_start(&self, caller: &Caller) -> Producer {
         let token_hash = token_hash(caller);
         let now = Instant::now();
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         all.retain(|kept| now.duration_since(kept.used_at) < IDLE_MAX);
         if let Some(kept) = all.iter_mut().find(|kept| kept.token_hash == token_hash) {
             kept.used_at = now;
@@ -55,11 +55,7 @@ impl ProducerPool {
     /// accumulating in a producer, which remembers every interface that it has seen.
     pub(super) fn evict(&self, caller: &Caller) {
         let token_hash = token_hash(caller);
-        self.lock().retain(|kept| kept.token_hash != token_hash);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<PooledProducer>> {
-        self.0.lock()
+        self.0.lock().retain(|kept| kept.token_hash != token_hash);
     }
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use ordo_client::proto::MessageEventKind;
 use ordo_client::{Admin, MessageSelector};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -61,20 +61,16 @@ struct Entries {
 pub struct Ledger(Arc<Mutex<Entries>>);
 
 impl Ledger {
-    fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock()
-    }
-
     /// Records an order, and returns its message.
     pub fn send(&self, order: Order) -> Bytes {
-        let sent = &mut self.entries().sent;
+        let sent = &mut self.0.lock().sent;
         sent.push(order);
         order.text(sent.len() - 1).into()
     }
 
     /// Records the reply to an order. Only a malformed one may be refused, and only with the worker's reason.
     pub fn answer(&self, order: &Order, refusal: Option<&str>) -> Result<()> {
-        let mut entries = self.entries();
+        let mut entries = self.0.lock();
         match (order.test, refusal) {
             (MALFORMED, Some("rejected: the test code is malformed")) => entries.told += 1,
             (MALFORMED, None) => entries.untold += 1,
@@ -86,22 +82,22 @@ impl Ledger {
 
     /// Checks that every malformed order so far was refused to its sender, and returns their number.
     pub fn check_told(&self) -> Result<usize> {
-        let Entries { told, untold, .. } = *self.entries();
+        let Entries { told, untold, .. } = *self.0.lock();
         ensure!(untold == 0, "{untold} malformed orders were accepted");
         Ok(told)
     }
 
     pub fn file(&self, laboratory: &'static str, message: Bytes) {
-        self.entries().filed.push((laboratory, message));
+        self.0.lock().filed.push((laboratory, message));
     }
 
     pub fn sent(&self) -> usize {
-        self.entries().sent.len()
+        self.0.lock().sent.len()
     }
 
     /// Checks that the first `count` orders are filed, apart from those of `patients_max` patients.
     pub fn check_filed(&self, count: usize, patients_max: usize) -> Result<()> {
-        let entries = self.entries();
+        let entries = self.0.lock();
         let filed: BTreeSet<usize> = entries
             .filed
             .iter()
@@ -130,7 +126,7 @@ impl Ledger {
             filed,
             told,
             untold,
-        } = self.entries().clone();
+        } = self.0.lock().clone();
         let mut latest: BTreeMap<u64, usize> = BTreeMap::new();
         let mut repeats: usize = 0;
         for (laboratory, message) in &filed {

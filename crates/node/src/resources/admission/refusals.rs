@@ -3,7 +3,6 @@
 
 use super::{InterfaceView, TransientRefusal};
 use ordo_wire::v1::Reason;
-use parking_lot::MutexGuard;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -53,7 +52,7 @@ impl InterfaceView {
     }
 
     pub(crate) fn gateway_bytes_max(&self) -> u32 {
-        self.refusals()[OVERSIZED].map_or(0, |refusals| refusals.gateway_bytes_max)
+        self.refusals.lock()[OVERSIZED].map_or(0, |refusals| refusals.gateway_bytes_max)
     }
 
     fn note(&self, reason: Reason, gateway_bytes_max: u32) {
@@ -63,7 +62,7 @@ impl InterfaceView {
         } else {
             0
         };
-        let record = &mut self.refusals()[place];
+        let record = &mut self.refusals.lock()[place];
         let before =
             record.filter(|refusals| refusals.reason == reason && self.is_ongoing(refusals));
         *record = Some(RefusalStreak {
@@ -77,7 +76,7 @@ impl InterfaceView {
 
     /// Returns why and for how long a sender has been refused, if that is still ongoing and worth reporting.
     pub(crate) fn ongoing_refusal(&self) -> Option<(Reason, Duration)> {
-        let records = *self.refusals();
+        let records = *self.refusals.lock();
         let shown = records.into_iter().flatten().find(|refusals| {
             self.is_ongoing(refusals)
                 && (refusals.reason != Reason::NodeFull
@@ -89,17 +88,13 @@ impl InterfaceView {
     /// Clears the recorded refusals after a change of the interface. If a sender was waiting for a pause to end, the
     /// record of oversized messages is kept, because ending a pause does not fix a size limit.
     pub(super) fn end_refusals(&self) {
-        let [waiting, oversized] = &mut *self.refusals();
+        let [waiting, oversized] = &mut *self.refusals.lock();
         if waiting
             .take()
             .is_none_or(|refusals| refusals.reason != Reason::Paused)
         {
             *oversized = None;
         }
-    }
-
-    fn refusals(&self) -> MutexGuard<'_, RefusalRecords> {
-        self.refusals.lock()
     }
 
     fn is_ongoing(&self, refusals: &RefusalStreak) -> bool {

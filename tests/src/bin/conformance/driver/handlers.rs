@@ -8,7 +8,7 @@ use ordo_client::{
     Answer, Assignment, Cluster, ConsumeError, Consumer, Content, Delivery, Header, Outcome,
     Position, PositionStore, PrefixEvent, SubscribeTo, Subscription, Uuid, proto,
 };
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prost::Message as _;
 use serde::Serialize;
 use std::collections::HashMap;
@@ -63,7 +63,7 @@ impl Handlers {
     }
 
     pub fn end_call(&self, call: u64, outcome: protocol::Outcome) {
-        if let Some(sender) = self.waiting().remove(&call) {
+        if let Some(sender) = self.waiting.lock().remove(&call) {
             // The call may have been aborted.
             let _ = sender.send(outcome);
         }
@@ -267,7 +267,7 @@ impl Handlers {
     async fn ask(&self, name: &str, event: impl FnOnce(u64) -> Event) -> protocol::Outcome {
         let call = self.numbers.fetch_add(1, Ordering::Relaxed);
         let (sender, outcome) = oneshot::channel();
-        self.waiting().insert(call, sender);
+        self.waiting.lock().insert(call, sender);
         emit(name, event(call));
         let report = AbortReport { name, call };
         let outcome = outcome.await.expect("`self` keeps the sender");
@@ -277,10 +277,6 @@ impl Handlers {
 
     fn breaks(&self, rule: Break) -> bool {
         self.broken == Some(rule)
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock()
     }
 }
 
