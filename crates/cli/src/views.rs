@@ -1,4 +1,5 @@
-//! Views of local files and of errors. Those of the cluster's answers are in `ordo-operations`, and are exported here too.
+//! Output formats for local files and for errors. The formats for the cluster's responses are in `ordo-operations`, and
+//! are re-exported here.
 
 mod backup;
 mod certificate;

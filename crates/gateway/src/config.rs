@@ -262,10 +262,10 @@ pub enum ListenerReplies {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageIdentity {
-    /// Messages with the same sender (MSH-3 and MSH-4) and control id (MSH-10) are duplicates.
+    /// Messages with the same sender (MSH-3 and MSH-4) and control id (MSH-10) get the same message id.
     #[default]
     ControlId,
-    /// Messages with the same sender (MSH-3 and MSH-4), control id (MSH-10) and time (MSH-7) are duplicates.
+    /// Messages with the same sender (MSH-3 and MSH-4), control id (MSH-10) and time (MSH-7) get the same message id.
     ControlIdAndTime,
     /// Messages with the same content, apart from ignored fields, are duplicates.
     Content,

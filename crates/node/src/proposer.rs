@@ -259,7 +259,7 @@ impl Proposer {
     }
 
     /// Proposes on behalf of the leader's dispatcher and releaser; the result goes to them as
-    /// [`Event::ProposalResult`](crate::leader::Event::ProposalResult).
+    /// [`Event::Proposed`](crate::leader::Event::Proposed).
     pub(crate) fn propose_for_loops(&self, commands: Vec<Command>, tag: ProposalTag) {
         self.urgent(commands, Listener::Loops(tag));
     }

@@ -113,7 +113,7 @@ pub enum InterfaceStep {
     Operated(usize),
 }
 
-/// A producer's send and its response; see [`EventBody::Send`] for the fields.
+/// A producer's send and its response; see `EventBody::Send` for the fields.
 #[derive(Debug)]
 pub struct SendCall<'h> {
     pub at: usize,
@@ -254,7 +254,7 @@ pub struct FinalAccount<'h> {
     pub destinations: &'h BTreeMap<Name, Account>,
 }
 
-/// The rows of [`EventBody::FinalAudit`] that concern one interface.
+/// The rows of `EventBody::FinalAudit` that concern one interface.
 #[derive(Debug)]
 pub struct InterfaceAudit<'h> {
     pub at: usize,

@@ -1,12 +1,12 @@
 //! Durable storage of a node: the Raft log, the state and its snapshots.
 //!
-//! - `log`: the Raft log's segment files; `raft_log` gives them to openraft.
+//! - `log`: the Raft log's segment files. `raft_log` adapts them to openraft.
 //! - `entry`: encodes and decodes the commands of a log entry.
-//! - `store`: the state on the disk, in RocksDB; `engine` is the interface for another map in its place.
-//! - `snapshot`: snapshots of the store: built, sent, received, kept.
+//! - `store`: the state on disk, in RocksDB. `engine` is the trait through which tests substitute another key-value map.
+//! - `snapshot`: builds, sends, receives and retains snapshots of the store.
 //! - `scrub`: verifies the files of a running node.
-//! - `stopped`: the log and the state of a stopped node, read without changing them.
-//! - `machine`: the thread that owns the state in memory and applies entries to it.
+//! - `stopped`: reads the log and the state of a stopped node without changing them.
+//! - `machine`: the thread that owns the in-memory state and applies entries to it.
 
 mod disk;
 mod driver;

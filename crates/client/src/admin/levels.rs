@@ -22,8 +22,8 @@ impl Admin {
         self.call(AdminCallKind::Repeatable, request).await
     }
 
-    /// Fails if `edit` starts from the message's original and the cluster is below [`LEVEL_5`]. Nodes before version
-    /// 0.4 would store an empty payload instead.
+    /// Fails if `edit` starts from the message's original and the cluster is below [`FeatureLevel::ORIGINALS`].
+    /// Nodes before version 0.4 would store an empty payload instead.
     pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
         if edit.is_some_and(|edit| edit.from_original) {
             self.require_level(FeatureLevel::ORIGINALS, "starting from the original")

@@ -33,7 +33,7 @@ const ORDERS_EXAMINED_MAX: usize = 100;
 /// A problem as it affects one interface. Findings with the same `id` are merged across interfaces.
 #[derive(Clone, Debug)]
 pub(super) struct InterfaceFinding {
-    /// The id of the problem that this finding belongs to. Set by [`Row::identify`](super::Row::identify).
+    /// The id of the problem that this finding belongs to. Set by `SurveyRow::identify`.
     pub(super) id: ProblemId,
     pub(super) kind: ProblemKind,
     pub(super) place: Option<DeadLetterPlace>,

@@ -6,7 +6,7 @@
 //! new leader.
 //!
 //! Every poll between nodes therefore carries each side's last applied entry, which the other side compares with its
-//! [lineage](ordo_storage::Lineage). A leader polls before each append stream or snapshot, and a follower also checks
+//! [lineage](ordo_storage::LeaderLineage). A leader polls before each append stream or snapshot, and a follower also checks
 //! each request. Two nodes that *conflict* refuse Raft traffic from each other, and tell all other nodes. Once one of
 //! the two leads a quorum, the other stops. So a single returning node cannot stop a working cluster, and some node is
 //! left to report the conflict.

@@ -1,4 +1,4 @@
-//! Keeps this node's own results in [`Checks`](crate::checks::Checks) up to date: its settings, and whether it could
+//! Keeps this node's own results in `NodeHealthChecks` up to date: its settings, and whether it could
 //! restart with the files now on disk.
 
 use crate::checks::settings::{self, SettingsContext};

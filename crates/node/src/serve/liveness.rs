@@ -1,4 +1,4 @@
-//! Takes the measurements for [`Liveness`](crate::raft::Liveness), and makes this node step down when they show that
+//! Takes the measurements for `Liveness`, and makes this node step down when they show that
 //! another node should lead.
 
 use super::resource_exchange::{every, members};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::console::{PageFailure, link, typed_time};
 
-/// Maximum size of any form field. This is a coarse bound; `ordo_model` and the nodes enforce the exact limits.
+/// Maximum size of any form field. This is a coarse bound; `ordo_operations` and the nodes enforce the exact limits.
 const FIELD_BYTES_MAX: usize = 2_048;
 const MINUTE_MS: u64 = 60_000;
 
