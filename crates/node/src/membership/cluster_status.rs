@@ -210,8 +210,8 @@ impl MembershipManager {
         Some((hash.index, hash.hash.to_be_bytes().to_vec()))
     }
 
-    /// Returns the client addresses of the other nodes in this node's configuration, or an empty list once this node
-    /// has a membership.
+    /// Returns the client addresses of the peers in this node's configuration file, or an empty list once Raft has a
+    /// membership.
     fn configured_addresses(&self, metrics: &RaftMetrics<TypeConfig>) -> Vec<String> {
         if metrics.membership_config.nodes().next().is_some() {
             return Vec::new();

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Maximum by which cluster time advances between two readings of the clock. A process that was stopped for an hour, or
+/// Maximum amount by which cluster time advances between two readings of the clock. A process that was stopped for an hour, or
 /// a clock that jumped, must not expire every lease and hold at once.
 const STEP_MAX: Duration = Duration::from_secs(1);
 

@@ -11,8 +11,11 @@ use crate::names::InterfaceNameSet;
 use crate::resume::PlanError;
 
 impl ControlPlan {
-    /// Runs the plan like [`Self::run`], then also changes the interfaces that have since come to match `selection`, if
-    /// given. Returns the outcome, and the names of the interfaces that may have a message in flight.
+    /// Runs the plan like [`Self::run`], then also changes the interfaces that have since come to match `selection`.
+    /// That second pass happens only for a hold or its end, if the first pass changed something and finished, and if the
+    /// selection does not list interfaces by name.
+    ///
+    /// Returns the outcome, and the names of the interfaces that may have a message in flight.
     ///
     /// # Errors
     /// If the selection cannot be read again.
