@@ -30,7 +30,7 @@ section_basic-unit() {
     local runner='case $CARGO_PKG_NAME in ordo-tests | simulations) ;; *) exec "$@" ;; esac'
     section_basic-build --quiet
     unit_test_sizes cargo test --locked --quiet --no-fail-fast "${basic_packages[@]}" --tests \
-        --config "target.'cfg(all())'.runner = ['sh', '-c', '$runner', 'sh']" -- "${only[@]}"
+        --config "target.$(rustc --print host-tuple).runner = ['sh', '-c', '$runner', 'sh']" -- "${only[@]}"
 }
 
 section_basic-processes() {
