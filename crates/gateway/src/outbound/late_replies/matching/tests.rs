@@ -89,14 +89,14 @@ fn the_best_evidence_decides_what_a_reply_means() {
     let settled = LOOKUPS_SETTLED;
     // The ward that the reply names, its connection's evidence, what the cluster has found, and at which lookup.
     for (ward, evidence, found, lookups, expected) in [
-        ("A", Some(Likely), "", settled, "Open"),
+        ("A", Some(Likely), "", settled, "Undecided"),
         ("A", Some(Likely), "", LOOKUPS_MAX, "A1"),
-        ("A", None, "", settled, "Open"),
+        ("A", None, "", settled, "Undecided"),
         ("A", None, "", LOOKUPS_MAX, "Unknown"),
-        ("A", None, "A1", 1, "Open"),
+        ("A", None, "A1", 1, "Undecided"),
         ("A", None, "A1", settled, "A1"),
         ("A", Some(Likely), "A1", 1, "A1"),
-        ("A", Some(Ambiguous), "A1", 1, "Open"),
+        ("A", Some(Ambiguous), "A1", 1, "Undecided"),
         ("X", Some(Unbroken), "B1:u A1:u", 1, "A1"),
         ("X", Some(Unbroken), "B1:ud A1:u", settled, "one of A1 B1"),
         ("X", Some(Unbroken), "B1:udo A1:u", 1, "A1"),
@@ -122,8 +122,8 @@ fn the_best_evidence_decides_what_a_reply_means() {
 fn a_reply_without_a_ward_leaves_a_later_message_to_that_ones_own_reply() {
     for (at_last, expected) in [("B1:u", "B1"), ("C1:u", "Unknown")] {
         let mut late = rejection("X", None);
-        assert_eq!(decide(&mut late, "", LOOKUPS_SETTLED), "Open");
-        assert_eq!(decide(&mut late, "B1:u", LOOKUPS_SETTLED + 1), "Open");
+        assert_eq!(decide(&mut late, "", LOOKUPS_SETTLED), "Undecided");
+        assert_eq!(decide(&mut late, "B1:u", LOOKUPS_SETTLED + 1), "Undecided");
         assert_eq!(decide(&mut late, at_last, LOOKUPS_MAX), expected);
     }
 }
