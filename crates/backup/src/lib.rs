@@ -43,7 +43,7 @@ pub use manifest::{ArchiveInfo, Manifest, SnapshotFile, SnapshotInfo, StoredFile
 pub use mark::SupersededMark;
 pub use object_store;
 pub use progress::TransferProgress;
-pub use prune::{BackupRetention, PruneSummary};
+pub use prune::{PruneSummary, Retention};
 pub use reader::RepositoryReader;
 pub use repository::{IncarnationClaim, Repository};
 pub use s3::S3Settings;

@@ -21,7 +21,7 @@ const UNSCHEDULED_MS_MAX: u64 = 3_600_000;
 
 /// The retention policy for backups. A backup is kept if either rule keeps it, and the newest backup is always kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct BackupRetention {
+pub struct Retention {
     /// Keeps this many of the newest backups.
     pub keep: Option<u32>,
     /// The length of the period before now in which every point must stay restorable. The last backup before the period
@@ -65,7 +65,7 @@ impl ClusterDirectory {
     /// Nothing is deleted if a manifest is unreadable, or if a file of the newest backup is missing or truncated.
     pub async fn prune(
         &self,
-        retention: BackupRetention,
+        retention: Retention,
         now_ms: u64,
         dry_run: bool,
     ) -> Result<PruneSummary> {
@@ -76,7 +76,7 @@ impl ClusterDirectory {
     /// may be due to a clock jump, and counts as at most one interval.
     pub async fn prune_scheduled(
         &self,
-        retention: BackupRetention,
+        retention: Retention,
         interval_ms: u64,
         now_ms: u64,
     ) -> Result<PruneSummary> {
@@ -86,7 +86,7 @@ impl ClusterDirectory {
 
     async fn prune_with(
         &self,
-        retention: BackupRetention,
+        retention: Retention,
         interval_ms: Option<u64>,
         now_ms: u64,
         dry_run: bool,
@@ -195,7 +195,7 @@ impl ClusterDirectory {
     }
 }
 
-impl BackupRetention {
+impl Retention {
     fn check(self) -> Result<()> {
         let text = match (self.keep, self.keep_for_ms) {
             (None, None) => "a prune needs a number of backups to keep, or a time to keep them for",

@@ -126,7 +126,7 @@ async fn either_rule_keeps_a_backup_and_the_newest_always_stays() {
         (None, None, None),
     ] {
         let keep_for_ms = keep_for_s.map(|seconds: u64| seconds * 1_000);
-        let retention = BackupRetention { keep, keep_for_ms };
+        let retention = Retention { keep, keep_for_ms };
         let pruned = writer.directory().prune(retention, time_of(40), true).await;
         assert_eq!(pruned.ok().map(|it| it.kept.len()), kept, "{retention:?}");
     }
@@ -285,7 +285,7 @@ async fn partial_files_of_a_crashed_writer_are_deleted_after_a_day() {
 
 #[tokio::test]
 async fn a_step_of_the_clock_neither_prunes_early_nor_stops_pruning() {
-    let retention = BackupRetention {
+    let retention = Retention {
         keep: None,
         keep_for_ms: Some(3 * DAY_MS),
     };
@@ -326,7 +326,7 @@ async fn a_step_of_the_clock_neither_prunes_early_nor_stops_pruning() {
 async fn an_operator_with_a_wrong_clock_prunes_nothing_that_is_needed() {
     let (writer, _) = plain(&FaultyStore::default().repository());
     fill(&writer).await;
-    let retention = BackupRetention {
+    let retention = Retention {
         keep: None,
         keep_for_ms: Some(60_000),
     };

@@ -217,8 +217,8 @@ pub fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-pub fn keep(count: u32) -> BackupRetention {
-    BackupRetention {
+pub fn keep(count: u32) -> Retention {
+    Retention {
         keep: Some(count),
         keep_for_ms: None,
     }

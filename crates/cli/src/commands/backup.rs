@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{ArgGroup, Subcommand};
-use ordo_backup::{BackupRetention, Error};
+use ordo_backup::{Error, Retention};
 use serde_json::json;
 
 use self::repository::BackupSourceArgs;
@@ -118,7 +118,7 @@ async fn list(output: Output, source: &BackupSourceArgs) -> Result<()> {
 async fn prune(output: Output, args: Prune) -> Result<()> {
     let (_, directory) = args.source.open().await?;
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let retention = BackupRetention {
+    let retention = Retention {
         keep: args.keep,
         keep_for_ms: args.keep_for.map(milliseconds),
     };

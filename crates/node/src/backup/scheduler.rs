@@ -7,7 +7,7 @@ use crate::backup_status::BackupStatus;
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use ordo_backup::{
-    ArchiveInfo, BackupOptions, BackupRetention, Manifest, RepositoryWriter, TransferProgress,
+    ArchiveInfo, BackupOptions, Manifest, RepositoryWriter, Retention, TransferProgress,
 };
 use ordo_wire::v1::LastBackup;
 use std::num::NonZeroU64;
@@ -166,7 +166,7 @@ impl<'a> Scheduler<'a> {
     async fn prune(&mut self) {
         let retention = self.status.config.retention;
         let now_ms = (self.context.wall)();
-        if retention == BackupRetention::default() {
+        if retention == Retention::default() {
             return;
         }
         let interval_ms = self.status.config.interval_ms;

@@ -1,7 +1,7 @@
 //! The `[backup]` section of a node's configuration: scheduled backups and the log archive.
 
 use super::{InvalidSetting, MIB};
-use ordo_backup::{BackupRetention, Location, Recipients, Repository, S3Settings};
+use ordo_backup::{Location, Recipients, Repository, Retention, S3Settings};
 use ordo_server::config::Table;
 use std::path::{Path, PathBuf};
 
@@ -36,7 +36,7 @@ pub struct BackupConfig {
     /// Whether a node without encryption keys may write unencrypted data to an encrypted repository.
     pub unencrypted: bool,
     /// Which backups are kept when the repository is pruned. If no rule is set, nothing is pruned.
-    pub retention: BackupRetention,
+    pub retention: Retention,
 }
 
 impl BackupConfig {
@@ -54,7 +54,7 @@ impl BackupConfig {
             recipients: Vec::new(),
             recipients_file: None,
             unencrypted: false,
-            retention: BackupRetention::default(),
+            retention: Retention::default(),
         }
     }
 
@@ -75,7 +75,7 @@ impl BackupConfig {
         let recipients_file = table.path("recipients_file", "a file with public keys");
         let unencrypted = table.get("unencrypted", "true or false").unwrap_or(false);
         let keep = table.number("keep", 1..=100_000);
-        let retention = BackupRetention {
+        let retention = Retention {
             keep: keep.and_then(|keep| u32::try_from(keep).ok()),
             keep_for_ms: table.duration("keep_for_ms", 1_000..=100 * YEAR_MS),
         };

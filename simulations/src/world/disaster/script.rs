@@ -1,7 +1,7 @@
 //! The plan of a run with disasters. The kinds of disaster rotate by seed, so that a short sweep covers them all.
 
 use crate::{bucket, drill};
-use ordo_backup::BackupRetention;
+use ordo_backup::Retention;
 use ordo_node::config::BackupConfig;
 use ordo_oracle::disaster::DrillPlan;
 use rand::RngExt;
@@ -101,7 +101,7 @@ impl Script {
                 archive_bytes: rng.random_range(4 << 10..=unarchived_bytes.min(256 << 10) / 2),
                 unarchived_bytes,
                 rate_bytes: rng.random_range(256 << 10..4 << 20),
-                retention: BackupRetention {
+                retention: Retention {
                     keep: rng.random_ratio(1, 3).then_some(2),
                     keep_for_ms: None,
                 },
