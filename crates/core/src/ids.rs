@@ -190,7 +190,7 @@ pub struct MessageKey(Box<[u8]>);
 
 impl MessageKey {
     /// Creates a key. Returns `None` if `bytes` is empty or longer than
-    /// [`KEY_BYTES_MAX`](crate::limits::KEY_BYTES_MAX).
+    /// [`KEY_BYTES_MAX`].
     #[must_use]
     pub fn new(bytes: &[u8]) -> Option<Self> {
         (1..=KEY_BYTES_MAX)

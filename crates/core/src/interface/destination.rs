@@ -71,7 +71,7 @@ pub struct Destination {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DestinationDetails {
     /// The most recent unsuccessful tries to deliver the head, oldest first and at most
-    /// [`TRIES_MAX`](crate::limits::TRIES_MAX).
+    /// [`TRIES_MAX`].
     pub tries: Vec<DeliveryTry>,
     /// Set while the destination is under a failure hold because the receiver refused the head.
     pub refused: Option<HeadRefusal>,
@@ -252,7 +252,7 @@ pub struct DeliveryTry {
     pub kind: TryKind,
     /// Time of the answer.
     pub at: WallTime,
-    /// The consumer's reason, truncated to [`TRY_REASON_BYTES_MAX`](crate::limits::TRY_REASON_BYTES_MAX).
+    /// The consumer's reason, truncated to [`TRY_REASON_BYTES_MAX`].
     pub reason: String,
 }
 
