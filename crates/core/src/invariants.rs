@@ -162,11 +162,11 @@ invariants![
                 .map(|dead_letter| u64::from(dead_letter.payload_bytes))
                 .sum();
             let bodies: u32 = i.body_refs.values().sum();
-            let made = i.slots().filter(|(s, slot)| slot.origin() != *s).count();
+            let copies = i.slots().filter(|(s, slot)| slot.origin() != *s).count();
             let dead_letters = i.dead_letters.iter();
             let dead_letters = dead_letters
                 .filter(|dead_letter| dead_letter.body.origin() != dead_letter.sequence);
-            bytes == i.dead_letter_bytes && bodies as usize == dead_letters.count() + made
+            bytes == i.dead_letter_bytes && bodies as usize == dead_letters.count() + copies
         }),
     },
     Invariant {

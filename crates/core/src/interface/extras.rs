@@ -153,8 +153,8 @@ impl DerefMut for LazyExtras {
 impl fmt::Debug for LazyExtras {
     // Prints the contents whether or not the box is allocated, because replicas with equal states may differ in that.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rare: &InterfaceExtras = self;
-        rare.fmt(f)
+        let extras: &InterfaceExtras = self;
+        extras.fmt(f)
     }
 }
 

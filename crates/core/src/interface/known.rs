@@ -358,9 +358,9 @@ impl Interface {
             );
         }
         let unreleased = self.unreleased();
-        let made =
+        let copies =
             unreleased.filter_map(|(sequence, slot)| self.unreleased_copy_entry(sequence, slot));
-        self.extras.unreleased_copies = made.collect();
+        self.extras.unreleased_copies = copies.collect();
         let slots = self.slots();
         let redelivered =
             slots.filter_map(|(sequence, slot)| self.destination_redrive_entry(sequence, slot));
@@ -372,8 +372,8 @@ impl Interface {
                     .insert(unreceived.message_id, *sequence);
             }
         }
-        let made = self.slots().filter(|(at, slot)| slot.origin() != *at);
-        for origin in made.map(|(_, slot)| slot.origin()).collect::<Vec<_>>() {
+        let copies = self.slots().filter(|(at, slot)| slot.origin() != *at);
+        for origin in copies.map(|(_, slot)| slot.origin()).collect::<Vec<_>>() {
             self.retain_body(origin);
         }
     }

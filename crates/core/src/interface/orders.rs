@@ -57,13 +57,13 @@ impl OrderItem {
 impl Interface {
     /// Adds a new item to an unfinished multipart order. Returns false if there is no such order.
     pub(crate) fn add_item(&mut self, order: MessageId, key: String, item: OrderItem) -> bool {
-        let rare = &mut *self.extras;
-        let Some(order) = rare.orders.get_mut(&order) else {
+        let extras = &mut *self.extras;
+        let Some(order) = extras.orders.get_mut(&order) else {
             return false;
         };
         let bytes = item.bytes(&key);
         order.bytes += bytes;
-        rare.order_bytes += bytes;
+        extras.order_bytes += bytes;
         order.items.insert(key, item);
         true
     }

@@ -98,13 +98,13 @@ impl Interface {
         sequence: Sequence,
         change: impl FnOnce(&mut Slot),
     ) {
-        let made = |of: &Self| of.unreleased_copy_entry(sequence, of.slot(sequence)?);
+        let copy_entry = |of: &Self| of.unreleased_copy_entry(sequence, of.slot(sequence)?);
         let redelivered = |of: &Self| of.destination_redrive_entry(sequence, of.slot(sequence)?);
         let destination = self
             .slot(sequence)
             .and_then(|slot| slot.redrive_of()?.destination);
         let unscreened = destination.filter(|number| !self.needs_screening(*number));
-        if let Some(before) = made(self) {
+        if let Some(before) = copy_entry(self) {
             self.extras.unreleased_copies.remove(&before);
         }
         if let Some(before) = redelivered(self) {
@@ -113,7 +113,7 @@ impl Interface {
         if let Some(slot) = self.slot_mut(sequence) {
             change(slot);
         }
-        if let Some(after) = made(self) {
+        if let Some(after) = copy_entry(self) {
             self.extras.unreleased_copies.insert(after);
         }
         if let Some(after) = redelivered(self) {

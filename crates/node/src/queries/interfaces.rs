@@ -55,14 +55,14 @@ impl StateReader {
             let count = (limit - all.interfaces.len()).min(LISTED_AT_ONCE);
             let list = move |view: LeaderView<'_>| page(&view, &scope, &after, count);
             let mut next = self.read(true, list).await?;
-            let is_cut = size.truncate(&mut next.interfaces);
+            let is_truncated = size.truncate(&mut next.interfaces);
             if all.interfaces.is_empty() {
                 all.applied_index = next.applied_index;
             }
             all.interfaces.extend(next.interfaces);
-            all.more = next.more || is_cut;
+            all.more = next.more || is_truncated;
             match all.interfaces.last() {
-                Some(last) if next.more && !is_cut && all.interfaces.len() < limit => {
+                Some(last) if next.more && !is_truncated && all.interfaces.len() < limit => {
                     after = last.name.clone();
                 }
                 _ => return Ok(all),

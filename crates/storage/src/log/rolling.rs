@@ -34,9 +34,9 @@ impl LogWriter {
 
     /// Adds the file that a [`SpareJob`] created to the spare files. A failed job is only logged, because the writer
     /// creates a file itself when necessary, and only a failure then is fatal.
-    pub fn finish_spare_job(&mut self, made: SpareJobResult) {
+    pub fn finish_spare_job(&mut self, result: SpareJobResult) {
         self.spare_in_progress = false;
-        match made.0 {
+        match result.0 {
             Ok(spare) => {
                 self.spares.push(spare);
                 self.publish_disk_usage();

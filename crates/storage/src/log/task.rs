@@ -24,8 +24,8 @@ impl LogWriter {
                 step => step,
             };
             if let Some(job) = self.spare_job() {
-                let made = job.run();
-                self.finish_spare_job(made);
+                let result = job.run();
+                self.finish_spare_job(result);
             }
             match step {
                 WriterStep::Worked => {}

@@ -139,8 +139,8 @@ impl LogWriter {
         made_in: &Sender<SpareJobResult>,
         made_out: &Receiver<SpareJobResult>,
     ) {
-        while let Ok(made) = made_out.try_recv() {
-            self.finish_spare_job(made);
+        while let Ok(result) = made_out.try_recv() {
+            self.finish_spare_job(result);
         }
         if let Some(job) = self.spare_job() {
             let made_in = made_in.clone();
@@ -155,9 +155,9 @@ impl LogWriter {
     }
 }
 
-fn run_spare_job(job: SpareJob, log: &SharedLog, made: &Sender<SpareJobResult>) {
+fn run_spare_job(job: SpareJob, log: &SharedLog, results: &Sender<SpareJobResult>) {
     // The send fails if the writer has already exited. The next start then reuses or deletes the file.
-    let _ = made.send(job.run_throttled(|| log.written_bytes()));
+    let _ = results.send(job.run_throttled(|| log.written_bytes()));
 }
 
 impl LogThread {
