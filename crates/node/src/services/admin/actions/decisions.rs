@@ -1,6 +1,6 @@
 //! Operator decisions about failed messages and held keys: resolving and cancelling.
 
-use super::{OperatorActions, check_level};
+use super::OperatorActions;
 use crate::calls::arguments::{sequence_of, turn_of};
 use crate::calls::change::unexpected;
 use crate::leader::{DestinationKey, LeaderView};
@@ -191,12 +191,8 @@ impl OperatorActions {
             Ok(v1::Decision::Retry) => Ok(Decision::Retry),
             Ok(v1::Decision::Skip) => Ok(Decision::Skip),
             Ok(v1::Decision::BypassBreaker) => {
-                let level = self.reader.read(false, |view| view.state.level()).await?;
-                check_level(
-                    level,
-                    FeatureLevel::CIRCUIT_BREAKER,
-                    "bypassing a circuit breaker",
-                )?;
+                self.require_level(FeatureLevel::CIRCUIT_BREAKER, "bypassing a circuit breaker")
+                    .await?;
                 Ok(Decision::BypassBreaker)
             }
             Ok(v1::Decision::Edit) => {

@@ -184,12 +184,8 @@ impl OperatorActions {
                     "with overdue, give neither unmatched nor sequences",
                 ));
             }
-            let level = self.reader.read(false, |view| view.state.level()).await?;
-            super::check_level(
-                level,
-                FeatureLevel::AWAITED_REPLIES,
-                "dismissing overdue replies",
-            )?;
+            self.require_level(FeatureLevel::AWAITED_REPLIES, "dismissing overdue replies")
+                .await?;
             Command::DismissOverdue(ordo_core::DismissOverdue {
                 interface,
                 destination,
@@ -201,12 +197,11 @@ impl OperatorActions {
                 sequences,
             })
         } else if sequences.is_empty() {
-            let level = self.reader.read(false, |view| view.state.level()).await?;
-            super::check_level(
-                level,
+            self.require_level(
                 FeatureLevel::UNMATCHED_REJECTIONS,
                 "dismissing unmatched rejections",
-            )?;
+            )
+            .await?;
             Command::DismissUnmatched(ordo_core::DismissUnmatched {
                 interface,
                 destination,
