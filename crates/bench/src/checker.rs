@@ -63,7 +63,7 @@ impl DeliveryChecker {
         }
         match (arrived, workload.fails(number)) {
             (DeliveredItem::Message(found), false) if found == Some(number) => Ok(()),
-            (DeliveredItem::Skip(SkipReason::Attempts), true) => Ok(()),
+            (DeliveredItem::Skip(reason), true) if reason == workload.skip_reason() => Ok(()),
             (DeliveredItem::Message(_), false) => {
                 Err(format!("{name}: {sequence} has the wrong payload"))
             }
@@ -170,5 +170,8 @@ mod tests {
         let number = workload.number(INTERFACE, fails);
         assert!(check(&workload, fails, DeliveredItem::Message(Some(number))).is_err());
         assert!(check(&workload, fails, skip(SkipReason::Attempts)).is_ok());
+        let safe = workload.with_safe(true);
+        assert!(check(&safe, fails, skip(SkipReason::Attempts)).is_err());
+        assert!(check(&safe, fails, skip(SkipReason::Rejected)).is_ok());
     }
 }

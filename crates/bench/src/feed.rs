@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ordo_client::{Accepted, Message, Producer, Receipt, SendError};
+use ordo_client::{Accepted, Producer, Receipt, SendError};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -134,7 +134,7 @@ impl LoadContext {
             while next < due.min(allowed) && together.len() < BATCH_MAX {
                 schedule.record_send(next, schedule.elapsed());
                 let payload = refused.take().unwrap_or_else(|| payloads.make(next));
-                let message = Message::new(payload.clone()).with_id(self.workload.message_id(next));
+                let message = self.workload.message(next, payload.clone());
                 let interface = self.workload.interface(next);
                 let producer = &self.producers[interface % self.producers.len()];
                 match producer.try_enqueue(&self.workload.names()[interface], message) {

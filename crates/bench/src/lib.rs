@@ -95,12 +95,13 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     let scenario = args.scenario;
     scenario.check()?;
     let mut signals = Signals::new()?;
-    let workload = Arc::new(BenchWorkload::new(
+    let workload = BenchWorkload::new(
         rand::rng().random_range(1..=u32::MAX),
         scenario.interfaces as usize,
         scenario.payload,
         scenario.fail_permille.into(),
-    ));
+    );
+    let workload = Arc::new(workload.with_safe(scenario.safe));
     let bar = bar();
     let mut on_a_cluster = async |secure| {
         let mut target = BenchCluster::new(global, &scenario, secure)?;

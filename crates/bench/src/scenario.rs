@@ -47,6 +47,10 @@ pub struct BenchScenario {
     /// Send as a producer that derives its ids from its data, so that the cluster stores them and looks them up.
     #[arg(long)]
     pub own_ids: bool,
+    /// Run as the guides recommend: interfaces have the safe preset and final rejections, and each message has a key
+    /// and the producer's own id. Workers reject the messages that --fail-permille selects.
+    #[arg(long, conflicts_with = "tries")]
+    pub safe: bool,
     /// Messages per thousand that fail every attempt of the second stage.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub fail_permille: u32,
@@ -177,10 +181,11 @@ impl BenchScenario {
         self.in_flight.unwrap_or(default)
     }
 
-    /// Returns which of `--chained`, `--secure` and `--backup` were given. The report lists them because they change
-    /// the nodes' work.
+    /// Returns which of `--safe`, `--chained`, `--secure` and `--backup` were given. The report lists them because
+    /// they change the nodes' work.
     pub fn options(&self) -> Vec<&'static str> {
         let all = [
+            ("--safe", self.safe),
             ("--chained", self.chained),
             ("--secure", self.secure),
             ("--backup", self.backup),
@@ -284,6 +289,7 @@ mod tests {
             &["--payload", "2M"],
             &["--fail-permille", "1001"],
             &["--handler-time", "50"],
+            &["--safe", "--tries", "5"],
             &["--pids", "1"],
             &["--plot", "x.svg"],
             &["--sweep", "--rate", "5"],

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Result, ensure};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use ordo_cli_support::nodes::create_interface;
-use ordo_client::proto::{InterfaceConfig, StageConfig};
+use ordo_client::proto::{InterfaceConfig, OnReject, StageConfig};
 use ordo_client::{Admin, Assignment, Cluster, Outcome, Worker};
 use tokio::time::sleep;
 
@@ -63,9 +63,10 @@ fn interface_config(workload: &BenchWorkload, scenario: &BenchScenario) -> Inter
         max_attempts: scenario.tries,
         backoff_ms: BACKOFF_MS,
         chained: (scenario.chained && number > 1).then_some(true),
+        on_reject: scenario.safe.then_some(OnReject::Final.into()),
         ..StageConfig::default()
     });
-    InterfaceConfig {
+    let config = InterfaceConfig {
         stages: stages.collect(),
         window: match scenario.mode {
             Mode::E2e => 0,
@@ -75,7 +76,8 @@ fn interface_config(workload: &BenchWorkload, scenario: &BenchScenario) -> Inter
         // No limit, because the benchmark never resolves its dead letters.
         dead_letters_max: u32::MAX,
         ..InterfaceConfig::default()
-    }
+    };
+    if scenario.safe { config.safe() } else { config }
 }
 
 /// Starts the workers of every stage, each with its own connection. `clusters` has one client per stage. With chained
@@ -99,7 +101,7 @@ pub fn start_workers(
             let work = move |assignment: Assignment| {
                 let number = chosen.number_in(assignment.payload());
                 if fails_here && number.is_some_and(|number| chosen.fails(number)) {
-                    Outcome::retry("chosen to fail")
+                    chosen.failure()
                 } else {
                     Outcome::complete()
                 }

@@ -76,7 +76,7 @@ impl BenchClients {
                 .producer
                 .producer()
                 .dedup_messages(DEDUP_MESSAGES)
-                .random_ids(!scenario.own_ids)
+                .random_ids(!scenario.own_ids && !scenario.safe)
                 .start()
         };
         let producers = (0..scenario.clients).map(producer);

@@ -1,10 +1,10 @@
-//! Defines the benchmark's messages: the interface, sequence, id and payload of each, and which ones fail.
+//! Defines the benchmark's messages: the interface, sequence, id, key and payload of each, and which ones fail.
 //!
 //! Messages are numbered from 0 across all steps of a run, and go to the interfaces round-robin. Everything about a
 //! message is derived from its number, so the consumer can verify a delivery without a lookup table.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ordo_client::Uuid;
+use ordo_client::{Message, Outcome, SkipReason, Uuid};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,6 +16,8 @@ const SLAB_BYTES: usize = 1 << 20;
 /// Number of offsets in the random filler at which a payload's bytes may start. There are enough that payloads cannot
 /// be compressed against each other.
 const FILLER_OFFSETS: usize = 1 << 20;
+/// Number of different keys with `--safe`. A key stands for a patient.
+const KEYS: u64 = 1_000_000;
 
 /// The parameters of a benchmark run from which all of its messages are derived.
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub struct BenchWorkload {
     names: Vec<String>,
     payload_bytes: usize,
     fail_permille: u64,
+    /// True with `--safe`: messages have keys, and a failing message is rejected instead of retried.
+    is_safe: bool,
 }
 
 impl BenchWorkload {
@@ -38,7 +42,13 @@ impl BenchWorkload {
             names: names.collect(),
             payload_bytes,
             fail_permille,
+            is_safe: false,
         }
+    }
+
+    /// Selects the workload of `--safe` if `is_safe` is true.
+    pub fn with_safe(self, is_safe: bool) -> Self {
+        Self { is_safe, ..self }
     }
 
     /// Returns the prefix of this run's interface and stage names.
@@ -82,6 +92,35 @@ impl BenchWorkload {
     /// hash, so that failures are spread over all interfaces.
     pub fn fails(&self, number: u64) -> bool {
         xxh3_64(&number.to_le_bytes()) % 1_000 < self.fail_permille
+    }
+
+    /// Returns a worker's outcome for a message that [fails](Self::fails).
+    pub fn failure(&self) -> Outcome {
+        let reason = "chosen to fail";
+        if self.is_safe {
+            Outcome::reject(reason)
+        } else {
+            Outcome::retry(reason)
+        }
+    }
+
+    /// Returns the reason in the skip marker of a message that [fails](Self::fails).
+    pub fn skip_reason(&self) -> SkipReason {
+        if self.is_safe {
+            SkipReason::Rejected
+        } else {
+            SkipReason::Attempts
+        }
+    }
+
+    /// Builds message `number` around its payload.
+    pub fn message(&self, number: u64, payload: Bytes) -> Message {
+        let message = Message::new(payload).with_id(self.message_id(number));
+        if self.is_safe {
+            message.with_key(format!("P{}", xxh3_64(&number.to_be_bytes()) % KEYS))
+        } else {
+            message
+        }
     }
 
     /// Returns the id of message `number`.

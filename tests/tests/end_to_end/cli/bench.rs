@@ -20,7 +20,7 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
         "1",
         "--handler-time=20ms",
     ];
-    let options = ["--chained", "--secure", "--backup"];
+    let options = ["--safe", "--chained", "--secure", "--backup"];
     let report = bench(directory.path(), &[&args[..], &options].concat()).await;
     assert_eq!(report["options"], serde_json::json!(options), "{report}");
     assert_eq!(report["preload"]["messages"], 500, "{report}");
@@ -130,6 +130,7 @@ async fn a_running_cluster_is_left_as_it_was() {
     let args = [&["--existing"][..], &args.concat()].concat();
     let report = bench(directory.path(), &args).await;
     assert_eq!(report["ok"], true, "{report}");
+    assert!(report["skipped"].as_u64().unwrap() > 0, "{report}");
     assert!(report["commands_per_entry"].as_f64().unwrap() > 0.0);
     assert_eq!(report["rss_mib"].as_object().unwrap().len(), 3, "{report}");
     let left = nodes.cluster().unwrap().admin().all_interfaces("").await;
