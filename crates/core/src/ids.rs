@@ -159,6 +159,13 @@ impl BodyId {
         self.edited(u16::MAX - self.edits())
     }
 
+    /// Returns the ids under which this body's current payload may be stored, in the order in which to read them. Until
+    /// a stage replaces a payload, the [original](Self::original) may be the only copy.
+    #[must_use]
+    pub const fn payload_ids(self) -> [Self; 2] {
+        [self, self.original()]
+    }
+
     /// Returns the id of the body with the same origin and the edit number `edits`.
     #[must_use]
     pub const fn edited(self, edits: u16) -> Self {

@@ -254,6 +254,9 @@ impl FeatureLevel {
     pub const WITHDRAWN_WRITES: Self = Self::V9;
     /// Below this level, an interface that is created from a template does not get the template's restore holds.
     pub const COPIED_RESTORE_HOLDS: Self = Self::V9;
+    /// Below this level, an interface with `keep_original` stores each ingested payload twice, whether or not a stage
+    /// replaces the payload.
+    pub const SINGLE_ORIGINALS: Self = Self::V9;
 }
 
 impl Default for FeatureLevel {

@@ -290,17 +290,21 @@ impl InterfaceContext<'_> {
             row: 0,
             payload: mem::take(&mut command.payload),
         };
+        let mut body = BodyId::of(sequence);
         // Without stages nothing overwrites the payload, so no separate original is needed. Headers never need one,
         // because the ingested header row is not overwritten.
         if self.interface.config.keep_original && !self.interface.config.stages.is_empty() {
             self.interface.originals_through = sequence;
-            let original = Key::Payload(id, BodyId::of(sequence).original());
-            self.put(original, Row::Payload(payload.clone()));
+            if self.level >= FeatureLevel::SINGLE_ORIGINALS {
+                body = body.original();
+            } else {
+                self.put(
+                    Key::Payload(id, body.original()),
+                    Row::Payload(payload.clone()),
+                );
+            }
         }
-        self.put(
-            Key::Payload(id, BodyId::of(sequence)),
-            Row::Payload(payload),
-        );
+        self.put(Key::Payload(id, body), Row::Payload(payload));
         if count > 0 {
             let headers = mem::take(&mut command.headers);
             self.put_headers(sequence, BodyId::of(sequence), 0, headers);

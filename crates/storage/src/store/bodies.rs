@@ -87,7 +87,7 @@ impl StateStore {
         if let Some((payload, headers)) = large {
             return Ok(Some(read(&payload, headers)));
         }
-        let Some(Row::Payload(payload)) = self.get(&Key::Payload(interface, body))? else {
+        let Some(payload) = self.first_payload(interface, body.payload_ids())? else {
             return Ok(None);
         };
         let mut headers = Vec::new();
@@ -118,9 +118,19 @@ impl StateStore {
         interface: InterfaceId,
         body: BodyId,
     ) -> Result<Option<Bytes>, StoreError> {
-        for body in [body.original(), body] {
+        let stored = self.first_payload(interface, [body.original(), body])?;
+        Ok(stored.and_then(|stored| (stored.row == 0).then_some(stored.payload)))
+    }
+
+    /// Returns the payload of the first of `bodies` that has a stored payload.
+    fn first_payload(
+        &self,
+        interface: InterfaceId,
+        bodies: [BodyId; 2],
+    ) -> Result<Option<PayloadRow>, StoreError> {
+        for body in bodies {
             if let Some(Row::Payload(stored)) = self.get(&Key::Payload(interface, body))? {
-                return Ok((stored.row == 0).then_some(stored.payload));
+                return Ok(Some(stored));
             }
         }
         Ok(None)
@@ -204,12 +214,61 @@ impl StateStore {
         &self.inner.readers
     }
 
-    /// Reads the value of `key` and returns its length, or 0 if the key is missing or the read fails. Used for
+    /// Reads the value of `key` and returns its length, or `None` if the key is missing or the read fails. Used for
     /// prefetching, so errors are left to the actual read that follows.
-    pub(crate) fn stored_bytes(&self, key: &Key) -> usize {
+    pub(crate) fn stored_bytes(&self, key: &Key) -> Option<usize> {
         let mut bytes = Vec::with_capacity(48);
         keys::encode(key, &mut bytes);
         let value = self.engine().get(&bytes);
-        value.ok().flatten().map_or(0, |value| value.len())
+        value.ok().flatten().map(|value| value.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StoreOptions;
+    use ordo_core::{Mutation, State};
+
+    const INTERFACE: InterfaceId = InterfaceId(uuid::Uuid::nil());
+
+    fn put(body: BodyId, row: u8, payload: &'static str) -> Mutation {
+        let payload = payload.into();
+        Mutation::Put(
+            Key::Payload(INTERFACE, body),
+            Row::Payload(PayloadRow { row, payload }),
+        )
+    }
+
+    #[test]
+    fn an_original_is_the_payload_until_a_stage_replaces_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = StateStore::open(directory.path(), StoreOptions::default()).unwrap();
+        // Enough bodies for `each_payload` to use a cursor. A stage replaces every third payload.
+        let bodies: Vec<_> = (1..=60).map(|at| BodyId::of(Sequence(at))).collect();
+        let ingested = bodies.iter().map(|body| put(body.original(), 0, "sent"));
+        let replaced = bodies.iter().step_by(3).map(|body| put(*body, 1, "new"));
+        let mut mutations = ingested.chain(replaced).collect();
+        store.write(&mut mutations, store.applied()).unwrap();
+        let expected = ["new", "sent", "sent"].repeat(20);
+        let check = || {
+            let mut scanned = vec![String::new(); bodies.len()];
+            let see = |at: usize, payload: &[u8]| scanned[at] += str::from_utf8(payload).unwrap();
+            store.each_payload(INTERFACE, &bodies, see).unwrap();
+            assert_eq!(scanned, expected);
+            for (body, expected) in bodies.iter().zip(&expected) {
+                let found = store.body(INTERFACE, *body, 0).unwrap();
+                assert_eq!(found.unwrap().payload, expected);
+                let original = store.original_payload(INTERFACE, body.origin());
+                assert_eq!(original.unwrap().unwrap(), "sent");
+            }
+        };
+        assert!(store.cache().lock().has((INTERFACE, bodies[1]), 0));
+        check();
+        store.set_body_cache_enabled(false);
+        check();
+        store.save(&mut State::default()).unwrap();
+        store.flush().unwrap();
+        check();
     }
 }

@@ -124,6 +124,12 @@ impl BodyCache {
             {
                 self.put_payload((id, at), payload)
             }
+            // The original of an ingested message is also its current payload.
+            Mutation::Put(Key::Payload(id, at), Row::Payload(ref payload))
+                if at == BodyId::of(at.origin()).original() =>
+            {
+                self.put_payload((id, BodyId::of(at.origin())), payload)
+            }
             Mutation::Put(Key::Headers(id, at, row), Row::Headers(ref mut headers)) => {
                 self.put_headers((id, at), row, std::mem::take(headers))
             }

@@ -47,14 +47,26 @@ impl StateStore {
         bodies: &[BodyId],
         mut see: impl FnMut(usize, &[u8]),
     ) -> Result<(), StoreError> {
-        let order = bodies.iter().map(|body| (body.origin(), body.edits()));
-        let key_of = |position: usize| Key::Payload(interface, bodies[position]);
         let is_bulk = bodies.len() >= PAYLOADS_FOR_BULK;
-        let wanted = order.zip(0..).collect();
-        self.each_value(wanted, is_bulk, key_of, |position, _, value| {
-            see(position, &rows::payload_of(value).payload);
-            Ok(())
-        })
+        let mut unseen: Vec<_> = bodies.iter().map(|body| Some(body.payload_ids())).collect();
+        for choice in 0..2 {
+            let wanted = unseen.iter().zip(0..).filter_map(|(ids, position)| {
+                let id = (*ids)?[choice];
+                Some(((id.origin(), id.edits()), (id, position)))
+            });
+            let key_of = |(id, _)| Key::Payload(interface, id);
+            self.each_value(
+                wanted.collect(),
+                is_bulk,
+                key_of,
+                |(_, position), _, value| {
+                    unseen[position] = None;
+                    see(position, &rows::payload_of(value).payload);
+                    Ok(())
+                },
+            )?;
+        }
+        Ok(())
     }
 
     /// Reads rows of one kind in key order, and calls `see` with the item, key and value of each row that exists. Each

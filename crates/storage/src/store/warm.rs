@@ -50,9 +50,14 @@ impl StateStore {
                     body,
                     header_rows,
                 } = place;
-                bytes += store.stored_bytes(&Key::Payload(interface, body));
+                let mut payloads = body.payload_ids().into_iter();
+                let payload =
+                    payloads.find_map(|id| store.stored_bytes(&Key::Payload(interface, id)));
+                bytes += payload.unwrap_or(0);
                 for row in (0..64u8).filter(|row| header_rows & (1 << row) != 0) {
-                    bytes += store.stored_bytes(&Key::Headers(interface, body, row));
+                    bytes += store
+                        .stored_bytes(&Key::Headers(interface, body, row))
+                        .unwrap_or(0);
                 }
                 if bytes >= bytes_max {
                     return;

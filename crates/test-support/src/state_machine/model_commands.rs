@@ -432,7 +432,10 @@ impl InterfaceModel {
             old.events.push(EventKind::Corrected);
         }
         let sequence = self.last() + 1;
-        self.stored.insert((sequence, 0, None));
+        let has_original = self.config.keep_original && self.list.len() > 1;
+        if !has_original || self.level < FeatureLevel::SINGLE_ORIGINALS {
+            self.stored.insert((sequence, 0, None));
+        }
         if c.lookup == Lookup::Absent {
             self.stored_ids.insert(c.stored_id(), Sequence(sequence));
         }
@@ -469,7 +472,7 @@ impl InterfaceModel {
             cancelled_for: Vec::new(),
             parked_for: Vec::new(),
             only_for: None,
-            original: (self.config.keep_original && self.list.len() > 1).then(|| c.payload.clone()),
+            original: has_original.then(|| c.payload.clone()),
             keeps_root: false,
             retained_since: None,
             ends: vec![None; self.destinations.len()],

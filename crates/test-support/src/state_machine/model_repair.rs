@@ -329,7 +329,7 @@ impl InterfaceModel {
             .filter(|(_, edit, _)| *edit <= ordo_core::limits::EDITS_MAX)
             .map(|(_, edit, _)| edit + 1)
             .max()
-            .expect("it is stored");
+            .unwrap_or(1);
         self.stored.insert((root, number, None));
         if !edit.headers.is_empty() {
             self.stored.insert((root, number, Some(0)));

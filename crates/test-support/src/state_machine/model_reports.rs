@@ -242,6 +242,9 @@ impl InterfaceModel {
         let edit = message.edit;
         let over = self.stages.get(stage).map_or(0, |there| there.outages);
         self.message_mut(sequence).outages_before = over;
+        if done.payload.is_some() {
+            self.stored.insert((root, edit, None));
+        }
         if !done.headers.is_empty() {
             let writer = u8::try_from(passed).expect("small");
             self.stored.insert((root, edit, Some(writer)));

@@ -101,9 +101,7 @@ impl MapStore {
 
     /// Returns a stored payload and its merged headers. `rows` is a bit set of the header rows to merge.
     pub fn body(&self, id: InterfaceId, of: BodyId, rows: u64) -> Option<(Bytes, Vec<Header>)> {
-        let Row::Payload(PayloadRow { payload, .. }) = self.rows.get(&Key::Payload(id, of))? else {
-            panic!("another row under a payload's key");
-        };
+        let payload = &self.payload(id, of)?.payload;
         let mut headers = Vec::new();
         for row in (0u8..64).filter(|row| rows & (1 << row) != 0) {
             let Row::Headers(set) = self.rows.get(&Key::Headers(id, of, row))? else {
@@ -136,8 +134,13 @@ impl MapStore {
 
     /// Returns the row number of a stored payload, which identifies the step that wrote the payload: ingest or a stage.
     pub fn payload_row(&self, id: InterfaceId, of: BodyId) -> Option<u8> {
-        match self.rows.get(&Key::Payload(id, of))? {
-            Row::Payload(payload) => Some(payload.row),
+        self.payload(id, of).map(|payload| payload.row)
+    }
+
+    fn payload(&self, id: InterfaceId, of: BodyId) -> Option<&PayloadRow> {
+        let mut ids = of.payload_ids().into_iter();
+        match ids.find_map(|body| self.rows.get(&Key::Payload(id, body)))? {
+            Row::Payload(payload) => Some(payload),
             _ => panic!("another row under a payload's key"),
         }
     }
