@@ -25,7 +25,7 @@ use first_tries::FirstTries;
 pub(crate) use rejections::InterfaceRejections;
 use rejections::RecentRejections;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Number of breakers sampled as candidates for eviction whenever a breaker is added.
@@ -205,15 +205,28 @@ impl Breaker {
 /// The circuit breakers of all dependencies. A dependency without a failure or an owed reply has no breaker.
 #[derive(Clone, Debug, Default)]
 pub struct Breakers {
-    pub(crate) all: BTreeMap<DependencyId, Breaker>,
-    /// The dependencies whose breakers have changed since they were last saved.
-    pub(crate) dirty: BTreeSet<DependencyId>,
+    all: BTreeMap<DependencyId, TrackedBreaker>,
     /// The dependency whose list of outage casualties is to be pruned of resolved messages. This is deferred to the end
     /// of the log entry, when all interfaces can be read.
     pub(crate) to_tidy: Option<DependencyId>,
     /// Pending changes to the interfaces' lists of final rejections. They are applied at the end of the log entry,
     /// because a command can change only its own interface.
     pub(crate) listings: Vec<ListingChange>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct TrackedBreaker {
+    breaker: Breaker,
+    /// True if the breaker has changed since it was last saved. Every passing message changes a breaker, so this is a
+    /// flag instead of a set of ids.
+    is_dirty: bool,
+}
+
+impl TrackedBreaker {
+    const fn change(&mut self) -> &mut Breaker {
+        self.is_dirty = true;
+        &mut self.breaker
+    }
 }
 
 /// A pending change to the final rejections that are listed for an operator.
@@ -229,25 +242,46 @@ impl Breakers {
     /// Returns the breaker of a dependency, if it has one.
     #[must_use]
     pub fn get(&self, dependency: DependencyId) -> Option<&Breaker> {
-        self.all.get(&dependency)
+        Some(&self.all.get(&dependency)?.breaker)
     }
 
     /// Returns all breakers with their dependencies.
     pub fn iter(&self) -> impl Iterator<Item = (DependencyId, &Breaker)> {
-        self.all.iter().map(|(id, breaker)| (*id, breaker))
+        self.all.iter().map(|(id, tracked)| (*id, &tracked.breaker))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Adds a breaker that was read from the store.
+    pub(crate) fn load(&mut self, dependency: DependencyId, breaker: Breaker) {
+        self.all.entry(dependency).or_default().breaker = breaker;
+    }
+
+    /// Returns the breakers that have changed since the last call.
+    pub(crate) fn take_dirty(&mut self) -> impl Iterator<Item = (DependencyId, &Breaker)> {
+        self.all.iter_mut().filter_map(|(id, tracked)| {
+            std::mem::take(&mut tracked.is_dirty).then_some((*id, &tracked.breaker))
+        })
     }
 
     pub(crate) fn get_mut(&mut self, dependency: DependencyId) -> Option<&mut Breaker> {
-        let breaker = self.all.get_mut(&dependency)?;
-        self.dirty.insert(dependency);
-        Some(breaker)
+        self.all.get_mut(&dependency).map(TrackedBreaker::change)
+    }
+
+    /// Like [`Self::get_mut`], and also returns [`Self::listings`].
+    pub(crate) fn get_mut_with_listings(
+        &mut self,
+        dependency: DependencyId,
+    ) -> Option<(&mut Breaker, &mut Vec<ListingChange>)> {
+        Some((self.all.get_mut(&dependency)?.change(), &mut self.listings))
     }
 
     /// Returns the breaker of a dependency for updating, and creates it if necessary. Marks the breaker as dirty and
     /// sets its last-activity time to `now`.
     pub(crate) fn touch(&mut self, dependency: DependencyId, now: ClusterTime) -> &mut Breaker {
-        self.dirty.insert(dependency);
-        let breaker = self.all.entry(dependency).or_default();
+        let breaker = self.all.entry(dependency).or_default().change();
         breaker.troubled_at = now;
         breaker
     }
@@ -271,23 +305,20 @@ impl Breakers {
             .chain(self.all.range(..new))
             .take(EVICTION_SAMPLE);
         let (troubled_at, quietest) = sample
-            .map(|(id, breaker)| (breaker.troubled_at, *id))
+            .map(|(id, tracked)| (tracked.breaker.troubled_at, *id))
             .min()?;
         if self.all.len() < BREAKERS_MAX && now < troubled_at.after_ms(BREAKER_KEPT_MS) {
             return None;
         }
         self.all.remove(&quietest);
-        self.dirty.remove(&quietest);
         Some(quietest)
     }
 
     /// Removes a failed message that an operator has skipped from every breaker's lists, so that retrying all
     /// casualties of an outage does not undo the operator's decision.
     pub(crate) fn forget_failure(&mut self, message: TriedMessage) {
-        for (id, breaker) in &mut self.all {
-            if breaker.failures.forget(message) {
-                self.dirty.insert(*id);
-            }
+        for tracked in self.all.values_mut() {
+            tracked.is_dirty |= tracked.breaker.failures.forget(message);
         }
     }
 

@@ -99,7 +99,7 @@ impl StateLoader {
                 self.state.prefix_owners.insert(key, owner);
             }
             (Key::Breaker(id), Row::Breaker(row)) => {
-                self.state.breakers.all.insert(id, *row);
+                self.state.breakers.load(id, *row);
             }
             (Key::Restores, Row::Restores(row)) => self.state.restores = row,
             (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(row),

@@ -40,13 +40,8 @@ impl State {
     ) -> Result<(), E> {
         let mut mutations = self.take_readable_mutations(Vec::new());
         mutations.push(Mutation::Put(Key::Clock, Row::Clock(self.clock)));
-        for id in std::mem::take(&mut self.breakers.dirty) {
-            mutations.extend(
-                self.breakers
-                    .get(id)
-                    .map(|breaker| put_breaker(id, breaker)),
-            );
-        }
+        let breakers = self.breakers.take_dirty();
+        mutations.extend(breakers.map(|(id, breaker)| put_breaker(id, breaker)));
         for id in std::mem::take(&mut self.dirty) {
             if let Some(interface) = self.interfaces.get_mut(&id) {
                 take_changes(interface, usize::MAX, &mut mutations);

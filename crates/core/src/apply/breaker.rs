@@ -228,8 +228,8 @@ impl InterfaceContext<'_> {
         } = *passed;
         let clears_failures = self.clears_failures();
         let now = self.clock.cluster_time;
-        self.count_successes(dependency, messages, began_index);
-        let Some(breaker) = self.breakers.get_mut(dependency) else {
+        let rules = self.rules;
+        let Some(breaker) = self.count_successes(dependency, messages, began_index) else {
             return;
         };
         if clears_failures
@@ -237,27 +237,31 @@ impl InterfaceContext<'_> {
         {
             breaker.confirm_outage();
         }
-        breaker.evidence.accept(self.rules, messages, began_index);
+        breaker.evidence.accept(rules, messages, began_index);
         let doubt = &mut breaker.extension.doubt;
-        if clears_failures && doubt.count_passes(self.rules, messages, began_index, now) {
+        if clears_failures && doubt.count_passes(rules, messages, began_index, now) {
             breaker.close();
         }
         breaker
             .unavailable_index
-            .take_if(|index| self.rules.is_acceptance(*index, began_index));
+            .take_if(|index| rules.is_acceptance(*index, began_index));
         if breaker.has_had_waiters {
             self.wake_waiters(dependency);
         }
     }
 
     /// Counts messages as successes for the alarm that reports a failing dependency. This includes outcomes that cannot
-    /// close the breaker, such as deferrals.
-    fn count_successes(&mut self, dependency: DependencyId, messages: u64, began_index: u64) {
+    /// close the breaker, such as deferrals. Returns the dependency's breaker, if there is one.
+    #[inline]
+    fn count_successes(
+        &mut self,
+        dependency: DependencyId,
+        messages: u64,
+        began_index: u64,
+    ) -> Option<&mut Breaker> {
         let clears_failures = self.clears_failures();
         let now = self.clock.cluster_time;
-        let Some(breaker) = self.breakers.get_mut(dependency) else {
-            return;
-        };
+        let (breaker, listings) = self.breakers.get_mut_with_listings(dependency)?;
         breaker.failures.count_passes(messages, now);
         if clears_failures && messages > 0 {
             let extension = &mut breaker.extension;
@@ -268,9 +272,10 @@ impl InterfaceContext<'_> {
                 .rejections
                 .count_passes(messages, began_index, now);
             if !ordinary.is_empty() {
-                self.breakers.listings.push(ListingChange::Remove(ordinary));
+                listings.push(ListingChange::Remove(ordinary));
             }
         }
+        Some(breaker)
     }
 
     fn wake_waiters(&mut self, dependency: DependencyId) {

@@ -124,9 +124,12 @@ impl InterfaceContext<'_> {
         {
             self.wake_next_waiters(assigned, awaited, outcome.is_complete());
         }
-        // Any outcome of a probe other than `unavailable`, even `retry` or `reject`, shows that the outage is over.
-        self.resume_if_probe(assigned);
-        self.clear_suspect(assigned);
+        // Only a stage that has had trouble has a state of its own.
+        if !self.interface.stages.is_empty() {
+            // Any outcome of a probe other than `unavailable`, even `retry` or `reject`, shows that the outage is over.
+            self.resume_if_probe(assigned);
+            self.clear_suspect(assigned);
+        }
         Ok(())
     }
 

@@ -27,6 +27,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Returns the search index keys for a message key and for those `headers` that the interface indexes.
+    #[inline]
     pub(super) fn terms_of_key_and_headers(
         &self,
         key: Option<&MessageKey>,
@@ -161,11 +162,15 @@ impl InterfaceContext<'_> {
     }
 
     /// Writes search index rows, so that a query for any of `terms` finds the message `sequence`.
+    #[inline]
     pub(super) fn index_message(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
         // Feature level 1 (version 0.1.0) stored no index keys.
-        if terms.is_empty() || self.level < FeatureLevel::STORED_SEARCH_TERMS {
-            return;
+        if !terms.is_empty() && self.level >= FeatureLevel::STORED_SEARCH_TERMS {
+            self.put_terms(sequence, terms);
         }
+    }
+
+    fn put_terms(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
         let interface = &mut *self.interface;
         let id = interface.id;
         // A new partition of the search index is recorded as starting at the next sequence. Earlier partitions contain

@@ -103,7 +103,7 @@ impl Releaser {
                     releaser.sent_without_queue.insert(key, interface.watermark);
                 }
                 if destination.suspended_until > now.cluster {
-                    releaser.track_suspension(state, key, now);
+                    releaser.track_suspension(key, find(state, key), now);
                 }
                 releaser.replies.track(key, destination.awaited());
                 if destination.holder.is_some() {
@@ -204,8 +204,8 @@ impl Releaser {
     pub(crate) fn sync_destination(&mut self, state: &State, key: DestinationKey, now: Now) {
         let place = (key.interface, TimedHold::Delivery(key.destination));
         self.holds.track(state, place);
-        self.track_suspension(state, key, now);
         let found = find(state, key);
+        self.track_suspension(key, found, now);
         self.destination_waits(key, found);
         self.replies.track(
             key,
@@ -231,8 +231,13 @@ impl Releaser {
     /// Sets or clears the timer for the end of a destination's suspension. The timer runs even without a consumer,
     /// because it keeps cluster time advancing in the log (see `needs_cluster_time`). A returning consumer or a later
     /// leader then sees that the time has passed. A hold or a quarantine has no end time, and gets no timer.
-    fn track_suspension(&mut self, state: &State, key: DestinationKey, now: Now) {
-        let waits = find(state, key).filter(|(interface, destination)| {
+    fn track_suspension(
+        &mut self,
+        key: DestinationKey,
+        found: Option<(&Interface, &Destination)>,
+        now: Now,
+    ) {
+        let waits = found.filter(|(interface, destination)| {
             destination.suspended_until > now.cluster
                 && !destination.is_held()
                 && interface.quarantined().is_none()

@@ -16,8 +16,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct WorkerPools {
     pools: BTreeMap<Arc<str>, WorkerPool>,
-    /// For each prefix length in bytes, the number of pools with a prefix of that length.
-    lengths: BTreeMap<usize, usize>,
+    /// The distinct lengths of the pools' prefixes, in bytes and in ascending order.
+    lengths: Vec<usize>,
     workers: usize,
     /// The position most recently given to an interface in the queue of interfaces that wait for workers. Positions
     /// only increase.
@@ -38,7 +38,7 @@ impl Default for WorkerPools {
     fn default() -> Self {
         Self {
             pools: BTreeMap::from([(Arc::from(""), WorkerPool::default())]),
-            lengths: BTreeMap::from([(0, 1)]),
+            lengths: vec![0],
             workers: 0,
             last_position: 0,
         }
@@ -56,7 +56,9 @@ impl WorkerPools {
     ) {
         let lengths = &mut self.lengths;
         let pool = self.pools.entry(Arc::clone(prefix)).or_insert_with(|| {
-            *lengths.entry(prefix.len()).or_default() += 1;
+            if let Err(at) = lengths.binary_search(&prefix.len()) {
+                lengths.insert(at, prefix.len());
+            }
             WorkerPool {
                 service_order: ServiceOrder::of(line_of(prefix)),
                 ..WorkerPool::default()
@@ -79,11 +81,8 @@ impl WorkerPools {
             return;
         }
         self.pools.remove(prefix);
-        if let Some(count) = self.lengths.get_mut(&prefix.len()) {
-            *count -= 1;
-            if *count == 0 {
-                self.lengths.remove(&prefix.len());
-            }
+        if self.pools.keys().all(|other| other.len() != prefix.len()) {
+            self.lengths.retain(|length| *length != prefix.len());
         }
     }
 
@@ -112,7 +111,7 @@ impl WorkerPools {
     }
 
     fn each_service_order(&mut self, name: &str, mut change: impl FnMut(&mut ServiceOrder)) {
-        for (length, _) in self.lengths.range(..=name.len()) {
+        for length in &self.lengths {
             let prefix = name.get(..*length);
             if let Some(pool) = prefix.and_then(|prefix| self.pools.get_mut(prefix)) {
                 change(&mut pool.service_order);
@@ -130,10 +129,7 @@ impl WorkerPools {
         &'a self,
         name: &'a str,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a WorkerPool)> {
-        let lengths = self
-            .lengths
-            .keys()
-            .take_while(|length| **length <= name.len());
+        let lengths = self.lengths.iter();
         lengths.filter_map(|length| self.pools.get_key_value(name.get(..*length)?))
     }
 }

@@ -237,7 +237,7 @@ impl InterfaceContext<'_> {
         reply: Option<&ReceiverReply>,
         began_index: u64,
     ) {
-        if self.breakers.all.is_empty() {
+        if self.breakers.is_empty() {
             return;
         }
         let dependency = self.dependency_at(number);

@@ -179,7 +179,7 @@ impl InterfaceContext<'_> {
         assigned: AssignmentRef,
         excused_at: Option<ClusterTime>,
     ) {
-        if !self.breakers.all.is_empty() {
+        if !self.breakers.is_empty() {
             self.count_passed(&PassedTries {
                 dependency: self.dependency_of(assigned),
                 messages: 1,
