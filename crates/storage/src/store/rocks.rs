@@ -38,9 +38,12 @@ const OPEN_FILES_MAX: i32 = 512;
 /// The number of level 0 files at which a compaction starts. At `LEVEL_ZERO_BACKPRESSURE` files, new messages are
 /// refused, and at `LEVEL_ZERO_MAX`, flushes block. The gap between those two must be wide enough for the writes that
 /// are already in flight.
-const LEVEL_ZERO_FILES: i32 = 8;
-const LEVEL_ZERO_BACKPRESSURE: u64 = 24;
+const LEVEL_ZERO_FILES: i32 = 16;
+const LEVEL_ZERO_BACKPRESSURE: u64 = 40;
 const LEVEL_ZERO_MAX: u64 = 64;
+/// The target size of the level into which level 0 is compacted. It matches the size of `LEVEL_ZERO_FILES` full files.
+/// A smaller level would overflow with every such compaction, and be merged into the much larger next level each time.
+const BASE_LEVEL_BYTES: u64 = 1 << 30;
 /// The interval at which a blocked flush rechecks the number of level 0 files.
 const LEVEL_ZERO_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const BACKGROUND_JOBS: i32 = 2;
@@ -118,6 +121,7 @@ impl RocksShared {
         let mut options = self.statistics_options.clone();
         options.set_paranoid_checks(true);
         options.set_level_zero_file_num_compaction_trigger(LEVEL_ZERO_FILES);
+        options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES);
         options.set_max_background_jobs(BACKGROUND_JOBS);
         options.set_max_open_files(OPEN_FILES_MAX);
         let lz4 = DBCompressionType::Lz4;
