@@ -97,6 +97,21 @@ run_fuzzer() { # PROGRAM ARGUMENT...: shows libFuzzer's output only if it finds 
     return 1
 }
 
+# Builds the `ordo` of a release from the git history, unless PROGRAM exists.
+build_release() { # COMMIT PROGRAM CARGO-OPTION...
+    local source=$TMPDIR/$1
+    if [[ -x $2 ]]; then return; fi
+    mkdir -p "$source" "${2%/*}"
+    # --touch: with its old dates the second source would look built already.
+    git archive "$1" | tar --extract --touch --directory "$source"
+    # They deny warnings, of which a newer compiler may find more.
+    (cd "$source" && CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_DEBUG=false \
+        cargo build --release --locked --bin ordo --target-dir "$TMPDIR/target" "${@:3}" \
+        --config "target.$(rustc --print host-tuple).rustflags = ['--cap-lints', 'warn']")
+    cp "$TMPDIR/target/release/ordo" "$2.part"
+    mv "$2.part" "$2"
+}
+
 # Each release is built once for the RocksDB in use, with little optimization, and kept in the cache.
 earlier_releases() { # [COMMIT]...
     local commit program crate settings
@@ -104,17 +119,7 @@ earlier_releases() { # [COMMIT]...
     for crate in core wire storage; do settings+=(--config "profile.release.package.ordo-$crate.opt-level=1"); done
     for commit in "${@:-${releases[@]}}"; do
         program=$ORDO_CACHE/ordo-$commit-$(ordo_cache_key "$ROCKSDB_LIB_DIR")
-        if [[ ! -x $program ]]; then
-            mkdir "$TMPDIR/$commit"
-            # --touch: with its old dates the second source would look built already.
-            git archive "$commit" | tar --extract --touch --directory "$TMPDIR/$commit"
-            # They deny warnings, of which a newer compiler may find more.
-            (cd "$TMPDIR/$commit" && CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_DEBUG=false \
-                cargo build --release --locked --bin ordo --target-dir "$TMPDIR/target" "${settings[@]}" \
-                --config "target.$(rustc --print host-tuple).rustflags = ['--cap-lints', 'warn']")
-            cp "$TMPDIR/target/release/ordo" "$program.part"
-            mv "$program.part" "$program"
-        fi
+        build_release "$commit" "$program" "${settings[@]}"
         export "ORDO_TEST_${commit^^}=$program"
     done
 }

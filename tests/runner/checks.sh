@@ -44,11 +44,12 @@ section_lints() {
     forbid_in_rust 'give each value a let of its own' '\blet \([^=;]*\) =\s*(\((?:[^()]++|(?1))*\));'
     forbid_in_rust 'use if instead of a filter that ignores its item' '\.filter\((move )?\|_\|'
     forbid_in_rust 'use if instead of adding a boolean' '[-+]=\s*u\w+::from\((!|[^;]*(\b(is|has)_| [=!<>]=? ))'
+    rust_components
+    cargo clippy --locked --quiet --package ordo-instructions --benches --features harness -- --deny warnings
     if [[ -n ${ORDO_TEST_CLIPPY:-} ]]; then
         echo "The build was done by clippy, with warnings denied."
         return
     fi
-    rust_components
     cargo clippy --locked --workspace --all-targets -- --deny warnings
 }
 

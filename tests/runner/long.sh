@@ -129,6 +129,27 @@ section_clients() {
     ORDO_TEST_PROGRAM=$target/release/ordo maven -Dquick -Dbench --projects jms-bridge-tests --also-make verify
 }
 
+# Callgrind's counts depend on the compiler, so the previous release is built with today's, and as optimized as today's.
+section_instructions() {
+    local previous
+    previous=$ORDO_CACHE/ordo-${releases[0]}-optimized-$(ordo_cache_key "$ROCKSDB_LIB_DIR" "$(rustc --version)")/ordo
+    callgrind_tools
+    build_release "${releases[0]}" "$previous" --features rustix/use-libc-auxv
+    release_program
+    build --quiet
+    ORDO_TEST_PROGRAM=$previous count_instructions "${releases[0]}" --save-baseline=previous
+    count_instructions 'This checkout' --baseline=previous --callgrind-limits=ir=3%
+}
+
+# Prints the instructions for one of the 10,000 messages of `torture lockstep`.
+count_instructions() { # LABEL GUNGRAUN-OPTION...
+    PATH=$target/debug:$PATH cargo bench --quiet --locked --profile dev --package ordo-instructions --features harness -- \
+        --output-format=json "${@:2}" | jq --raw-output --arg name "$1" '
+            (.profiles[0].data.total.metrics.Ir.values.new / 10000 | round) as $count
+            | if $count > 0 then "\($name), \(.id) settings: \($count) instructions for a message"
+              else error("callgrind counted nothing; see --toggle-collect in tests/instructions") end'
+}
+
 section_day() {
     release_program
     build --quiet

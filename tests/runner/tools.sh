@@ -30,6 +30,14 @@ nextest_tool() {
     ordo_cargo_tool cargo-nextest "$cargo_nextest"
 }
 
+callgrind_tools() {
+    local library
+    if ! { command -v valgrind && command -v jq; } >/dev/null; then ordo_install valgrind jq; fi
+    # The runner must have the library's version. It only waits for callgrind, so it is not optimized.
+    library=$(cargo pkgid --locked gungraun)
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off ordo_cargo_tool gungraun-runner "${library##*@}"
+}
+
 python_tools() {
     local venv
     venv=$(ordo_python "${python_packages[@]}")

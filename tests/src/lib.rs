@@ -4,6 +4,7 @@ pub mod clients;
 pub mod file_damage;
 pub mod hostile;
 pub mod large_state;
+pub mod lockstep;
 pub mod mllp;
 pub mod namespaces;
 mod nodes;

@@ -5,7 +5,7 @@ use clap::Parser;
 use ordo_tests::large_state::{Size, measure};
 use ordo_tests::power_loss::{self, Disk};
 use ordo_tests::snapshot_transfer::{TransferConditions, transfer};
-use ordo_tests::torture;
+use ordo_tests::{lockstep, torture};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -62,6 +62,11 @@ enum Command {
         #[arg(long, default_value_t = 1_024)]
         payload_bytes: usize,
     },
+    /// Take messages through one node, always in the same log entries, while callgrind counts the node's instructions.
+    Lockstep {
+        /// The settings of the interfaces and the producer.
+        settings: lockstep::Settings,
+    },
 }
 
 /// Drops the run at a signal, which ends its processes.
@@ -79,6 +84,7 @@ async fn main() -> Result<()> {
     match Command::parse() {
         Command::Operate(plan) => until_signal(torture::operate(&plan)).await?,
         Command::Day(plan) => until_signal(torture::day(&plan)).await?,
+        Command::Lockstep { settings } => until_signal(lockstep::run(settings)).await?,
         Command::Kill { cycles, seed } => {
             let begin = std::time::Instant::now();
             let killed = torture::kill(cycles, seed, |done, killed| {

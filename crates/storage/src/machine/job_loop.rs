@@ -157,6 +157,7 @@ impl<O: Observer> MachineLoop<O> {
     }
 
     /// Handles `job`, drains the queue, and then does the idle work. Returns false if the loop must exit.
+    #[inline(never)] // `tests/instructions` counts the instructions within this function, which it finds by name.
     fn drain_queue(&mut self, job: MachineJob<O::Event>) -> bool {
         let mut next = Some(job);
         while let Some(job) = next {

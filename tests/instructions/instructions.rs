@@ -1,0 +1,37 @@
+//! Counts the instructions that a leader's machine thread executes for the messages of `torture lockstep`.
+//! `tests/run instructions` runs this benchmark for the previous release and for the checkout.
+//!
+//! Callgrind follows `torture` into the node that it starts, so `ORDO_TEST_PROGRAM` can be any release.
+#![allow(missing_docs, reason = "the harness generates public modules")]
+
+use gungraun::prelude::*;
+use gungraun::{Callgrind, EntryPoint};
+
+#[binary_benchmark]
+#[bench::default("default")]
+#[bench::safe("safe")]
+fn lockstep(settings: &str) -> Command {
+    Command::new("torture").args(["lockstep", settings]).build()
+}
+
+binary_benchmark_group!(name = machine_thread, benchmarks = lockstep);
+
+fn config() -> BinaryBenchmarkConfig {
+    let mut callgrind = Callgrind::with_args([
+        // `torture lockstep` turns the node's instrumentation on and off, through `vgdb`.
+        "--instr-atstart=no",
+        "--vgdb=yes",
+        "--trace-children-skip=*/vgdb,*/kill",
+        "--trace-children-skip-by-arg=init",
+        "--cache-sim=no",
+        // The machine thread does all of its work in this function. The second name is that of version 0.7.0.
+        "--toggle-collect=*MachineLoop<O>::drain_queue",
+        "--toggle-collect=*MachineLoop<O>::burst",
+    ]);
+    callgrind.entry_point(EntryPoint::None);
+    let mut config = BinaryBenchmarkConfig::default();
+    config.env_clear(false).tool(callgrind);
+    config
+}
+
+main!(config = config(), binary_benchmark_groups = machine_thread);
