@@ -59,10 +59,8 @@ final class AbortSignal {
 
   private static boolean isExiting(Thread thread) {
     return Arrays.stream(thread.getStackTrace())
-        .anyMatch(
-            it ->
-                it.getClassName().equals("java.lang.Shutdown")
-                    && it.getMethodName().equals("exit"));
+        .anyMatch(it ->
+            it.getClassName().equals("java.lang.Shutdown") && it.getMethodName().equals("exit"));
   }
 
   /** Undoes {@link #enter}. */
@@ -117,14 +115,13 @@ final class AbortSignal {
 
   private void start(Runnable callback) {
     callbacksRunning++;
-    executor.execute(
-        () -> {
-          try {
-            callback.run();
-          } finally {
-            callbackEnded();
-          }
-        });
+    executor.execute(() -> {
+      try {
+        callback.run();
+      } finally {
+        callbackEnded();
+      }
+    });
   }
 
   private synchronized void callbackEnded() {

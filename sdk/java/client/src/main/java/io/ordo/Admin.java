@@ -261,12 +261,11 @@ public final class Admin {
    */
   public Ownerships ownership(Map<String, List<UUID>> messageIds) {
     var builder = GetOwnershipRequest.newBuilder();
-    messageIds.forEach(
-        (name, ids) ->
-            builder.addInterfaces(
-                OwnershipQuery.newBuilder()
-                    .setInterface(name)
-                    .addAllMessageIds(ids.stream().map(Wire::bytes).toList())));
+    messageIds.forEach((name, ids) ->
+        builder.addInterfaces(
+            OwnershipQuery.newBuilder()
+                .setInterface(name)
+                .addAllMessageIds(ids.stream().map(Wire::bytes).toList())));
     return readOwnership(builder.build());
   }
 

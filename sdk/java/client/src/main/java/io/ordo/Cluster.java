@@ -187,29 +187,28 @@ final class Cluster {
     }
     askedForMembers = address;
     learn(address);
-    background.execute(
-        () -> {
-          try {
-            var status =
-                Calls.attempt(
-                    this,
-                    address,
-                    AdminServiceGrpc.getGetClusterStatusMethod(),
-                    GetClusterStatusRequest.getDefaultInstance(),
-                    LEARN_MAX.toNanos(),
-                    new Metadata());
-            if (!status.getIsAtNewAddress()) {
-              status.getNodesList().forEach(node -> learn(node.getPublicAddress()));
-            }
-            // DNS may be down by the time that another node leads.
-            for (String known : addresses) {
-              var unused = resolver.resolve(parse(known).getHost());
-            }
-          } catch (Refusal e) {
-            Log.LOGGER.log(Level.DEBUG, () -> "the members are unknown: " + e.getMessage());
-            askAgain();
-          }
-        });
+    background.execute(() -> {
+      try {
+        var status =
+            Calls.attempt(
+                this,
+                address,
+                AdminServiceGrpc.getGetClusterStatusMethod(),
+                GetClusterStatusRequest.getDefaultInstance(),
+                LEARN_MAX.toNanos(),
+                new Metadata());
+        if (!status.getIsAtNewAddress()) {
+          status.getNodesList().forEach(node -> learn(node.getPublicAddress()));
+        }
+        // DNS may be down by the time that another node leads.
+        for (String known : addresses) {
+          var unused = resolver.resolve(parse(known).getHost());
+        }
+      } catch (Refusal e) {
+        Log.LOGGER.log(Level.DEBUG, () -> "the members are unknown: " + e.getMessage());
+        askAgain();
+      }
+    });
   }
 
   private synchronized void askAgain() {

@@ -146,45 +146,42 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   // Any thread may call the next four methods.
 
   void subscribe(Subscription subscription) {
-    post(
-        () -> {
-          Queue<Subscription> line =
-              lines.computeIfAbsent(subscription.to.key(), key -> new ArrayDeque<>(1));
-          line.add(subscription);
-          offers.subscribed(subscription);
-          if (line.size() == 1) {
-            admit(subscription);
-          }
-        });
+    post(() -> {
+      Queue<Subscription> line =
+          lines.computeIfAbsent(subscription.to.key(), key -> new ArrayDeque<>(1));
+      line.add(subscription);
+      offers.subscribed(subscription);
+      if (line.size() == 1) {
+        admit(subscription);
+      }
+    });
   }
 
   void closed(Subscription subscription) {
     open.remove(subscription.to.key(), subscription);
-    post(
-        () -> {
-          Slot slot = slots.get(subscription.number);
-          if (slot != null) {
-            leaveIfClosed(slot);
-          }
-        });
+    post(() -> {
+      Slot slot = slots.get(subscription.number);
+      if (slot != null) {
+        leaveIfClosed(slot);
+      }
+    });
   }
 
   /** Sends a subscription's answers, returns its grant, and lines it up again. */
   void giveWay(Subscription subscription, Position stuckAt, String reason) {
-    post(
-        () -> {
-          Slot slot = slots.get(subscription.number);
-          if (slot == null) {
-            return;
-          }
-          troubles.report(subscription, subscription.to + " gave up its grant: " + reason);
-          if (slot.stuckAt == null) {
-            after(ASK_AGAIN_AFTER, () -> checkRecovery(slot));
-          }
-          slot.stuckAt = stuckAt;
-          giveUpPrefix(subscription.to);
-          unsubscribe(slot);
-        });
+    post(() -> {
+      Slot slot = slots.get(subscription.number);
+      if (slot == null) {
+        return;
+      }
+      troubles.report(subscription, subscription.to + " gave up its grant: " + reason);
+      if (slot.stuckAt == null) {
+        after(ASK_AGAIN_AFTER, () -> checkRecovery(slot));
+      }
+      slot.stuckAt = stuckAt;
+      giveUpPrefix(subscription.to);
+      unsubscribe(slot);
+    });
   }
 
   void hasAnswers(Subscription subscription) {
@@ -322,29 +319,25 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private void readPosition(
       Slot slot, java.util.function.Consumer<Position> onRead, Runnable onFailure) {
     SubscribeTo to = slot.subscription.to;
-    dispatcher.callbacks.execute(
-        () -> {
-          try {
-            Position stored = to.readPosition();
-            post(
-                () -> {
-                  troubles.end(slot.subscription);
-                  onRead.accept(stored);
-                });
-          } catch (Throwable e) {
-            warnings.warn(
-                "the position for " + to + " will be read again after " + Log.withoutText(e));
-            post(
-                () -> {
-                  if (slots.containsKey(slot.subscription.number)) {
-                    troubles.report(
-                        slot.subscription,
-                        "cannot read the position for " + to + ": " + e.getClass().getName());
-                    after(ASK_AGAIN_AFTER, onFailure);
-                  }
-                });
+    dispatcher.callbacks.execute(() -> {
+      try {
+        Position stored = to.readPosition();
+        post(() -> {
+          troubles.end(slot.subscription);
+          onRead.accept(stored);
+        });
+      } catch (Throwable e) {
+        warnings.warn("the position for " + to + " will be read again after " + Log.withoutText(e));
+        post(() -> {
+          if (slots.containsKey(slot.subscription.number)) {
+            troubles.report(
+                slot.subscription,
+                "cannot read the position for " + to + ": " + e.getClass().getName());
+            after(ASK_AGAIN_AFTER, onFailure);
           }
         });
+      }
+    });
   }
 
   /**
@@ -760,14 +753,13 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       }
     }
     OrdoException failure = closing ? unhandledFailure : new OutcomeUnknownException(why);
-    dispatcher.callbacks.execute(
-        () -> {
-          if (failure == null) {
-            outcome.complete(null);
-          } else {
-            outcome.completeExceptionally(failure);
-          }
-        });
+    dispatcher.callbacks.execute(() -> {
+      if (failure == null) {
+        outcome.complete(null);
+      } else {
+        outcome.completeExceptionally(failure);
+      }
+    });
     dispatcher.shutdown();
   }
 }

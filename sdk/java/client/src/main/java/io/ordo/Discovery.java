@@ -71,22 +71,21 @@ final class Discovery {
    * Passes an offered interface to the subscriber, then runs one of the two callbacks on the loop.
    */
   void offer(Subscription claim, SubscribeTo found, Runnable onReturned, Runnable onThrown) {
-    thread.execute(
-        () -> {
-          try {
-            // How many interfaces will be busy at once is unknown, so the nth gets 1/(8n) of the
-            // bytes. Then 25,000 of them have 1.3 times the total.
-            subscribe(found, 8L * Math.max(loop.open.size(), 1), OFFERED_FAILURE_REFRESHES);
-            loop.post(onReturned);
-          } catch (Throwable e) {
-            loop.post(onThrown);
-            if (!claim.isClosed()) {
-              report(
-                  found.interfaceName() + ": the subscriber threw " + e.getClass().getName(),
-                  OFFERED_FAILURE_REFRESHES);
-            }
-          }
-        });
+    thread.execute(() -> {
+      try {
+        // How many interfaces will be busy at once is unknown, so the nth gets 1/(8n) of the
+        // bytes. Then 25,000 of them have 1.3 times the total.
+        subscribe(found, 8L * Math.max(loop.open.size(), 1), OFFERED_FAILURE_REFRESHES);
+        loop.post(onReturned);
+      } catch (Throwable e) {
+        loop.post(onThrown);
+        if (!claim.isClosed()) {
+          report(
+              found.interfaceName() + ": the subscriber threw " + e.getClass().getName(),
+              OFFERED_FAILURE_REFRESHES);
+        }
+      }
+    });
   }
 
   private void refresh(BooleanSupplier getsOffers) {
@@ -126,12 +125,11 @@ final class Discovery {
   /** Selects the destination, and keeps a failure from ending the consumer. */
   private SubscribeTo options(SubscribeTo named, int failureRefreshes) {
     SubscribeTo to = named.destination(destination);
-    return to.onFailure(
-        failure -> {
-          if (!isDeletion(failure)) {
-            report(to + ": " + failure.getMessage(), failureRefreshes);
-          }
-        });
+    return to.onFailure(failure -> {
+      if (!isDeletion(failure)) {
+        report(to + ": " + failure.getMessage(), failureRefreshes);
+      }
+    });
   }
 
   private void report(String failure, int refreshes) {

@@ -92,11 +92,10 @@ final class Dispatcher {
       }
       Observed observed = Observed.deliver(cluster, delivery);
       // Without an attempt, the same message would end every consumer that is started.
-      signal.onExit(
-          () -> {
-            finish(delivery, observed, retry(delivery, AbortSignal.EXITED), null);
-            subscription.release();
-          });
+      signal.onExit(() -> {
+        finish(delivery, observed, retry(delivery, AbortSignal.EXITED), null);
+        subscription.release();
+      });
       Runnable exit = observed.enter();
       Answer answer = null;
       Throwable thrown = null;

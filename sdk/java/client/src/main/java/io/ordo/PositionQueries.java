@@ -105,18 +105,16 @@ final class PositionQueries {
     round.readsLeft++;
     List<String> names =
         indexes.stream().map(index -> round.queries.get(index).getInterface()).toList();
-    loop.dispatcher.queries.execute(
-        () -> {
-          List<StoredPosition> found = round == current ? read(source, names) : List.of();
-          loop.post(
-              () -> {
-                reads--;
-                round.readsLeft--;
-                for (int i = 0; i < found.size(); i++) {
-                  round.answers.set(indexes.get(i), found.get(i));
-                }
-              });
-        });
+    loop.dispatcher.queries.execute(() -> {
+      List<StoredPosition> found = round == current ? read(source, names) : List.of();
+      loop.post(() -> {
+        reads--;
+        round.readsLeft--;
+        for (int i = 0; i < found.size(); i++) {
+          round.answers.set(indexes.get(i), found.get(i));
+        }
+      });
+    });
   }
 
   /** Returns an answer for each name, or none if the store fails. */

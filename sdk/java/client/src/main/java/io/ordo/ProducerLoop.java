@@ -104,33 +104,30 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
 
   private void lookUp(String name) {
     lookupsRunning++;
-    lookups.execute(
-        () -> {
-          try {
-            int known =
-                Calls.call(
-                        cluster,
-                        Calls.Kind.READ,
-                        AdminServiceGrpc.getGetInterfaceMethod(),
-                        GetInterfaceRequest.newBuilder().setName(name).build(),
-                        Duration.ofSeconds(10),
-                        new Metadata())
-                    .getInterface()
-                    .getConfig()
-                    .getDedupMessages();
-            post(() -> queues.learned(name, known == 0 ? DEDUP_MESSAGES_DEFAULT : known));
-          } catch (OrdoException | IllegalStateException e) {
-            Log.LOGGER.log(
-                Level.DEBUG,
-                () -> "sending one message at a time to " + name + ": " + e.getMessage());
-            // Nodes count and audit every denial.
-            long seconds =
-                e instanceof OrdoException failure && failure.isAboutCredentials() ? 10 : 1;
-            post(() -> after(TimeUnit.SECONDS.toNanos(seconds), () -> queues.learned(name, 0)));
-          } finally {
-            post(() -> lookupsRunning--);
-          }
-        });
+    lookups.execute(() -> {
+      try {
+        int known =
+            Calls.call(
+                    cluster,
+                    Calls.Kind.READ,
+                    AdminServiceGrpc.getGetInterfaceMethod(),
+                    GetInterfaceRequest.newBuilder().setName(name).build(),
+                    Duration.ofSeconds(10),
+                    new Metadata())
+                .getInterface()
+                .getConfig()
+                .getDedupMessages();
+        post(() -> queues.learned(name, known == 0 ? DEDUP_MESSAGES_DEFAULT : known));
+      } catch (OrdoException | IllegalStateException e) {
+        Log.LOGGER.log(
+            Level.DEBUG, () -> "sending one message at a time to " + name + ": " + e.getMessage());
+        // Nodes count and audit every denial.
+        long seconds = e instanceof OrdoException failure && failure.isAboutCredentials() ? 10 : 1;
+        post(() -> after(TimeUnit.SECONDS.toNanos(seconds), () -> queues.learned(name, 0)));
+      } finally {
+        post(() -> lookupsRunning--);
+      }
+    });
   }
 
   private void completeFinished() {

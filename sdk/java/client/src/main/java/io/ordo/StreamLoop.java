@@ -235,14 +235,13 @@ abstract class StreamLoop<Q, A> {
       // A dependent action may close the client, which waits for this thread.
       Pool last = new Pool(thread.getName() + "-ended", 1);
       last.shutdown();
-      last.execute(
-          () -> {
-            if (failure == null) {
-              ended.complete(null);
-            } else {
-              ended.completeExceptionally(failure);
-            }
-          });
+      last.execute(() -> {
+        if (failure == null) {
+          ended.complete(null);
+        } else {
+          ended.completeExceptionally(failure);
+        }
+      });
     }
   }
 

@@ -63,13 +63,12 @@ final class Wire {
 
   static List<Common.Header> headerList(Map<String, String> headers) {
     List<Common.Header> list = new ArrayList<>(headers.size());
-    headers.forEach(
-        (name, value) ->
-            list.add(
-                Common.Header.newBuilder()
-                    .setName(requireNonNull(name, "header name"))
-                    .setValue(requireNonNull(value, "header value"))
-                    .build()));
+    headers.forEach((name, value) ->
+        list.add(
+            Common.Header.newBuilder()
+                .setName(requireNonNull(name, "header name"))
+                .setValue(requireNonNull(value, "header value"))
+                .build()));
     return list;
   }
 

@@ -100,12 +100,11 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
     if (!closeCalled.compareAndSet(false, true)) {
       return false;
     }
-    post(
-        () -> {
-          draining = true;
-          after(drainTimeout, this::endDrain);
-          checkExits();
-        });
+    post(() -> {
+      draining = true;
+      after(drainTimeout, this::endDrain);
+      checkExits();
+    });
     return true;
   }
 
@@ -363,13 +362,12 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         return;
       }
       extended = true;
-      post(
-          () -> {
-            if (running.contains(this)) {
-              caller.since = System.nanoTime();
-              toExtend.add(this);
-            }
-          });
+      post(() -> {
+        if (running.contains(this)) {
+          caller.since = System.nanoTime();
+          toExtend.add(this);
+        }
+      });
     }
 
     /** Takes a call's outcome. Returns the next call to run, or reports and returns null. */
@@ -384,12 +382,11 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         }
       }
       WorkReport report = chain.report();
-      post(
-          () -> {
-            running.remove(this);
-            toExtend.remove(this);
-            reports.add(report, runningStage(last), last.began);
-          });
+      post(() -> {
+        running.remove(this);
+        toExtend.remove(this);
+        reports.add(report, runningStage(last), last.began);
+      });
       return null;
     }
 

@@ -330,10 +330,9 @@ class AdminTest extends SharedServerTest {
     assertThat(admin.listDeadLetters(name).map(DeadLetter::sequence))
         .isEqualTo(LongStream.rangeClosed(1, 1001).boxed().toList());
     await()
-        .untilAsserted(
-            () ->
-                assertThat(admin.problems(name).problems())
-                    .anyMatch(p -> p.kind() == Problem.Kind.DEAD_LETTERS && p.count() == 1001));
+        .untilAsserted(() ->
+            assertThat(admin.problems(name).problems())
+                .anyMatch(p -> p.kind() == Problem.Kind.DEAD_LETTERS && p.count() == 1001));
 
     DeadLetterDetails details = admin.getDeadLetter(name, 2);
     assertThat(details.deadLetter().cause()).isEqualTo(DeadLetter.Cause.REJECTED);

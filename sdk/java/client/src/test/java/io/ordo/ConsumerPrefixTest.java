@@ -64,12 +64,11 @@ class ConsumerPrefixTest {
   @Test
   void anOfferWaitsForThePreviousSubscriptionAndPresentsItsPosition() throws InterruptedException {
     BlockingQueue<Subscription> made = new LinkedBlockingQueue<>();
-    own(
-        to -> {
-          if (to.interfaceName().equals("w/a")) {
-            made.add(consumer.subscribe(to));
-          }
-        });
+    own(to -> {
+      if (to.interfaceName().equals("w/a")) {
+        made.add(consumer.subscribe(to));
+      }
+    });
     call.send(offers("w/a", "w/a").build());
     Subscribe first = nextSubscribe();
     assertThat(first.getIdleMs()).isEqualTo(60_000);
@@ -98,14 +97,13 @@ class ConsumerPrefixTest {
   void anUnreadablePositionCostsThePrefixAndIsReadAgainBeforeSubscribing() {
     AtomicBoolean hasFailed = new AtomicBoolean();
     BlockingQueue<Position> results = new LinkedBlockingQueue<>();
-    ownWith(
-        (destination, names) -> {
-          if (!hasFailed.getAndSet(true)) {
-            nanos.addAndGet(TimeUnit.SECONDS.toNanos(10));
-            throw new IOException();
-          }
-          return Map.of("w/a", take(results));
-        });
+    ownWith((destination, names) -> {
+      if (!hasFailed.getAndSet(true)) {
+        nanos.addAndGet(TimeUnit.SECONDS.toNanos(10));
+        throw new IOException();
+      }
+      return Map.of("w/a", take(results));
+    });
     call.send(offers("w/a").build());
     assertThat(nextUnsubscribes()).containsExactly(1);
     results.add(SEVENTH);
@@ -139,15 +137,14 @@ class ConsumerPrefixTest {
   void queriesShareOneReadWhichCountsOnlyInTimeAndOnItsStream() {
     BlockingQueue<List<String>> reads = new LinkedBlockingQueue<>();
     BlockingQueue<Map<String, Position>> late = new LinkedBlockingQueue<>();
-    ownWith(
-        (destination, names) -> {
-          reads.add(names);
-          return switch (names.get(0)) {
-            case "w/failing" -> throw new IOException();
-            case "w/slow" -> take(late);
-            default -> Map.of("w/a", SEVENTH);
-          };
-        });
+    ownWith((destination, names) -> {
+      reads.add(names);
+      return switch (names.get(0)) {
+        case "w/failing" -> throw new IOException();
+        case "w/slow" -> take(late);
+        default -> Map.of("w/a", SEVENTH);
+      };
+    });
     call.send(
         queries("w/b", "w/a")
             .addPositionQueries(PositionQuery.newBuilder().setSubscription(9))
@@ -177,12 +174,11 @@ class ConsumerPrefixTest {
 
   @Test
   void aSubscriberThatThrowsDoesNotYield() {
-    own(
-        to -> {
-          if (to.interfaceName().equals("w/a")) {
-            throw new IllegalStateException();
-          }
-        });
+    own(to -> {
+      if (to.interfaceName().equals("w/a")) {
+        throw new IllegalStateException();
+      }
+    });
     call.send(offers("w/a", "w/unwanted").build());
     assertThat(nextYield()).isEqualTo("w/unwanted");
   }
@@ -281,11 +277,10 @@ class ConsumerPrefixTest {
     return ServerServiceDefinition.builder(AdminServiceGrpc.SERVICE_NAME)
         .addMethod(
             AdminServiceGrpc.getGetClusterStatusMethod(),
-            ServerCalls.asyncUnaryCall(
-                (request, response) -> {
-                  response.onNext(GetClusterStatusResponse.newBuilder().setFeatureLevel(8).build());
-                  response.onCompleted();
-                }))
+            ServerCalls.asyncUnaryCall((request, response) -> {
+              response.onNext(GetClusterStatusResponse.newBuilder().setFeatureLevel(8).build());
+              response.onCompleted();
+            }))
         .build();
   }
 }

@@ -139,11 +139,10 @@ class ConsumerTest extends SharedServerTest {
     Grant grant = holder.awaitGrant(WAIT_MAX).orElseThrow();
     CountDownLatch notified = new CountDownLatch(1);
     CountDownLatch stopped = new CountDownLatch(1);
-    grant.onLost(
-        () -> {
-          notified.countDown();
-          Uninterruptibles.awaitUninterruptibly(stopped);
-        });
+    grant.onLost(() -> {
+      notified.countDown();
+      Uninterruptibles.awaitUninterruptibly(stopped);
+    });
     holder.close();
     notified.await();
     assertThat(grant.mayBegin()).isFalse();
@@ -241,11 +240,10 @@ class ConsumerTest extends SharedServerTest {
         assertThat(batch.deliveries().size()).isBetween(1, 500);
         batch
             .deliveries()
-            .forEach(
-                delivery ->
-                    texts
-                        .computeIfAbsent(delivery.interfaceName(), key -> new ArrayList<>())
-                        .add(delivery.decode(UTF_8)));
+            .forEach(delivery ->
+                texts
+                    .computeIfAbsent(delivery.interfaceName(), key -> new ArrayList<>())
+                    .add(delivery.decode(UTF_8)));
         received += batch.deliveries().size();
         batch.ackAll();
       }

@@ -41,12 +41,11 @@ class ExitTest extends SharedServerTest {
     }
     for (String each : new String[] {staged, name}) {
       await()
-          .untilAsserted(
-              () ->
-                  assertThat(admin.listDeadLetters(each).map(DeadLetter::reason))
-                      .singleElement()
-                      .asString()
-                      .contains("System.exit()"));
+          .untilAsserted(() ->
+              assertThat(admin.listDeadLetters(each).map(DeadLetter::reason))
+                  .singleElement()
+                  .asString()
+                  .contains("System.exit()"));
     }
   }
 

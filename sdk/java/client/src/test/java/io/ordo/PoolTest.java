@@ -43,11 +43,10 @@ class PoolTest {
   void aTaskLeavesNeitherAnExceptionNorAnInterruptToTheNext() {
     Pool pool = new Pool("test", 1);
     BlockingQueue<Boolean> interrupted = new LinkedBlockingQueue<>();
-    pool.execute(
-        () -> {
-          Thread.currentThread().interrupt();
-          throw new IllegalStateException();
-        });
+    pool.execute(() -> {
+      Thread.currentThread().interrupt();
+      throw new IllegalStateException();
+    });
     pool.execute(() -> interrupted.add(Thread.currentThread().isInterrupted()));
     pool.shutdown();
     assertThat(take(interrupted)).isFalse();

@@ -206,12 +206,11 @@ class ProducerStreamTest {
     var first =
         producer
             .sendAsync("a", Message.of("1"))
-            .whenComplete(
-                (accepted, failure) -> {
-                  inCallback.countDown();
-                  Uninterruptibles.awaitUninterruptibly(mayReturn);
-                  open.set(false);
-                });
+            .whenComplete((accepted, failure) -> {
+              inCallback.countDown();
+              Uninterruptibles.awaitUninterruptibly(mayReturn);
+              open.set(false);
+            });
     node.nextCall().end(Status.UNAUTHENTICATED, "REASON_CREDENTIALS_EXPIRED", "");
     Uninterruptibles.awaitUninterruptibly(inCallback);
     assertThat(producer.health().state()).isEqualTo(Health.State.FAILED);

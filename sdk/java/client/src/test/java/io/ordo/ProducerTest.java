@@ -42,18 +42,16 @@ class ProducerTest extends SharedServerTest {
     Producer producer = client.producer().guard(open::get).start();
     var first = producer.sendAsync(name, Message.of("1"));
     var last =
-        first.thenCompose(
-            accepted -> {
-              var second = producer.sendAsync(name, Message.of("2"));
-              assertThatIllegalStateException().isThrownBy(second::join);
-              assertThatIllegalStateException().isThrownBy(second::get);
-              assertThatIllegalStateException().isThrownBy(() -> second.get(1, TimeUnit.DAYS));
-              assertThatIllegalStateException()
-                  .isThrownBy(second.thenApply(Accepted::sequence)::join);
-              assertThat(first.join()).isEqualTo(accepted);
-              assertThat(producer.send(name, Message.of("3")).sequence()).isEqualTo(3);
-              return second;
-            });
+        first.thenCompose(accepted -> {
+          var second = producer.sendAsync(name, Message.of("2"));
+          assertThatIllegalStateException().isThrownBy(second::join);
+          assertThatIllegalStateException().isThrownBy(second::get);
+          assertThatIllegalStateException().isThrownBy(() -> second.get(1, TimeUnit.DAYS));
+          assertThatIllegalStateException().isThrownBy(second.thenApply(Accepted::sequence)::join);
+          assertThat(first.join()).isEqualTo(accepted);
+          assertThat(producer.send(name, Message.of("3")).sequence()).isEqualTo(3);
+          return second;
+        });
     // Only now, so that the callback runs on the producer's thread.
     open.set(true);
 

@@ -69,14 +69,13 @@ class WorkerStreamTest {
             "a", first,
             "b", Outcome.complete().withHeader("x", "4"),
             "c", Outcome.unavailable(Duration.ofSeconds(1), "db:5432"));
-    outcomes.forEach(
-        (stage, outcome) ->
-            builder.stage(
-                stage,
-                work -> {
-                  inputs.add(work);
-                  return outcome;
-                }));
+    outcomes.forEach((stage, outcome) ->
+        builder.stage(
+            stage,
+            work -> {
+              inputs.add(work);
+              return outcome;
+            }));
     worker = builder.start();
     assertThat(connect().getChains()).isTrue();
     assign(HOUR_MS);

@@ -48,10 +48,9 @@ class WorkerTest extends SharedServerTest {
         .stageAsync(
             "s",
             assignment ->
-                CompletableFuture.supplyAsync(
-                    () -> {
-                      throw new IllegalStateException("é".repeat(2000));
-                    }))
+                CompletableFuture.supplyAsync(() -> {
+                  throw new IllegalStateException("é".repeat(2000));
+                }))
         .start();
     String reason = failure();
     assertThat(reason).contains("IllegalStateException: éé").doesNotContain("CompletionException");

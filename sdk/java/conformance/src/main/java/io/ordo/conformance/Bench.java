@@ -76,11 +76,10 @@ final class Bench {
       var unused =
           producer
               .sendAsync(interfaces.get(n % interfaces.size()), Message.of(payload.array()))
-              .whenComplete(
-                  (accepted, failure) -> {
-                    failOn(failure);
-                    inFlight.release();
-                  });
+              .whenComplete((accepted, failure) -> {
+                failOn(failure);
+                inFlight.release();
+              });
     }
   }
 

@@ -175,11 +175,10 @@ public final class Driver {
     return producers
         .get(command.text("name"))
         .sendAsync(command.text("interface"), message)
-        .thenApply(
-            accepted ->
-                new Fields()
-                    .with("sequence", accepted.sequence())
-                    .with("duplicate", accepted.duplicate()));
+        .thenApply(accepted ->
+            new Fields()
+                .with("sequence", accepted.sequence())
+                .with("duplicate", accepted.duplicate()));
   }
 
   private void worker(Fields command) {
@@ -238,17 +237,16 @@ public final class Driver {
     Watch watch = client(command).watch(command.text("prefix"), command.text("cursor"));
     CompletableFuture<Void> ended = new CompletableFuture<>();
     var reader =
-        threads.submit(
-            () -> {
-              try (watch) {
-                while (true) {
-                  watched(name, watch.next());
-                }
-              } catch (OrdoException e) {
-                ended.completeExceptionally(e);
-              }
-              return null;
-            });
+        threads.submit(() -> {
+          try (watch) {
+            while (true) {
+              watched(name, watch.next());
+            }
+          } catch (OrdoException e) {
+            ended.completeExceptionally(e);
+          }
+          return null;
+        });
     stops.put(
         name,
         () -> {
@@ -273,10 +271,9 @@ public final class Driver {
 
   private static void reportFailure(String name, CompletableFuture<Void> ended) {
     var unused =
-        ended.exceptionally(
-            thrown -> {
-              Fields.failure(thrown).with("event", "failed").with("name", name).write();
-              return null;
-            });
+        ended.exceptionally(thrown -> {
+          Fields.failure(thrown).with("event", "failed").with("name", name).write();
+          return null;
+        });
   }
 }

@@ -69,16 +69,15 @@ final class Handlers {
     Fields event =
         delivery
             .skip()
-            .map(
-                skip ->
-                    new Fields()
-                        .with(
-                            "skip",
-                            Map.of(
-                                "reason",
-                                skip.reason().protocolName(),
-                                "dead_letter",
-                                skip.deadLetter())))
+            .map(skip ->
+                new Fields()
+                    .with(
+                        "skip",
+                        Map.of(
+                            "reason",
+                            skip.reason().protocolName(),
+                            "dead_letter",
+                            skip.deadLetter())))
             .orElseGet(() -> contents(delivery).with("payload", delivery.decode(UTF_8)))
             .with("event", "delivery")
             .with("interface", delivery.interfaceName())

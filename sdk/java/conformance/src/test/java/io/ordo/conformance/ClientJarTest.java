@@ -49,10 +49,8 @@ class ClientJarTest {
   void nothingCanCollideWithAnotherLibrary() {
     assertThat(
             files.stream()
-                .filter(
-                    name ->
-                        !name.startsWith("io/ordo/")
-                            && !name.startsWith("META-INF/services/io.ordo.")))
+                .filter(name ->
+                    !name.startsWith("io/ordo/") && !name.startsWith("META-INF/services/io.ordo.")))
         .containsExactlyInAnyOrder("META-INF/MANIFEST.MF", "META-INF/LICENSE", "META-INF/NOTICE");
   }
 
@@ -109,10 +107,8 @@ class ClientJarTest {
     assertThat(
             files.stream()
                 .filter(name -> name.startsWith("io/ordo/shaded/"))
-                .map(
-                    name ->
-                        name.replaceFirst("(io/ordo/shaded/(google/)?\\w+)/.*", "$1")
-                            .replace('/', '.'))
+                .map(name ->
+                    name.replaceFirst("(io/ordo/shaded/(google/)?\\w+)/.*", "$1").replace('/', '.'))
                 .distinct())
         .isNotEmpty()
         .allMatch(notice::contains);

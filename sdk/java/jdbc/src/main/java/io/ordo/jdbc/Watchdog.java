@@ -47,19 +47,18 @@ final class Watchdog {
           CONNECTING_MAX + " calls wait for a connection, which is the limit", "08004");
     }
     CompletableFuture<Connection> result = new CompletableFuture<>();
-    THREADS.execute(
-        () -> {
-          try {
-            Connection connection = source.getConnection();
-            if (!result.complete(connection)) {
-              connection.close();
-            }
-          } catch (Throwable e) {
-            result.completeExceptionally(e);
-          } finally {
-            CONNECTING.release();
-          }
-        });
+    THREADS.execute(() -> {
+      try {
+        Connection connection = source.getConnection();
+        if (!result.complete(connection)) {
+          connection.close();
+        }
+      } catch (Throwable e) {
+        result.completeExceptionally(e);
+      } finally {
+        CONNECTING.release();
+      }
+    });
     try {
       return result.orTimeout(limit.toMillis(), TimeUnit.MILLISECONDS).join();
     } catch (CompletionException e) {

@@ -28,21 +28,20 @@ final class FaultProxy implements AutoCloseable {
   private final List<Socket> sockets = new CopyOnWriteArrayList<>();
 
   FaultProxy(Postgres postgres) throws IOException {
-    start(
-        () -> {
-          while (true) {
-            Socket client = listener.accept();
-            if (refusing) {
-              client.close();
-              continue;
-            }
-            Socket server = new Socket(listener.getInetAddress(), postgres.port());
-            sockets.addAll(List.of(client, server));
-            AtomicBoolean silent = new AtomicBoolean();
-            start(() -> copy(client, server, silent, trap));
-            start(() -> copy(server, client, silent, new AtomicReference<>()));
-          }
-        });
+    start(() -> {
+      while (true) {
+        Socket client = listener.accept();
+        if (refusing) {
+          client.close();
+          continue;
+        }
+        Socket server = new Socket(listener.getInetAddress(), postgres.port());
+        sockets.addAll(List.of(client, server));
+        AtomicBoolean silent = new AtomicBoolean();
+        start(() -> copy(client, server, silent, trap));
+        start(() -> copy(server, client, silent, new AtomicReference<>()));
+      }
+    });
   }
 
   DataSource dataSource() {

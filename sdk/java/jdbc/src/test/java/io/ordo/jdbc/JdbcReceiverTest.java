@@ -266,9 +266,8 @@ class JdbcReceiverTest {
         JdbcReceiver.create(source).subscribe(client.consumer().start(), name, this::insert);
       }
       await()
-          .until(
-              () ->
-                  destination().checkpoint() == 2 || !backends("wait_event = 'SyncRep'").isEmpty());
+          .until(() ->
+              destination().checkpoint() == 2 || !backends("wait_event = 'SyncRep'").isEmpty());
       assertThat(destination().checkpoint()).isEqualTo(1);
     } finally {
       requireStandby("");

@@ -256,11 +256,10 @@ class MariaDbTest {
       Postgres.execute(rival, INCREMENT + "id > 1");
       Postgres.execute(connection, INCREMENT + "id = 1");
       var waiting =
-          new FutureTask<Void>(
-              () -> {
-                Postgres.execute(rival, INCREMENT + "id = 1");
-                return null;
-              });
+          new FutureTask<Void>(() -> {
+            Postgres.execute(rival, INCREMENT + "id = 1");
+            return null;
+          });
       new Thread(waiting).start();
       try {
         Postgres.execute(connection, INCREMENT + "id = 99");

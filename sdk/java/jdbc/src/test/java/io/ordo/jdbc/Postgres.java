@@ -151,9 +151,8 @@ final class Postgres implements AutoCloseable {
     return candidates.stream()
         .filter(candidate -> Files.isExecutable(candidate.resolve("initdb")))
         .findFirst()
-        .orElseThrow(
-            () ->
-                new IllegalStateException(
-                    "initdb is neither on the PATH nor in " + debian + "; install PostgreSQL"));
+        .orElseThrow(() ->
+            new IllegalStateException(
+                "initdb is neither on the PATH nor in " + debian + "; install PostgreSQL"));
   }
 }

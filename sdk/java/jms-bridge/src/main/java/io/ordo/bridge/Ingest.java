@@ -188,12 +188,11 @@ final class Ingest implements AutoCloseable {
     AtomicReference<String> own = obstacle;
     item.inFlight = producer.sendAsync(name, item.inbound.message());
     var unused =
-        item.inFlight.whenComplete(
-            (accepted, failure) -> {
-              if (failure != null && !isFinal(name, failure)) {
-                own.compareAndSet(null, describe(name, failure));
-              }
-            });
+        item.inFlight.whenComplete((accepted, failure) -> {
+          if (failure != null && !isFinal(name, failure)) {
+            own.compareAndSet(null, describe(name, failure));
+          }
+        });
   }
 
   /** Leaves the item without a result if it must be sent again. False if the patience ends. */

@@ -25,16 +25,15 @@ public final class Main {
   public static void main(String[] arguments) throws InterruptedException {
     Log.setFormat();
     // Routes survive every exception. After an error, one would look healthy and move nothing.
-    Thread.setDefaultUncaughtExceptionHandler(
-        (thread, failure) -> {
-          try {
-            Log.warn("the thread " + thread.getName() + " failed: " + failure);
-          } finally {
-            if (failure instanceof Error) {
-              Runtime.getRuntime().halt(FAILED);
-            }
-          }
-        });
+    Thread.setDefaultUncaughtExceptionHandler((thread, failure) -> {
+      try {
+        Log.warn("the thread " + thread.getName() + " failed: " + failure);
+      } finally {
+        if (failure instanceof Error) {
+          Runtime.getRuntime().halt(FAILED);
+        }
+      }
+    });
     System.exit(execute(System.out, System.err, arguments));
   }
 

@@ -53,13 +53,12 @@ final class Replies {
     properties.remove(route.reasonProperty());
     Map<String, String> headerNames = Headers.propertyNames(requestHeaders.keySet());
     Map<String, String> changed = new TreeMap<>();
-    properties.forEach(
-        (property, value) -> {
-          String header = headerNames.getOrDefault(property, property);
-          if (!value.toString().equals(requestHeaders.get(header))) {
-            changed.put(header, value.toString());
-          }
-        });
+    properties.forEach((property, value) -> {
+      String header = headerNames.getOrDefault(property, property);
+      if (!value.toString().equals(requestHeaders.get(header))) {
+        changed.put(header, value.toString());
+      }
+    });
     return changed;
   }
 

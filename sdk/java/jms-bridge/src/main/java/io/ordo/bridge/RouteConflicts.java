@@ -97,16 +97,15 @@ final class RouteConflicts {
     String queue = queues(route).get(key);
     for (Route other : config.routes()) {
       queues(other)
-          .forEach(
-              (otherKey, otherQueue) -> {
-                boolean allowed =
-                    key.equals(otherKey) && (other.equals(route) || key.equals("forward_queue"));
-                if (otherQueue.equals(queue) && !allowed) {
-                  throw new ConfigException(
-                      "route %s: %s is \"%s\", which is also the %s of route %s; use another queue"
-                          .formatted(route.name(), key, queue, otherKey, other.name()));
-                }
-              });
+          .forEach((otherKey, otherQueue) -> {
+            boolean allowed =
+                key.equals(otherKey) && (other.equals(route) || key.equals("forward_queue"));
+            if (otherQueue.equals(queue) && !allowed) {
+              throw new ConfigException(
+                  "route %s: %s is \"%s\", which is also the %s of route %s; use another queue"
+                      .formatted(route.name(), key, queue, otherKey, other.name()));
+            }
+          });
     }
   }
 

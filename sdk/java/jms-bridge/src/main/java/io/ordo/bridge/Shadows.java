@@ -150,10 +150,8 @@ final class Shadows implements AutoCloseable {
     var unused =
         producer
             .sendAsync(copy.shadow(), copy.inbound().message())
-            .whenComplete(
-                (accepted, failure) ->
-                    status.add(
-                        failure == null ? Counter.SHADOW_COPIES : Counter.SHADOW_OMITTED, 1));
+            .whenComplete((accepted, failure) ->
+                status.add(failure == null ? Counter.SHADOW_COPIES : Counter.SHADOW_OMITTED, 1));
   }
 
   /** Reads an interface once for each version of its configuration. */
@@ -165,11 +163,10 @@ final class Shadows implements AutoCloseable {
         return false;
       }
       Optional<String> live = liveName(found.get().config());
-      live.ifPresent(
-          part ->
-              Log.warn(
-                  "route %s: %s gets no copies, because its %s could be served by a live application; the name must start with %s"
-                      .formatted(route.name(), name, part, NAME_PREFIX)));
+      live.ifPresent(part ->
+          Log.warn(
+              "route %s: %s gets no copies, because its %s could be served by a live application; the name must start with %s"
+                  .formatted(route.name(), name, part, NAME_PREFIX)));
       if (checked.size() >= CHECKED_MAX) {
         checked.clear();
       }

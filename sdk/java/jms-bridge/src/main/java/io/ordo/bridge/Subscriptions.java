@@ -169,12 +169,11 @@ final class Subscriptions implements AutoCloseable {
   private String longWait() {
     long now = System.nanoTime();
     Map<String, Long> waiting = new HashMap<>();
-    byName.forEach(
-        (name, subscription) -> {
-          if (subscription.state() == Subscription.State.WAITING) {
-            waiting.put(name, waitingSince.getOrDefault(name, now));
-          }
-        });
+    byName.forEach((name, subscription) -> {
+      if (subscription.state() == Subscription.State.WAITING) {
+        waiting.put(name, waitingSince.getOrDefault(name, now));
+      }
+    });
     if (claim != null && claim.isStandby()) {
       waiting.put(route.interfaces(), waitingSince.getOrDefault(route.interfaces(), now));
     }
@@ -222,10 +221,9 @@ final class Subscriptions implements AutoCloseable {
             .creditBytes(bytes)
             .skipMarkers(true)
             // A position with another id belongs to a deleted interface of the same name.
-            .position(
-                () ->
-                    Optional.ofNullable(state.position(name))
-                        .filter(position -> position.interfaceId().equals(id)))
+            .position(() ->
+                Optional.ofNullable(state.position(name))
+                    .filter(position -> position.interfaceId().equals(id)))
             .onFailure(e -> failed(name, e)));
   }
 

@@ -75,17 +75,16 @@ class ReleasedSurfaceTest {
   }
 
   private void addConfiguration() {
-    TABLES.forEach(
-        (prefix, file) -> {
-          List<String> keys = expected(file.formatted("unknown = 1"));
-          assertThat(keys).as("the keys of '%s'", prefix).isNotEmpty();
-          for (String key : keys) {
-            String item = "config " + prefix + key;
-            offered.add(item);
-            expected(file.formatted(key + " = 'unknown'"))
-                .forEach(value -> offered.add(item + " " + value));
-          }
-        });
+    TABLES.forEach((prefix, file) -> {
+      List<String> keys = expected(file.formatted("unknown = 1"));
+      assertThat(keys).as("the keys of '%s'", prefix).isNotEmpty();
+      for (String key : keys) {
+        String item = "config " + prefix + key;
+        offered.add(item);
+        expected(file.formatted(key + " = 'unknown'"))
+            .forEach(value -> offered.add(item + " " + value));
+      }
+    });
     expected(TABLES.get("stage.").formatted("outcomes = { A = 'unknown' }"))
         .forEach(value -> offered.add("config stage.outcomes " + value));
   }

@@ -40,13 +40,12 @@ final class RunningServer {
 
   synchronized void close() {
     try {
-      created.forEach(
-          (name, id) -> {
-            Optional<?> found = (Optional<?>) call(admin, "findInterface", name);
-            if (found.isPresent() && call(found.get(), "id").equals(id)) {
-              call(admin, "deleteInterface", name, true);
-            }
-          });
+      created.forEach((name, id) -> {
+        Optional<?> found = (Optional<?>) call(admin, "findInterface", name);
+        if (found.isPresent() && call(found.get(), "id").equals(id)) {
+          call(admin, "deleteInterface", name, true);
+        }
+      });
     } finally {
       created.clear();
       call(client, "close");

@@ -21,12 +21,11 @@ final class BootVersionCheck
   static Optional<String> problem(String version) {
     return Optional.ofNullable(version)
         .filter(it -> it.matches("([12]|3\\.[0-4])\\..*"))
-        .map(
-            it ->
-                "Spring Boot is version "
-                    + it
-                    + ", but ordo-spring-boot-starter supports only 3.5 and later, so its beans,"
-                    + " handlers, health indicator or metrics may be missing; upgrade Spring Boot,"
-                    + " or use ordo-client without the starter");
+        .map(it ->
+            "Spring Boot is version "
+                + it
+                + ", but ordo-spring-boot-starter supports only 3.5 and later, so its beans,"
+                + " handlers, health indicator or metrics may be missing; upgrade Spring Boot,"
+                + " or use ordo-client without the starter");
   }
 }

@@ -251,11 +251,10 @@ final class EndpointScanner {
     Optional<Destination> taken = prefixes.stream().filter(wanted::isWithin).findAny();
     if (isPrefix) {
       taken =
-          taken.or(
-              () ->
-                  destinationOwners.keySet().stream()
-                      .filter(other -> other.isWithin(wanted))
-                      .findAny());
+          taken.or(() ->
+              destinationOwners.keySet().stream()
+                  .filter(other -> other.isWithin(wanted))
+                  .findAny());
       prefixes.add(wanted);
     }
     String other = destinationOwners.put(taken.orElse(wanted), owner);

@@ -44,10 +44,8 @@ final class HealthCheck {
     addBeans(parts, Consumer.class, Consumer::health);
     boolean healthy = parts.values().stream().allMatch(io.ordo.Health::isHealthy);
     Map<String, String> details = new LinkedHashMap<>();
-    parts.forEach(
-        (name, part) ->
-            details.put(
-                name, part.state() + part.cause().map(e -> ": " + e.getMessage()).orElse("")));
+    parts.forEach((name, part) ->
+        details.put(name, part.state() + part.cause().map(e -> ": " + e.getMessage()).orElse("")));
     if (parts.values().stream().allMatch(part -> part.state() == io.ordo.Health.State.IDLE)) {
       Optional<String> problem = clusterProblem();
       problem.ifPresent(text -> details.put("cluster", text));

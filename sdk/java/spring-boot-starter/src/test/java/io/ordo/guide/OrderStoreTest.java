@@ -35,17 +35,15 @@ class OrderStoreTest {
         .withPropertyValues("ordo.cluster=" + OrdoServer.shared().address(), "ordo.call-timeout=2m")
         .withBean(DataSource.class, () -> dataSource)
         .withUserConfiguration(OrderStore.class)
-        .run(
-            context -> {
-              Admin admin = context.getBean(Admin.class);
-              admin.createInterface(
-                  "ward/icu", InterfaceConfig.builder().destinations("lis").build());
-              context.getBean(Producer.class).send("ward/icu", Message.of(ORDER));
-              await()
-                  .atMost(Duration.ofMinutes(2))
-                  .until(() -> admin.getInterface("ward/icu").destination("lis").checkpoint() == 1);
-              assertThat(database.queryForList("SELECT body FROM orders", String.class))
-                  .containsExactly(ORDER);
-            });
+        .run(context -> {
+          Admin admin = context.getBean(Admin.class);
+          admin.createInterface("ward/icu", InterfaceConfig.builder().destinations("lis").build());
+          context.getBean(Producer.class).send("ward/icu", Message.of(ORDER));
+          await()
+              .atMost(Duration.ofMinutes(2))
+              .until(() -> admin.getInterface("ward/icu").destination("lis").checkpoint() == 1);
+          assertThat(database.queryForList("SELECT body FROM orders", String.class))
+              .containsExactly(ORDER);
+        });
   }
 }

@@ -44,39 +44,35 @@ class LifecycleTest {
             "ordo.worker.drain-timeout=5m",
             "ordo.consumer.close-timeout=5m")
         .withBean("slow", Slow.class)
-        .run(
-            context -> {
-              Admin admin = context.getBean(Admin.class);
-              admin.createInterface("drain/work", InterfaceConfig.builder().stages("slow").build());
-              admin.createInterfaces(
-                  List.of("drain/receive", "drain/out"), InterfaceConfig.defaults());
-              context.getBean(Producer.class).send("drain/work", Message.of("x"));
-              context.getBean(Producer.class).send("drain/receive", Message.of("x"));
-              OrdoHandlers handlers = context.getBean(OrdoHandlers.class);
-              Slow slow = context.getBean(Slow.class);
-              handlers.start();
-              eventually().until(() -> slow.begun.getCount() == 0);
+        .run(context -> {
+          Admin admin = context.getBean(Admin.class);
+          admin.createInterface("drain/work", InterfaceConfig.builder().stages("slow").build());
+          admin.createInterfaces(List.of("drain/receive", "drain/out"), InterfaceConfig.defaults());
+          context.getBean(Producer.class).send("drain/work", Message.of("x"));
+          context.getBean(Producer.class).send("drain/receive", Message.of("x"));
+          OrdoHandlers handlers = context.getBean(OrdoHandlers.class);
+          Slow slow = context.getBean(Slow.class);
+          handlers.start();
+          eventually().until(() -> slow.begun.getCount() == 0);
 
-              CompletableFuture<Void> closed = CompletableFuture.runAsync(context::close);
-              eventually()
-                  .until(
-                      () -> handlers.health().values().stream().allMatch(Endpoint.STOPPED::equals));
-              assertThat(closed).isNotDone();
-              slow.finish.countDown();
-              eventually().until(closed::isDone);
+          CompletableFuture<Void> closed = CompletableFuture.runAsync(context::close);
+          eventually()
+              .until(() -> handlers.health().values().stream().allMatch(Endpoint.STOPPED::equals));
+          assertThat(closed).isNotDone();
+          slow.finish.countDown();
+          eventually().until(closed::isDone);
 
-              assertThat(slow.events).containsExactly("finished", "finished", "destroyed");
-            });
+          assertThat(slow.events).containsExactly("finished", "finished", "destroyed");
+        });
 
     application()
-        .run(
-            context -> {
-              Admin admin = context.getBean(Admin.class);
-              assertThat(admin.getInterface("drain/work").watermark()).isEqualTo(1);
-              assertThat(admin.getInterface("drain/receive").destination("default").checkpoint())
-                  .isEqualTo(1);
-              assertThat(admin.getInterface("drain/out").lastSequence()).isEqualTo(2);
-            });
+        .run(context -> {
+          Admin admin = context.getBean(Admin.class);
+          assertThat(admin.getInterface("drain/work").watermark()).isEqualTo(1);
+          assertThat(admin.getInterface("drain/receive").destination("default").checkpoint())
+              .isEqualTo(1);
+          assertThat(admin.getInterface("drain/out").lastSequence()).isEqualTo(2);
+        });
   }
 
   @Test
@@ -85,23 +81,22 @@ class LifecycleTest {
     application()
         .withPropertyValues("ordo.auto-startup=false", "names=manual")
         .withBean("app", Object.class, () -> new ProxyFactory(new Receiver(received)).getProxy())
-        .run(
-            context -> {
-              context.getBean(Admin.class).createInterface("manual", withStage());
-              OrdoHandlers handlers = context.getBean(OrdoHandlers.class);
-              assertThat(handlers.isRunning()).isFalse();
-              eventually().until(() -> status(context).equals(Status.UP));
+        .run(context -> {
+          context.getBean(Admin.class).createInterface("manual", withStage());
+          OrdoHandlers handlers = context.getBean(OrdoHandlers.class);
+          assertThat(handlers.isRunning()).isFalse();
+          eventually().until(() -> status(context).equals(Status.UP));
 
-              for (String text : List.of("first", "second")) {
-                context.getBean(Producer.class).send("manual", Message.of(text));
-                handlers.start();
-                handlers.start();
-                eventually().until(() -> received.contains(text));
-                handlers.stop();
-                handlers.stop();
-              }
-              assertThat(received).containsExactly("first", "second");
-            });
+          for (String text : List.of("first", "second")) {
+            context.getBean(Producer.class).send("manual", Message.of(text));
+            handlers.start();
+            handlers.start();
+            eventually().until(() -> received.contains(text));
+            handlers.stop();
+            handlers.stop();
+          }
+          assertThat(received).containsExactly("first", "second");
+        });
   }
 
   @Test
@@ -109,26 +104,25 @@ class LifecycleTest {
     application()
         .withPropertyValues("ordo.worker.shared=true")
         .withBean("app", Stages.class)
-        .run(
-            context -> {
-              Admin admin = context.getBean(Admin.class);
-              admin.createInterface(
-                  "sharing", InterfaceConfig.builder().stages("s1", "s2", "s3", "s4").build());
-              context.getBean(Producer.class).send("sharing", Message.of("x"));
-              eventually().until(() -> admin.getInterface("sharing").watermark() == 1);
-              assertThat(context.getBean(OrdoHandlers.class).health())
-                  .containsOnlyKeys("app.first", "app.second", "app.limited", "app.prefixed");
+        .run(context -> {
+          Admin admin = context.getBean(Admin.class);
+          admin.createInterface(
+              "sharing", InterfaceConfig.builder().stages("s1", "s2", "s3", "s4").build());
+          context.getBean(Producer.class).send("sharing", Message.of("x"));
+          eventually().until(() -> admin.getInterface("sharing").watermark() == 1);
+          assertThat(context.getBean(OrdoHandlers.class).health())
+              .containsOnlyKeys("app.first", "app.second", "app.limited", "app.prefixed");
 
-              Map<String, Endpoint> endpoints =
-                  new EndpointScanner(
-                          context.getBeanFactory(),
-                          context.getBean(OrdoClient.class),
-                          context.getBean(OrdoProperties.class))
-                      .scan();
-              assertThat(endpoints.get("app.first")).isSameAs(endpoints.get("app.second"));
-              assertThat(endpoints.values().stream().distinct().map(Endpoint::name))
-                  .containsExactly("shared", "app.limited", "shared/shar");
-            });
+          Map<String, Endpoint> endpoints =
+              new EndpointScanner(
+                      context.getBeanFactory(),
+                      context.getBean(OrdoClient.class),
+                      context.getBean(OrdoProperties.class))
+                  .scan();
+          assertThat(endpoints.get("app.first")).isSameAs(endpoints.get("app.second"));
+          assertThat(endpoints.values().stream().distinct().map(Endpoint::name))
+              .containsExactly("shared", "app.limited", "shared/shar");
+        });
   }
 
   @Test
@@ -137,20 +131,19 @@ class LifecycleTest {
     application()
         .withPropertyValues("ordo.restart-interval=200ms", "names=early,late")
         .withBean("app", Receiver.class, received)
-        .run(
-            context -> {
-              Admin admin = context.getBean(Admin.class);
-              Producer producer = context.getBean(Producer.class);
-              admin.createInterface("early");
-              producer.send("early", Message.of("first"));
-              eventually().until(() -> received.contains("first"));
-              awaitDown(context, "app.receive", "FAILED: .*late.*");
+        .run(context -> {
+          Admin admin = context.getBean(Admin.class);
+          Producer producer = context.getBean(Producer.class);
+          admin.createInterface("early");
+          producer.send("early", Message.of("first"));
+          eventually().until(() -> received.contains("first"));
+          awaitDown(context, "app.receive", "FAILED: .*late.*");
 
-              admin.createInterface("late");
-              producer.send("late", Message.of("second"));
-              eventually().until(() -> received.contains("second"));
-              eventually().until(() -> status(context).equals(Status.UP));
-            });
+          admin.createInterface("late");
+          producer.send("late", Message.of("second"));
+          eventually().until(() -> received.contains("second"));
+          eventually().until(() -> status(context).equals(Status.UP));
+        });
   }
 
   @Test
@@ -180,15 +173,14 @@ class LifecycleTest {
           .withPropertyValues(
               "ordo.token-file=" + token, "ordo.restart-interval=500ms", "names=secured")
           .withBean("app", Receiver.class, received)
-          .run(
-              context -> {
-                awaitDown(context, "app.work", "FAILED: .*");
-                awaitDown(context, "app.receive", "FAILED: .*");
+          .run(context -> {
+            awaitDown(context, "app.work", "FAILED: .*");
+            awaitDown(context, "app.receive", "FAILED: .*");
 
-                Files.move(directory.resolve("new.token"), token, StandardCopyOption.ATOMIC_MOVE);
-                eventually().until(() -> received.contains("x"));
-                eventually().until(() -> status(context).equals(Status.UP));
-              });
+            Files.move(directory.resolve("new.token"), token, StandardCopyOption.ATOMIC_MOVE);
+            eventually().until(() -> received.contains("x"));
+            eventually().until(() -> status(context).equals(Status.UP));
+          });
     }
   }
 
@@ -203,17 +195,16 @@ class LifecycleTest {
       application()
           .withPropertyValues("ordo.cluster=" + server.address(), "names=outage")
           .withBean("app", Receiver.class, List.of())
-          .run(
-              context -> {
-                awaitDown(context, "app.work", "CONNECTING.*");
-                awaitDown(context, "app.receive", "CONNECTING.*");
+          .run(context -> {
+            awaitDown(context, "app.work", "CONNECTING.*");
+            awaitDown(context, "app.receive", "CONNECTING.*");
 
-                server.restart();
-                eventually().until(() -> status(context).equals(Status.UP));
-                assertThat(context.getBean(OrdoHandlers.class).health().values())
-                    .extracting(Health::state)
-                    .containsExactly(Health.State.CONNECTED, Health.State.CONNECTED);
-              });
+            server.restart();
+            eventually().until(() -> status(context).equals(Status.UP));
+            assertThat(context.getBean(OrdoHandlers.class).health().values())
+                .extracting(Health::state)
+                .containsExactly(Health.State.CONNECTED, Health.State.CONNECTED);
+          });
     }
   }
 
@@ -221,11 +212,10 @@ class LifecycleTest {
   void theApplicationsOwnWorkerAndConsumerBeansCountForHealth() {
     application()
         .withUserConfiguration(OwnBeans.class)
-        .run(
-            context -> {
-              awaitDown(context, "ownConsumer", "FAILED: .*never-created.*");
-              awaitDown(context, "ownWorker", "CONNECTED");
-            });
+        .run(context -> {
+          awaitDown(context, "ownConsumer", "FAILED: .*never-created.*");
+          awaitDown(context, "ownWorker", "CONNECTED");
+        });
   }
 
   private static InterfaceConfig withStage() {
@@ -238,12 +228,11 @@ class LifecycleTest {
 
   private static void awaitDown(ApplicationContext context, String part, String pattern) {
     eventually()
-        .untilAsserted(
-            () -> {
-              var health = context.getBean(HealthIndicator.class).health();
-              assertThat(health.getStatus()).isEqualTo(Status.DOWN);
-              assertThat(health.getDetails().get(part)).asString().matches(pattern);
-            });
+        .untilAsserted(() -> {
+          var health = context.getBean(HealthIndicator.class).health();
+          assertThat(health.getStatus()).isEqualTo(Status.DOWN);
+          assertThat(health.getDetails().get(part)).asString().matches(pattern);
+        });
   }
 
   static class OwnBeans {
@@ -305,24 +294,22 @@ class LifecycleTest {
     application()
         .withBean("wards", Wards.class)
         .withBean(OutageRule.class, () -> IllegalStateException.class::isInstance)
-        .run(
-            context -> {
-              List<String> calls = context.getBean(Wards.class).calls;
-              for (String name : List.of("found/a", "found/b")) {
-                context.getBean(Admin.class).createInterface(name);
-                context.getBean(Producer.class).send(name, Message.of("x"));
-                eventually()
-                    .until(
-                        () ->
-                            context
-                                    .getBean(Admin.class)
-                                    .getInterface(name)
-                                    .destination("default")
-                                    .checkpoint()
-                                == 1);
-              }
-              assertThat(calls).containsExactly("found/a 0", "found/a 0", "found/b 0");
-            });
+        .run(context -> {
+          List<String> calls = context.getBean(Wards.class).calls;
+          for (String name : List.of("found/a", "found/b")) {
+            context.getBean(Admin.class).createInterface(name);
+            context.getBean(Producer.class).send(name, Message.of("x"));
+            eventually()
+                .until(() ->
+                    context
+                            .getBean(Admin.class)
+                            .getInterface(name)
+                            .destination("default")
+                            .checkpoint()
+                        == 1);
+          }
+          assertThat(calls).containsExactly("found/a 0", "found/a 0", "found/b 0");
+        });
   }
 
   static class Wards {

@@ -57,12 +57,11 @@ class MistakesTest {
   void aMistakeFailsTheStartup(Class<?> bean, String text) {
     application()
         .withUserConfiguration(bean)
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContaining(bean.getName() + ".handle")
-                    .hasMessageContaining(text));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContaining(bean.getName() + ".handle")
+                .hasMessageContaining(text));
   }
 
   @Test
@@ -97,12 +96,11 @@ class MistakesTest {
   void aMethodThatWouldBypassItsProxyFailsTheStartup() {
     application()
         .withBean("proxied", Object.class, () -> new ProxyFactory(new Final()).getProxy())
-        .run(
-            context ->
-                assertThat(context)
-                    .getFailure()
-                    .hasMessageContaining("Final.handle")
-                    .hasMessageContaining("neither final nor private"));
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContaining("Final.handle")
+                .hasMessageContaining("neither final nor private"));
   }
 
   static class Final {

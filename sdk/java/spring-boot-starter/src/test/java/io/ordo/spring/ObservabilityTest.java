@@ -67,64 +67,60 @@ class ObservabilityTest {
     observed()
         .withPropertyValues("ordo.auto-startup=false", "ordo.send-exception-text=true")
         .withBean(Pipeline.class)
-        .run(
-            context -> {
-              context
-                  .getBean(Admin.class)
-                  .createInterface(
-                      "traced", InterfaceConfig.builder().stages("check", "enrich").build());
-              context.getBean(OrdoHandlers.class).start();
-              UUID id = UUID.randomUUID();
-              Message message =
-                  Message.of("secret").withId(id).withKey("secret").withHeader("ward", "secret");
-              Span request = openTelemetry.getTracer("test").spanBuilder("request").startSpan();
-              try (Scope scope = request.makeCurrent()) {
-                context.getBean(Producer.class).send("traced", message);
-              }
-              eventually().until(() -> spans("deliver").size() == 1);
-              context.getBean(OrdoHandlers.class).stop();
+        .run(context -> {
+          context
+              .getBean(Admin.class)
+              .createInterface(
+                  "traced", InterfaceConfig.builder().stages("check", "enrich").build());
+          context.getBean(OrdoHandlers.class).start();
+          UUID id = UUID.randomUUID();
+          Message message =
+              Message.of("secret").withId(id).withKey("secret").withHeader("ward", "secret");
+          Span request = openTelemetry.getTracer("test").spanBuilder("request").startSpan();
+          try (Scope scope = request.makeCurrent()) {
+            context.getBean(Producer.class).send("traced", message);
+          }
+          eventually().until(() -> spans("deliver").size() == 1);
+          context.getBean(OrdoHandlers.class).stop();
 
-              assertThat(exporter.getFinishedSpanItems())
-                  .allSatisfy(
-                      span -> {
-                        assertThat(span.getTraceId())
-                            .isEqualTo(request.getSpanContext().getTraceId());
-                        assertThat(span.getAttributes().asMap())
-                            .containsEntry(stringKey("messaging.system"), "ordo")
-                            .containsEntry(
-                                stringKey("messaging.operation.name"),
-                                span.getName().replaceAll(" .*", ""))
-                            .containsEntry(
-                                stringKey("messaging.operation.type"),
-                                span.getName().equals("send") ? "send" : "process")
-                            .containsEntry(stringKey("server.address"), "127.0.0.1")
-                            .containsKey(longKey("server.port"))
-                            .containsEntry(stringKey("messaging.destination.name"), "traced")
-                            .containsEntry(stringKey("messaging.message.id"), id.toString())
-                            .containsEntry(longKey("ordo.sequence"), 1L);
-                        assertThat(span.toString()).doesNotContain("secret");
-                      })
-                  .map(ObservabilityTest::summary)
-                  .containsExactlyInAnyOrder(
-                      "send PRODUCER UNSET accepted",
-                      "process check CONSUMER ERROR check 1 retry java.lang.IllegalStateException",
-                      "process check CONSUMER UNSET check 2 complete",
-                      "process enrich CONSUMER UNSET enrich 1 complete",
-                      "deliver CONSUMER UNSET default 1 ack");
-              SpanData deliver = spans("deliver").get(0);
-              assertThat(deliver.getParentSpanId()).isEqualTo(spans("send").get(0).getSpanId());
-              assertThat(context.getBean(Pipeline.class).current)
-                  .containsExactly(spans("process enrich").get(0).getSpanId(), deliver.getSpanId());
+          assertThat(exporter.getFinishedSpanItems())
+              .allSatisfy(span -> {
+                assertThat(span.getTraceId()).isEqualTo(request.getSpanContext().getTraceId());
+                assertThat(span.getAttributes().asMap())
+                    .containsEntry(stringKey("messaging.system"), "ordo")
+                    .containsEntry(
+                        stringKey("messaging.operation.name"), span.getName().replaceAll(" .*", ""))
+                    .containsEntry(
+                        stringKey("messaging.operation.type"),
+                        span.getName().equals("send") ? "send" : "process")
+                    .containsEntry(stringKey("server.address"), "127.0.0.1")
+                    .containsKey(longKey("server.port"))
+                    .containsEntry(stringKey("messaging.destination.name"), "traced")
+                    .containsEntry(stringKey("messaging.message.id"), id.toString())
+                    .containsEntry(longKey("ordo.sequence"), 1L);
+                assertThat(span.toString()).doesNotContain("secret");
+              })
+              .map(ObservabilityTest::summary)
+              .containsExactlyInAnyOrder(
+                  "send PRODUCER UNSET accepted",
+                  "process check CONSUMER ERROR check 1 retry java.lang.IllegalStateException",
+                  "process check CONSUMER UNSET check 2 complete",
+                  "process enrich CONSUMER UNSET enrich 1 complete",
+                  "deliver CONSUMER UNSET default 1 ack");
+          SpanData deliver = spans("deliver").get(0);
+          assertThat(deliver.getParentSpanId()).isEqualTo(spans("send").get(0).getSpanId());
+          assertThat(context.getBean(Pipeline.class).current)
+              .containsExactly(spans("process enrich").get(0).getSpanId(), deliver.getSpanId());
 
-              assertThat(count("send", "outcome", "accepted")).isEqualTo(1);
-              assertThat(count("process", "error", "java.lang.IllegalStateException")).isEqualTo(1);
-              assertThat(count("process", "stage", "enrich")).isEqualTo(1);
-              assertThat(count("deliver", "destination", "default")).isEqualTo(1);
-              assertThat(registry.get("ordo.client.active").gauges())
-                  .hasSize(3)
-                  .allMatch(gauge -> gauge.value() == 0);
-              assertThat(registry.getMetersAsString()).doesNotContain("secret", "traced");
-            });
+          assertThat(count("send", "outcome", "accepted")).isEqualTo(1);
+          assertThat(count("process", "error", "java.lang.IllegalStateException")).isEqualTo(1);
+          assertThat(count("process", "stage", "enrich")).isEqualTo(1);
+          assertThat(count("deliver", "destination", "default")).isEqualTo(1);
+          assertThat(registry.get("ordo.client.active").gauges())
+              .hasSize(3)
+              .allMatch(gauge -> gauge.value() == 0);
+          assertThat(registry.getMetersAsString()).doesNotContain("secret", "traced");
+        });
   }
 
   @Test

@@ -73,16 +73,14 @@ class PropertiesTest {
   void theProducerFollowsItsSettings() {
     application()
         .withPropertyValues("ordo.producer.on-refusal=give-up", "ordo.ca=", "ordo.token=")
-        .run(
-            context -> {
-              context.getBean(Admin.class).createInterface("paused");
-              context.getBean(Admin.class).pauseInterface("paused");
+        .run(context -> {
+          context.getBean(Admin.class).createInterface("paused");
+          context.getBean(Admin.class).pauseInterface("paused");
 
-              assertThatThrownBy(
-                      () -> context.getBean(Producer.class).send("paused", Message.of("x")))
-                  .isInstanceOfSatisfying(
-                      RefusedException.class, e -> assertThat(e.reason()).isEqualTo(Reason.PAUSED));
-            });
+          assertThatThrownBy(() -> context.getBean(Producer.class).send("paused", Message.of("x")))
+              .isInstanceOfSatisfying(
+                  RefusedException.class, e -> assertThat(e.reason()).isEqualTo(Reason.PAUSED));
+        });
   }
 
   @Test
@@ -90,10 +88,9 @@ class PropertiesTest {
     application()
         .withPropertyValues("ordo.cluster=unused")
         .withBean(OrdoClient.class, () -> OrdoClient.connect(OrdoServer.shared().address()))
-        .run(
-            context ->
-                assertThat(context.getBean(Admin.class).createInterface("own").name())
-                    .isEqualTo("own"));
+        .run(context ->
+            assertThat(context.getBean(Admin.class).createInterface("own").name())
+                .isEqualTo("own"));
   }
 
   @Test

@@ -83,11 +83,10 @@ final class SecuredNode implements AutoCloseable {
     }
     node = start("serve --config node.toml", "node.log");
     eventually()
-        .until(
-            () ->
-                !node.isAlive()
-                    || Files.readString(directory.resolve("node.log"))
-                        .contains("this node is serving"));
+        .until(() ->
+            !node.isAlive()
+                || Files.readString(directory.resolve("node.log"))
+                    .contains("this node is serving"));
   }
 
   private int attempt(String arguments) throws Exception {

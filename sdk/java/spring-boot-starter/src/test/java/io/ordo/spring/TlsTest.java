@@ -86,12 +86,11 @@ class TlsTest {
   @Test
   void aBundleIsUsedAndReloaded() {
     withBundle("other")
-        .run(
-            context -> {
-              assertDistrusts(context.getBean(Admin.class));
-              context.getBean(SslBundleRegistry.class).updateBundle("ordo", bundle("pki"));
-              assertAdmin(context.getBean(Admin.class));
-            });
+        .run(context -> {
+          assertDistrusts(context.getBean(Admin.class));
+          context.getBean(SslBundleRegistry.class).updateBundle("ordo", bundle("pki"));
+          assertAdmin(context.getBean(Admin.class));
+        });
     withBundle("pki")
         .withPropertyValues("spring.ssl.bundle.pem.ordo.options.enabled-protocols=TLSv1.3")
         .run(context -> assertAdmin(context.getBean(Admin.class)));

@@ -41,11 +41,10 @@ public final class Postgres {
     port = scope.freePort();
     ProcessBuilder server =
         command("postgres -D data -F -h 127.0.0.1 --unix_socket_directories= -p " + port);
-    scope.open(
-        () -> {
-          Process process = server.start();
-          return () -> stop(process);
-        });
+    scope.open(() -> {
+      Process process = server.start();
+      return () -> stop(process);
+    });
     scope.await("PostgreSQL accepts connections", this::isReady);
   }
 

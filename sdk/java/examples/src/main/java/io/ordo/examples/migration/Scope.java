@@ -111,15 +111,14 @@ public final class Scope implements AutoCloseable {
             failure.compareAndSet(null, new IllegalStateException(name + " failed: " + e, e));
           }
         };
-    return open(
-        () -> {
-          Thread thread = new Thread(loop, name);
-          thread.start();
-          return () -> {
-            running.set(false);
-            thread.join(WAIT_MAX.toMillis());
-          };
-        });
+    return open(() -> {
+      Thread thread = new Thread(loop, name);
+      thread.start();
+      return () -> {
+        running.set(false);
+        thread.join(WAIT_MAX.toMillis());
+      };
+    });
   }
 
   /** Waits for a condition, and fails if it does not come true or a thread has failed. */

@@ -34,14 +34,13 @@ final class Responder implements AutoCloseable {
 
   /** Answers every request from now on, in the background. */
   void answerAll(String text) throws JMSException {
-    requests.setMessageListener(
-        request -> {
-          try {
-            reply(request, text, Map.of());
-          } catch (JMSException e) {
-            throw new IllegalStateException(e);
-          }
-        });
+    requests.setMessageListener(request -> {
+      try {
+        reply(request, text, Map.of());
+      } catch (JMSException e) {
+        throw new IllegalStateException(e);
+      }
+    });
   }
 
   /** Replies with the request's correlation id. */

@@ -38,11 +38,11 @@ class StageIT {
         + route(
             "validate",
             """
-                timeout_ms = 600000
-                reply_body = 'ignore'
-                outcome_property = 'verdict'
-                outcomes = { INVALID = 'reject', TEST = 'filter', BUSY = 'retry', OK = 'complete' }
-                """)
+            timeout_ms = 600000
+            reply_body = 'ignore'
+            outcome_property = 'verdict'
+            outcomes = { INVALID = 'reject', TEST = 'filter', BUSY = 'retry', OK = 'complete' }
+            """)
         + route("silent", "timeout_ms = 1000")
         + fromGuide("[[stage]]").replace("validate", "unanswered")
         + "timeout_ms = 100\n";
