@@ -7,17 +7,21 @@ cargo_fuzz=0.13.2
 actionlint=1.7.12
 shellcheck=0.11.0
 compose=5.5.1
-nodejs=22 # unless 20.19 or later is installed
 seaweedfs=4.18 # an S3 server
+# A later version of these is used if it is installed.
+nodejs=26
+openjdk=25
+apache_maven=3.10
 python_packages=(
     buf-bin==1.75.0 # the linter of the protos
     PyYAML==6.0.5 # reads what Helm renders
-    hl7==0.4.5 hl7apy==1.3.5 mllp-https==1.2.41 # HL7 clients and servers that no one here wrote (tests/peers)
-    requests==2.34.2 certifi==2026.10.19.post1 charset-normalizer==3.5.3 idna==3.20 urllib3==2.8.0 # of mllp-https
-    aiosmtpd==1.4.6 atpublic==9.0.0 attrs==26.1.0 # a mail server for `ordo demo shipping`, and what it needs
-    grpcio==1.86.0 grpcio-reflection==1.86.0 protobuf==7.37.1 typing_extensions==4.16.0 # another gRPC client
+    hl7==0.6.2 hl7apy==1.3.5 mllp-https==1.2.41 # HL7 clients and servers that no one here wrote (tests/peers)
+    requests==2.34.2 certifi==2026.10.19.post1 charset-normalizer==3.5.3 idna==3.22 urllib3==2.8.1 # of mllp-https
+    aiosmtpd==1.4.6 atpublic==9.0.0 attrs==26.2.0 # a mail server for `ordo demo shipping`, and what it needs
+    grpcio==1.86.1 grpcio-reflection==1.86.1 protobuf==7.37.1 typing_extensions==4.16.0 # another gRPC client
     standardwebhooks==1.4.2 # verifies the signatures of webhooks
-    schemathesis==4.32.5 hypothesis==6.178.0 jsonschema_rs==0.60.3 # tests the HTTP API against its OpenAPI document
+    schemathesis==4.32.5 hypothesis==6.179.0 # tests the HTTP API against its OpenAPI document
+    jsonschema_rs==0.60.3 # the latest that schemathesis allows
 )
 
 rust_components() {
@@ -64,20 +68,46 @@ browser() {
     if ! has_browser; then ordo_install chromium chromium-driver; fi
 }
 
+# Whether the command prints this version or a later one, as in "v26.1.0" or "javac 25".
+has_version() { # VERSION COMMAND...
+    local output
+    output=$("${@:2}" 2>/dev/null) && [[ $output =~ [[:blank:]v]([0-9]+(\.[0-9]+)*) ]] &&
+        printf '%s\n' "$1" "${BASH_REMATCH[1]}" | sort -C -V
+}
+
 # Only tests need Node.js. `npm ci` writes node_modules/.package-lock.json last.
 node_tools() {
-    if ! node -e 'const [a, b] = process.versions.node.split("."); process.exit(a * 100 + +b < 2019 ? 1 : 0)' 2>/dev/null; then
-        ordo_conda_program node nodejs "$nodejs" || true
+    if ! has_version "$nodejs" node --version; then ordo_conda_program node nodejs "$nodejs" || true; fi
+    if ! { has_version "$nodejs" node --version && command -v npm >/dev/null; }; then
+        echo "tests/run: Node.js $nodejs or later is needed, with npm; install it from https://nodejs.org, or install micromamba" >&2
+        return 2
     fi
-    if ! command -v npm >/dev/null; then ordo_install nodejs npm; fi
     if [[ ! tests/web/node_modules/.package-lock.json -nt tests/web/package-lock.json ]]; then
         npm ci --prefix tests/web --ignore-scripts --no-audit --no-fund --loglevel error
     fi
 }
 
+# Maven uses the JDK in JAVA_HOME, and the scripts use the one in PATH.
+has_jdk() {
+    has_version "$openjdk" javac --version &&
+        { [[ -z ${JAVA_HOME:-} ]] || has_version "$openjdk" "$JAVA_HOME/bin/javac" --version; }
+}
+
+# Debian 12's JDK and Maven are too old, and so is conda-forge's Maven.
 java_tools() {
-    if ! command -v javac >/dev/null; then ordo_install default-jdk-headless; fi
-    if ! command -v mvn >/dev/null; then ordo_install maven; fi
+    local home=$ORDO_CACHE/openjdk-$openjdk/lib/jvm
+    if ! has_jdk; then
+        if [[ ! -x $home/bin/javac ]] && ! ordo_conda openjdk "$openjdk"; then
+            echo "tests/run: JDK $openjdk or later is needed, in PATH and in JAVA_HOME if that is set;" \
+                "install it from https://adoptium.net, or install micromamba" >&2
+            return 2
+        fi
+        export JAVA_HOME=$home PATH=$home/bin:$PATH
+    fi
+    if ! has_version "$apache_maven" mvn --batch-mode --version; then
+        echo "tests/run: Maven $apache_maven or later is needed; install it from https://maven.apache.org/download.cgi" >&2
+        return 2
+    fi
 }
 
 postgres_server() {
