@@ -4,9 +4,9 @@ import json
 import re
 import shutil
 import tempfile
+import tomllib
 from pathlib import Path
 
-import tomllib
 import yaml
 from checks import CLUSTER, ORDO, ROOT, Case, node_settings, run, workspace
 from kubernetes_api import Kubernetes, Pod

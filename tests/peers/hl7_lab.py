@@ -28,7 +28,7 @@ async def connected(reader, writer):
                 ack = order.create_ack("AA")
             writer.writemessage(ack)
             await writer.drain()
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         writer.close()
 
 

@@ -6,10 +6,9 @@ Usage: compare.py DIRECTORY-OF-JUNIT-REPORTS
 
 import re
 import sys
+import tomllib
 from pathlib import Path
 from xml.etree import ElementTree
-
-import tomllib
 
 HERE = Path(__file__).parent
 # The end-to-end tests in Rust, and those of the HTTP API.

@@ -85,7 +85,7 @@ class Proxy:
             self.cut()
         await asyncio.gather(self._copy(reader, to_server, False), self._copy(from_server, writer, True))
 
-    async def __aenter__(self) -> "Proxy":
+    async def __aenter__(self) -> Proxy:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
         self.address = f"127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
         return self

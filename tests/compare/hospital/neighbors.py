@@ -116,7 +116,7 @@ class Ledger:
             if not order.filed.is_set():
                 try:
                     await asyncio.wait_for(order.filed.wait(), LOST_AFTER_SECONDS)
-                except asyncio.TimeoutError:
+                except TimeoutError:
                     raise RunError(f"{order} was not filed within {LOST_AFTER_SECONDS} s") from None
 
 
@@ -151,7 +151,7 @@ class Wards:
             reader, writer = await self._connection()
             writer.write(order.open_frame() + FRAME_END)
             reply = await reader.readuntil(FRAME_END)
-        except (ConnectionError, IncompleteReadError):
+        except ConnectionError, IncompleteReadError:
             return False
         if b"MSA|AR" in reply:
             raise RunError(f"{order} was refused: {reply!r}")

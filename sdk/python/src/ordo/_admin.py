@@ -1,7 +1,5 @@
 """The common administrative calls."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Iterable
 from uuid import UUID
@@ -11,7 +9,7 @@ from google.protobuf.message import Message
 from . import _pb as pb
 from . import _values as values
 from ._cluster import Cluster, Kind
-from ._connection import Metadata, R
+from ._connection import Metadata
 from ._enums import OnReject, Reason
 from ._errors import Failure, RefusedError
 from ._model import (
@@ -71,7 +69,7 @@ class Admin:
         ]
         return Admin(self._cluster, self._timeout, metadata)
 
-    async def _call(self, kind: Kind, method: str, request: Message, response: type[R]) -> R:
+    async def _call[R: Message](self, kind: Kind, method: str, request: Message, response: type[R]) -> R:
         method = method if "/" in method else f"AdminService/{method}"
         return await self._cluster.call(kind, method, request, response, self._timeout, self._metadata)
 

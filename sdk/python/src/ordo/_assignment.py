@@ -1,7 +1,5 @@
 """What a worker's handler gets, and what it returns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from uuid import UUID, uuid5
 

@@ -1,5 +1,6 @@
 """The entry points: the client, and `run` for programs that consist of workers and consumers."""
 
+# Without it, `inspect.signature` would evaluate `TracerProvider`, which only type checkers import.
 from __future__ import annotations
 
 import asyncio

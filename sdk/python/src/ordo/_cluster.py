@@ -1,7 +1,5 @@
 """What the parts of a client share: the nodes' addresses, the leader, and the connections for unary calls."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import enum
@@ -14,7 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 from google.protobuf.message import Message
 
 from . import _pb as pb
-from ._connection import OPEN_MAX, Connection, Fence, Metadata, R, Stream, authority_of, host_and_port
+from ._connection import OPEN_MAX, Connection, Fence, Metadata, Stream, authority_of, host_and_port
 from ._credentials import CredentialFiles, Credentials
 from ._enums import Reason
 from ._errors import ClosedError, Failure, OrdoError, OutcomeUnknownError, RefusedError, UnsentError
@@ -105,7 +103,9 @@ class Cluster:
         """The host and port of the leader, or of the first node while no leader is known."""
         return host_and_port(self.leader or self.addresses[0])
 
-    async def stream(self, address: str, method: str, response: type[R], request: Message | None = None) -> Stream[R]:
+    async def stream[R: Message](
+        self, address: str, method: str, response: type[R], request: Message | None = None
+    ) -> Stream[R]:
         connection = Connection(address, await self._resolve(address, OPEN_MAX), self._files, self.fence)
         return Stream(connection, method, response, request, self._report())
 
@@ -142,7 +142,7 @@ class Cluster:
             for known in self.addresses:
                 self.resolver.prefetch(host_and_port(known)[0])
 
-    async def call(
+    async def call[R: Message](
         self, kind: Kind, method: str, request: Message, response: type[R], timeout: float, metadata: Metadata = ()
     ) -> R:
         """Calls the leader, and repeats the call while that is safe and time is left."""
@@ -184,7 +184,7 @@ class Cluster:
                     finder.succeeded(address)
                 return result
 
-    async def _attempt(
+    async def _attempt[R: Message](
         self, address: str, method: str, request: Message, response: type[R], timeout: float, metadata: Metadata
     ) -> R:
         deadline = time.monotonic() + timeout

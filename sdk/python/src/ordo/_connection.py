@@ -1,13 +1,11 @@
 """One connection to a node: its credentials, the incarnation fence, and gRPC's errors as failures."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging
 import re
 from collections.abc import Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import grpc
 from google.protobuf.message import Message
@@ -17,12 +15,11 @@ from ._credentials import CredentialFiles
 from ._enums import Reason
 from ._errors import Failure
 from ._fork import GRPC
-from ._tasks import Signal, within
+from ._tasks import Signal
 from ._values import RESPONSE_BYTES_MAX
 
 log = logging.getLogger("ordo")
 
-R = TypeVar("R", bound=Message)
 Metadata = Sequence[tuple[str, str | bytes]]
 
 OPEN_MAX = 2.0
@@ -162,7 +159,9 @@ class Connection:
                 failure.unsent = True
                 raise failure from None
 
-    async def call(self, method: str, request: Message, response: type[R], timeout: float, more: Metadata = ()) -> R:
+    async def call[R: Message](
+        self, method: str, request: Message, response: type[R], timeout: float, more: Metadata = ()
+    ) -> R:
         stub = self.channel.unary_unary(f"/ordo.v1.{method}", _serialize, response.FromString)
         call = stub(request, timeout=timeout, metadata=self.metadata(more))
         try:
@@ -195,7 +194,7 @@ class Connection:
         GRPC.closed(self)
 
 
-class Stream(Generic[R]):
+class Stream[R: Message]:
     """A stream on a connection of its own. With `request`, only the node sends."""
 
     def __init__(
@@ -219,7 +218,8 @@ class Stream(Generic[R]):
     async def accepted(self, timeout: float = OPEN_MAX) -> None:
         """Waits for the node's headers. A write before that can make gRPC replace the node's error with INTERNAL."""
         try:
-            headers = await within(timeout, self._call.initial_metadata())
+            async with asyncio.timeout(timeout):
+                headers = await self._call.initial_metadata()
         except TimeoutError:
             raise Failure(f"{self.address} did not respond within {timeout:g} s", unsent=True) from None
         if _value(_INCARNATION, headers) is None and not self._call.done():
@@ -248,7 +248,7 @@ class Stream(Generic[R]):
         """Returns false if the stream has ended; `read` raises the reason."""
         try:
             await self._call.write(frame)
-        except (aio.AioRpcError, asyncio.InvalidStateError):
+        except aio.AioRpcError, asyncio.InvalidStateError:
             return False
         return True
 

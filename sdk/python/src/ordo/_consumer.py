@@ -1,7 +1,5 @@
 """Receives each interface's messages in order, under a grant."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -12,7 +10,7 @@ import math
 import time
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from . import _lease
 from . import _pb as pb
@@ -36,7 +34,6 @@ log = logging.getLogger("ordo")
 DeliveryHandler = Callable[[Delivery], Answer | Awaitable[Answer | None] | None]
 SkipHandler = Callable[[SkipMarker], Answer | Awaitable[Answer | None] | None]
 ErrorHandler = Callable[[Subscription, OrdoError], object]
-H = TypeVar("H", bound=DeliveryHandler)
 
 _HEARTBEAT_EVERY = 1.0
 _HEARTBEAT_WITHOUT_LEASE = 0.2
@@ -115,7 +112,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         self._heartbeat_at = 0.0
         self._heartbeat_due = False
 
-    def on(
+    def on[H: DeliveryHandler](
         self,
         *interfaces: str,
         destination: str = "default",

@@ -1,7 +1,5 @@
 """Whom a client trusts, and how it authenticates."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

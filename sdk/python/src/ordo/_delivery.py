@@ -1,14 +1,12 @@
 """What a consumer's handler gets, and what it returns."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import NamedTuple
 from uuid import UUID
 
@@ -245,7 +243,7 @@ class Delivery(_Received):
 
     @property
     def accepted_at(self) -> datetime:
-        return datetime.fromtimestamp(self._wire.message.accepted_at_ms / 1000, timezone.utc)
+        return datetime.fromtimestamp(self._wire.message.accepted_at_ms / 1000, UTC)
 
     @property
     def origin(self) -> int:

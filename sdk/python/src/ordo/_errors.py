@@ -1,10 +1,7 @@
 """The public exceptions, and the classification of failed calls and streams."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
-from typing import TypeVar
 from uuid import UUID
 
 from google.protobuf.message import DecodeError
@@ -48,8 +45,6 @@ class QueueFullError(UnsentError):
 class ClosedError(UnsentError):
     """The client, or this part of it, is closed."""
 
-
-E = TypeVar("E", bound=OrdoError)
 
 BACK_PRESSURE = frozenset(
     {Reason.WINDOW_FULL, Reason.BACKLOG_FULL, Reason.PAUSED, Reason.QUARANTINED, Reason.NODE_FULL}
@@ -171,7 +166,7 @@ class Failure(Exception):
         """The request certainly had no effect."""
         return self.unsent or self.about_credentials or self.reason in _UNEXECUTED
 
-    def as_error(self, kind: type[E], context: str) -> E:
+    def as_error[E: OrdoError](self, kind: type[E], context: str) -> E:
         error = kind(f"{context}: {self}")
         error.reason = self.reason
         error.retry_after = self.retry_after

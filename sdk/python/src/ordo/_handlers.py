@@ -1,7 +1,5 @@
 """Calls the application's handlers: coroutines on the event loop, plain functions in threads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars

@@ -4,15 +4,13 @@ Durations and times whose names end in `_ms` are milliseconds; times count from 
 selects the cluster's default.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import enum
 import functools
 import typing
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from google.protobuf.message import Message
@@ -30,8 +28,6 @@ from ._enums import (
     WatchEventKind,
 )
 from ._values import from_headers
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -358,7 +354,7 @@ class WatchEvent:
     at_ms: int
 
 
-def from_wire(kind: type[T], wire: Message, withheld: bool = False) -> T:
+def from_wire[T](kind: type[T], wire: Message, withheld: bool = False) -> T:
     """Builds one of the classes above from the message with the same field names."""
     return kind(**{name: read(wire, withheld) for name, read in _readers(typing.cast(Any, kind))})
 

@@ -1,7 +1,5 @@
 """Orders that a producer sends in parts."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Mapping
@@ -12,7 +10,6 @@ from google.protobuf.message import Message
 from . import _pb as pb
 from . import _values as values
 from ._cluster import Cluster, Kind
-from ._connection import R
 from ._model import OpenOrder, OrderState, from_wire
 from ._values import Data, Duration, to_id, to_name
 
@@ -32,7 +29,7 @@ class Orders:
         self._timeout = timeout
         self._level, self._level_read_at = 0, -math.inf
 
-    async def _call(self, kind: Kind, method: str, request: Message, response: type[R]) -> R:
+    async def _call[R: Message](self, kind: Kind, method: str, request: Message, response: type[R]) -> R:
         return await self._cluster.call(kind, f"OrderService/{method}", request, response, self._timeout)
 
     async def begin(

@@ -1,7 +1,5 @@
 """Tells an outage, which counts no attempt, from the failure of one message."""
 
-from __future__ import annotations
-
 import errno
 import re
 import socket

@@ -1,7 +1,5 @@
 """Pauses during an outage, for interfaces with the circuit breaker."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A receiver's stored positions: read before a subscription, and whenever the leader asks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any

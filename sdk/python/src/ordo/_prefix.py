@@ -1,7 +1,5 @@
 """Subscriptions to a prefix, which turn the leader's offers into subscriptions by name."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -158,7 +156,7 @@ class Offers:
             async with self._callbacks:
                 if prefix._takes_offers():
                     await self._answer(key, prefix, offer)
-        except (asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):
+        except asyncio.CancelledError, KeyboardInterrupt, GeneratorExit:
             raise
         except SystemExit as error:
             self._consumer._stop_for(error)

@@ -1,7 +1,5 @@
 """The safe preset. The client expands it, so a node only sees ordinary settings."""
 
-from __future__ import annotations
-
 from . import _pb as pb
 from ._enums import FailureAction
 from ._model import FailurePolicy, to_wire

@@ -1,7 +1,5 @@
 """Sends messages to interfaces: in order, pipelined, and replayed after a leader change."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import secrets
@@ -16,7 +14,7 @@ from ._cluster import Cluster, Kind
 from ._errors import CREDENTIALS, ClosedError, Failure, OrdoError, OutcomeUnknownError, QueueFullError
 from ._send_queues import Accepted, Entry, SendQueues, in_flight_limit
 from ._session import Session
-from ._tasks import Signal, cancel, within
+from ._tasks import Signal, cancel
 from ._values import Data, Duration
 
 # Counted for each message in addition to its contents.
@@ -236,17 +234,14 @@ class Producer(Session[pb.IngestResponse]):
             return self._push(interface, entry)
         self._in_line += 1
         try:
-            return await within(timeout, self._wait_in_line(interface, entry))
+            async with asyncio.timeout(timeout), self._line:
+                while not self._fits(entry):
+                    await self._freed.wait()
+                return self._push(interface, entry)
         except TimeoutError:
             raise self._full(entry, f"allow more than {timeout:g} s as timeout") from None
         finally:
             self._in_line -= 1
-
-    async def _wait_in_line(self, interface: str, entry: Entry) -> asyncio.Future[Accepted]:
-        async with self._line:
-            while not self._fits(entry):
-                await self._freed.wait()
-            return self._push(interface, entry)
 
     def _push(self, interface: str, entry: Entry) -> asyncio.Future[Accepted]:
         if self._closed:

@@ -1,7 +1,5 @@
 """A worker's report: the outcome of an assignment's stage, and those of the chained stages that ran after it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Resolves the nodes' names, and keeps their last addresses for when DNS fails or hangs."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import logging

@@ -5,8 +5,6 @@ closes the queue, because the node refuses everything behind it until a batch na
 reopens when its messages in flight are answered and the pause is over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

@@ -1,19 +1,17 @@
 """The stream to the leader that a producer, worker or consumer keeps, and the life cycle of the last two."""
 
-from __future__ import annotations
-
 import abc
 import asyncio
 import contextlib
 import logging
 import time
-from typing import Generic, TypeVar
+from typing import Self
 from uuid import uuid4
 
 from google.protobuf.message import Message
 
 from ._cluster import Cluster, LeaderFinder
-from ._connection import R, Stream
+from ._connection import Stream
 from ._errors import ClosedError, Failure
 from ._tasks import Signal, cancel
 
@@ -24,7 +22,7 @@ _PATIENCE_MAX = 64.0
 _WORKED_MIN = 60.0
 
 
-class Session(abc.ABC, Generic[R]):
+class Session[R: Message](abc.ABC):
     """Reads and writes a stream concurrently. Subclasses supply the frames and the timers, and never wait."""
 
     def __init__(self, cluster: Cluster, method: str, response: type[R], patience: float) -> None:
@@ -120,9 +118,6 @@ class Session(abc.ABC, Generic[R]):
         raise Failure(f"{self._address} did not respond for {silence:g} s")
 
 
-S = TypeVar("S", bound="Service")
-
-
 class Service(abc.ABC):
     """A worker or a consumer. `async with` runs it in the background, and stops it gracefully at the end."""
 
@@ -214,7 +209,7 @@ class Service(abc.ABC):
         if error is not None:
             raise error
 
-    async def __aenter__(self: S) -> S:
+    async def __aenter__(self) -> Self:
         self.start()
         return self
 

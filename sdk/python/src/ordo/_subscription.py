@@ -1,5 +1,6 @@
 """One subscription: its grant, its queue of deliveries, and the calls of its handler."""
 
+# Without it, `inspect.signature` would evaluate `Consumer`, which only type checkers import.
 from __future__ import annotations
 
 import asyncio
@@ -256,7 +257,7 @@ class Subscription:
                     return None
             if result is not None and inspect.isawaitable(result):
                 result = await in_own_context(result)
-        except (KeyboardInterrupt, GeneratorExit):
+        except KeyboardInterrupt, GeneratorExit:
             # The program is ending, but the loop may run again. A later acknowledgment would cover this delivery.
             self._settle(delivery, None)
             raise

@@ -1,4 +1,4 @@
-"""Small asyncio tools that behave the same from Python 3.10 on."""
+"""Small asyncio tools."""
 
 import asyncio
 import contextlib
@@ -6,9 +6,7 @@ import logging
 import math
 import time
 from collections.abc import Awaitable, Coroutine
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 log = logging.getLogger("ordo")
 
@@ -52,8 +50,11 @@ class RareWarning:
             log.warning(text, *arguments)
 
 
-async def within(seconds: float | None, work: Coroutine[Any, Any, T]) -> T:
-    """Raises TimeoutError after `seconds`. Unlike `wait_for` before Python 3.12, it never swallows a cancellation."""
+async def within[T](seconds: float, work: Coroutine[Any, Any, T]) -> T:
+    """Raises TimeoutError after `seconds`. For the application's code, which gets a task of its own.
+
+    Under `asyncio.timeout`, such code could change the caller's context variables or swallow the caller's cancellation.
+    """
     task = asyncio.create_task(work)
     try:
         await asyncio.wait([task], timeout=seconds)
@@ -64,7 +65,7 @@ async def within(seconds: float | None, work: Coroutine[Any, Any, T]) -> T:
         await cancel(task)
 
 
-async def catch_exit(work: Awaitable[T]) -> T | SystemExit:
+async def catch_exit[T](work: Awaitable[T]) -> T | SystemExit:
     """Returns a SystemExit as the result. A task that raised it would stop the event loop."""
     try:
         return await work
@@ -72,7 +73,7 @@ async def catch_exit(work: Awaitable[T]) -> T | SystemExit:
         return error
 
 
-async def cancel(*tasks: "asyncio.Task[Any]") -> None:
+async def cancel(*tasks: asyncio.Task[Any]) -> None:
     """Cancels tasks, waits for them, and discards their results."""
     running = [task for task in tasks if task.cancel()]
     for task in tasks:
@@ -81,7 +82,7 @@ async def cancel(*tasks: "asyncio.Task[Any]") -> None:
         await asyncio.wait(running)
 
 
-def discard_result(future: "asyncio.Future[Any]") -> None:
+def discard_result(future: asyncio.Future[Any]) -> None:
     # This also frees a canceled task's traceback, whose calls would keep gRPC running and make a fork unsafe.
     with contextlib.suppress(asyncio.CancelledError):
         future.exception()

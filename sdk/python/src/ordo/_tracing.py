@@ -1,7 +1,5 @@
 """OpenTelemetry spans. Only a client with a tracer provider imports this module, whose dependencies are optional."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from uuid import UUID

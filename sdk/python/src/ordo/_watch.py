@@ -1,7 +1,5 @@
 """A stream of what happened to messages, which outlives nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 
@@ -11,7 +9,7 @@ from ._cluster import Cluster, LeaderFinder
 from ._connection import Stream
 from ._errors import Failure, RefusedError
 from ._model import WatchEvent, from_wire
-from ._tasks import cancel, discard_result, within
+from ._tasks import cancel, discard_result
 
 # An idle node sends an empty response every second.
 _SILENCE_MAX = 5.0
@@ -94,7 +92,8 @@ class Watch:
                     request = pb.WatchRequest(prefix=self._prefix, cursor=self._received)
                     self._stream = await self._cluster.stream(address, "WatchService/Watch", pb.WatchResponse, request)
                     await self._stream.accepted(_SILENCE_MAX)
-                response = await within(_SILENCE_MAX, self._stream.read())
+                async with asyncio.timeout(_SILENCE_MAX):
+                    response = await self._stream.read()
                 break
             except TimeoutError:
                 failure = Failure(f"{address} sent nothing for {_SILENCE_MAX:g} s")

@@ -1,7 +1,5 @@
 """Processes messages in stages."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import contextvars
@@ -13,7 +11,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from . import _pb as pb
 from . import _values as values
@@ -32,7 +30,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("ordo")
 
 StageResult = Outcome | Data | None
-H = TypeVar("H", bound=Callable[[Assignment], StageResult | Awaitable[StageResult]])
+StageHandler = Callable[[Assignment], StageResult | Awaitable[StageResult]]
 
 _STAGES_MAX = 1024
 _HEARTBEAT_EVERY = 2.0
@@ -111,7 +109,7 @@ class Worker(Session[pb.WorkResponse], Service):
         self._heartbeat_at = 0.0
         self._drain_heartbeat: int | None = None
 
-    def stage(self, name: str) -> Callable[[H], H]:
+    def stage[H: StageHandler](self, name: str) -> Callable[[H], H]:
         """Returns a decorator that makes a function the handler of a stage.
 
         The handler takes an Assignment. It returns None to complete the stage, bytes or str to replace the payload, or
@@ -218,7 +216,7 @@ class Worker(Session[pb.WorkResponse], Service):
                 outcome = Outcome.complete(result)
             else:
                 outcome = Outcome.retry(describe_invalid(result, assignment, "None, bytes, str or ordo.Outcome"))
-        except (KeyboardInterrupt, GeneratorExit):
+        except KeyboardInterrupt, GeneratorExit:
             # The program is ending. A drain must not wait for this report.
             self._running.pop(assignment, None)
             raise

@@ -4,6 +4,7 @@ Each client runs an event loop in a background thread, so heartbeats and replays
 something else.
 """
 
+# Without it, `inspect.signature` would evaluate `TracerProvider`, which only type checkers import.
 from __future__ import annotations
 
 import asyncio
@@ -14,29 +15,23 @@ import inspect
 import os
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Self
 
 import ordo
 
 from ._client import on_termination
 from ._cluster import Cluster
-from ._consumer import H as DeliveryFunction
+from ._consumer import DeliveryHandler
 from ._producer import FLUSH_AFTER_ERROR
-from ._tasks import cancel, catch_exit, within
+from ._tasks import cancel, catch_exit
 from ._values import Duration, to_seconds
-from ._worker import H as StageFunction
+from ._worker import StageHandler
 
 if TYPE_CHECKING:
     from opentelemetry.trace import TracerProvider
 
 __all__ = ["Admin", "Client", "Consumer", "Orders", "Producer", "Subscription", "Watch", "Worker"]
 
-P = ParamSpec("P")
-T = TypeVar("T")
-A = TypeVar("A")
-W = TypeVar("W", bound="_Wrapper[Any]")
-S = TypeVar("S", bound="_Service[Any]")
-ServiceType = TypeVar("ServiceType", ordo.Worker, ordo.Consumer)
 
 # Python runs signal handlers only in the main thread, and a signal that another thread receives does not wake it.
 _SIGNAL_POLL = 0.2
@@ -91,11 +86,11 @@ class _Loop:
                 self._start()  # A fork does not copy threads.
             return asyncio.run_coroutine_threadsafe(call(), self._loop)
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         result: T = _result(self.submit(function, awaits=False))
         return result
 
-    def wait(self, function: Callable[[], Awaitable[T]]) -> T:
+    def wait[T](self, function: Callable[[], Awaitable[T]]) -> T:
         result: T = _result(self.submit(function, awaits=True))
         return result
 
@@ -113,10 +108,10 @@ class _Loop:
         self._loop.close()
 
 
-def _result(future: concurrent.futures.Future[T]) -> T:
+def _result[T](future: concurrent.futures.Future[T]) -> T:
     try:
         while not future.done():
-            with contextlib.suppress(concurrent.futures.TimeoutError):
+            with contextlib.suppress(TimeoutError):
                 future.exception(_SIGNAL_POLL)
         result = future.result()
         if isinstance(result, SystemExit):
@@ -128,7 +123,7 @@ def _result(future: concurrent.futures.Future[T]) -> T:
         future.cancel()  # After KeyboardInterrupt.
 
 
-class _Wrapper(Generic[A]):
+class _Wrapper[A]:
     def __init__(self, loop: _Loop, inner: A) -> None:
         self._loop = loop
         self._inner = inner
@@ -142,7 +137,9 @@ class _Wrapper(Generic[A]):
         return f"<blocking {self._inner!r}>"
 
 
-def _blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+def _blocking[**P, T](
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]],
+) -> Callable[Concatenate[Any, P], T]:
     """Turns a coroutine method into a wrapper's blocking method with the same parameters."""
 
     @functools.wraps(method)
@@ -152,7 +149,9 @@ def _blocking(method: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> 
     return call
 
 
-def _wrapping(wrapper: type[W], method: Callable[Concatenate[Any, P], object]) -> Callable[Concatenate[Any, P], W]:
+def _wrapping[W: _Wrapper[Any], **P](
+    wrapper: type[W], method: Callable[Concatenate[Any, P], object]
+) -> Callable[Concatenate[Any, P], W]:
     """The same for a plain method that creates a part of the client."""
 
     @functools.wraps(method)
@@ -162,7 +161,7 @@ def _wrapping(wrapper: type[W], method: Callable[Concatenate[Any, P], object]) -
     return call
 
 
-def _with_receipt(
+def _with_receipt[**P](
     method: Callable[Concatenate[Any, P], object],
 ) -> Callable[Concatenate[Any, P], concurrent.futures.Future[ordo.Accepted]]:
     """The same for a method that queues a message."""
@@ -189,7 +188,7 @@ def _with_receipt(
     return call
 
 
-def _decorating(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[Any, P], _DeliveryDecorator]:
+def _decorating[**P](method: Callable[Concatenate[Any, P], Any]) -> Callable[Concatenate[Any, P], _DeliveryDecorator]:
     """The same for `Consumer.on`."""
 
     @functools.wraps(method)
@@ -200,7 +199,7 @@ def _decorating(method: Callable[Concatenate[Any, P], Any]) -> Callable[Concaten
 
 
 class _DeliveryDecorator(_Wrapper[Callable[[Any], object]]):
-    def __call__(self, handler: DeliveryFunction) -> DeliveryFunction:
+    def __call__[H: DeliveryHandler](self, handler: H) -> H:
         self._loop.call(lambda: self._inner(handler))
         return handler
 
@@ -224,7 +223,7 @@ class Producer(_Wrapper[ordo.Producer]):
         self.close(None if kind is None else FLUSH_AFTER_ERROR)
 
 
-class _Service(_Wrapper[ServiceType]):
+class _Service[S: (ordo.Worker, ordo.Consumer)](_Wrapper[S]):
     def start(self) -> None:
         """Starts it in the background. `with` does the same, and stops it gracefully at the end."""
         self._loop.call(self._inner.start)
@@ -249,7 +248,7 @@ class _Service(_Wrapper[ServiceType]):
     def _finish(self) -> None:
         self._close(lambda: self._inner._finish(None))
 
-    def __enter__(self: S) -> S:
+    def __enter__(self) -> Self:
         self.start()
         return self
 
@@ -260,7 +259,7 @@ class _Service(_Wrapper[ServiceType]):
 class Worker(_Service[ordo.Worker]):
     """See `ordo.Worker`."""
 
-    def stage(self, name: str) -> Callable[[StageFunction], StageFunction]:
+    def stage[H: StageHandler](self, name: str) -> Callable[[H], H]:
         """Returns a decorator that makes a function the handler of a stage. See `ordo.Worker.stage`."""
         return self._inner.stage(name)
 
@@ -330,11 +329,12 @@ class Watch(_Wrapper[ordo.Watch]):
         seconds = to_seconds("timeout", timeout)
 
         async def next_event() -> ordo.WatchEvent:
-            async for event in self._inner:
-                return event
+            async with asyncio.timeout(seconds):
+                async for event in self._inner:
+                    return event
             raise ordo.ClosedError("the watch is closed")
 
-        return self._loop.wait(lambda: within(seconds, next_event()))
+        return self._loop.wait(next_event)
 
     def close(self) -> None:
         self._close(self._inner.close)
@@ -345,7 +345,7 @@ class Watch(_Wrapper[ordo.Watch]):
     def __next__(self) -> ordo.WatchEvent:
         try:
             return self._loop.wait(self._inner.__anext__)
-        except (StopAsyncIteration, ordo.ClosedError):
+        except StopAsyncIteration, ordo.ClosedError:
             raise StopIteration from None
 
     def __enter__(self) -> Watch:

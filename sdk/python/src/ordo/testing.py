@@ -3,8 +3,6 @@
 For pytest, the package has the fixtures `ordo_server` and `ordo_client`.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import os
