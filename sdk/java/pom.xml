@@ -33,16 +33,19 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
-    <maven.compiler.release>17</maven.compiler.release>
-    <grpc.version>1.85.1</grpc.version>
-    <protobuf.version>4.36.2</protobuf.version>
-    <opentelemetry.version>1.68.0</opentelemetry.version>
-    <junit.version>5.14.5</junit.version>
+    <maven.compiler.release>25</maven.compiler.release>
+    <grpc.version>1.86.0</grpc.version>
+    <protobuf.version>4.37.1</protobuf.version>
+    <opentelemetry.version>1.69.1</opentelemetry.version>
+    <junit.version>6.1.3</junit.version>
     <!-- The program that tests start, unless the environment has ORDO_TEST_PROGRAM. -->
     <ordo.test.program>${maven.multiModuleProjectDirectory}/../../target/debug/ordo</ordo.test.program>
     <!-- The jar with a module's own classes, which japicmp checks. -->
     <api.jar>${project.build.finalName}.jar</api.jar>
     <javadoc.phase>none</javadoc.phase>
+    <!-- Makes -DskipTests skip Failsafe's tests too. -->
+    <skipTests>false</skipTests>
+    <skipITs>${skipTests}</skipITs>
     <test.excludedGroups>long,bench</test.excludedGroups>
     <test.jvmArgs>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto</test.jvmArgs>
   </properties>
@@ -64,7 +67,7 @@
       <dependency>
         <groupId>org.awaitility</groupId>
         <artifactId>awaitility</artifactId>
-        <version>4.4.0</version>
+        <version>4.4.1</version>
       </dependency>
       <dependency>
         <groupId>io.ordo</groupId>
@@ -99,7 +102,7 @@
         </plugin>
         <plugin>
           <artifactId>maven-surefire-plugin</artifactId>
-          <version>3.5.6</version>
+          <version>3.7.0</version>
           <configuration>
             <argLine>${test.jvmArgs} "-Djava.io.tmpdir=${java.io.tmpdir}"</argLine>
             <excludedGroups>${test.excludedGroups}</excludedGroups>
@@ -110,7 +113,7 @@
         </plugin>
         <plugin>
           <artifactId>maven-failsafe-plugin</artifactId>
-          <version>3.5.6</version>
+          <version>3.7.0</version>
           <configuration>
             <argLine>${test.jvmArgs} "-Djava.io.tmpdir=${java.io.tmpdir}"</argLine>
             <excludedGroups>${test.excludedGroups}</excludedGroups>
@@ -125,7 +128,7 @@
         </plugin>
         <plugin>
           <artifactId>maven-source-plugin</artifactId>
-          <version>3.4.0</version>
+          <version>3.5.0</version>
           <executions>
             <execution>
               <goals>
@@ -175,7 +178,7 @@
           <!-- Compares a library with its classes of the last release. -Dquick skips it. -->
           <groupId>com.github.siom79.japicmp</groupId>
           <artifactId>japicmp-maven-plugin</artifactId>
-          <version>0.27.0</version>
+          <version>1.1.0</version>
           <configuration>
             <skip>${quick}</skip>
             <oldVersion>
@@ -222,6 +225,30 @@
         </plugin>
       </plugins>
     </pluginManagement>
+    <plugins>
+      <plugin>
+        <artifactId>maven-enforcer-plugin</artifactId>
+        <version>3.8.0</version>
+        <inherited>false</inherited>
+        <executions>
+          <execution>
+            <goals>
+              <goal>enforce</goal>
+            </goals>
+            <configuration>
+              <rules>
+                <requireJavaVersion>
+                  <version>${maven.compiler.release}</version>
+                </requireJavaVersion>
+                <requireMavenVersion>
+                  <version>3.10</version>
+                </requireMavenVersion>
+              </rules>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+    </plugins>
   </build>
 
   <profiles>
@@ -249,12 +276,12 @@
               <dependency>
                 <groupId>org.codehaus.plexus</groupId>
                 <artifactId>plexus-compiler-javac-errorprone</artifactId>
-                <version>2.15.0</version>
+                <version>2.16.2</version>
               </dependency>
               <dependency>
                 <groupId>com.google.errorprone</groupId>
                 <artifactId>error_prone_core</artifactId>
-                <version>2.42.0</version>
+                <version>2.54.0</version>
               </dependency>
             </dependencies>
           </plugin>

@@ -34,7 +34,7 @@
     <dependency>
       <groupId>com.dynatrace.hash4j</groupId>
       <artifactId>hash4j</artifactId>
-      <version>0.31.0</version>
+      <version>0.32.0</version>
       <optional>true</optional>
     </dependency>
     <dependency>

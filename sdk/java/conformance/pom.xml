@@ -26,7 +26,7 @@
     <dependency>
       <groupId>com.google.code.gson</groupId>
       <artifactId>gson</artifactId>
-      <version>2.14.0</version>
+      <version>2.15.0</version>
       <exclusions>
         <exclusion>
           <groupId>com.google.errorprone</groupId>

@@ -13,8 +13,9 @@
   <name>Tests of the JMS bridge with real brokers</name>
 
   <properties>
-    <artemis.version>2.57.0</artemis.version>
-    <classic.version>5.19.2</classic.version>
+    <artemis.version>2.58.0</artemis.version>
+    <!-- Version 5 is the last for javax.jms. -->
+    <classic.version>5.19.8</classic.version>
     <openmq.version>5.1.4</openmq.version>
     <maven.install.skip>true</maven.install.skip>
     <maven.deploy.skip>true</maven.deploy.skip>
@@ -68,7 +69,7 @@
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>2.20.0</version>
+      <version>2.23.1</version>
       <scope>test</scope>
     </dependency>
     <dependency>

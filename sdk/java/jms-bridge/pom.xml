@@ -45,7 +45,7 @@
     <dependency>
       <groupId>org.apache.activemq</groupId>
       <artifactId>activemq-broker</artifactId>
-      <version>5.19.2</version>
+      <version>5.19.13</version>
       <scope>test</scope>
     </dependency>
     <dependency>

@@ -13,6 +13,11 @@
   <name>Ordo JUnit extension</name>
   <description>Runs a development server for JUnit Jupiter tests.</description>
 
+  <properties>
+    <!-- The extension also works with JUnit 5, so it is built and tested with that. The other modules use it with JUnit 6. -->
+    <junit.version>5.14.5</junit.version>
+  </properties>
+
   <dependencies>
     <dependency>
       <groupId>org.junit.jupiter</groupId>

@@ -41,9 +41,9 @@
       <plugin>
         <groupId>io.github.ascopes</groupId>
         <artifactId>protobuf-maven-plugin</artifactId>
-        <version>3.10.3</version>
+        <version>5.1.14</version>
         <configuration>
-          <protocVersion>${protobuf.version}</protocVersion>
+          <protoc>${protobuf.version}</protoc>
           <!-- The lite runtime has a third of the code, and starts without building descriptors. -->
           <liteOnly>true</liteOnly>
           <sourceDirectories>
@@ -55,14 +55,14 @@
             <exclude>ordo/v1/{access,search}.proto</exclude>
           </excludes>
           <embedSourcesInClassOutputs>false</embedSourcesInClassOutputs>
-          <binaryMavenPlugins>
-            <binaryMavenPlugin>
+          <plugins>
+            <plugin kind="binary-maven">
               <groupId>io.grpc</groupId>
               <artifactId>protoc-gen-grpc-java</artifactId>
               <version>${grpc.version}</version>
               <options>lite,@generated=omit</options>
-            </binaryMavenPlugin>
-          </binaryMavenPlugins>
+            </plugin>
+          </plugins>
         </configuration>
         <executions>
           <execution>

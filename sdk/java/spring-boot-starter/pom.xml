@@ -14,11 +14,9 @@
   <description>Runs annotated bean methods as Ordo workers and consumers.</description>
 
   <properties>
-    <spring-boot.version>4.2.0</spring-boot.version>
-    <spring-boot3.version>3.5.7</spring-boot3.version>
-    <spring.version>7.1.0</spring.version>
-    <!-- Spring's test support needs JUnit 6. -->
-    <junit.version>6.1.3</junit.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
+    <spring-boot3.version>3.5.16</spring-boot3.version>
+    <spring.version>7.1.1</spring.version>
   </properties>
 
   <dependencies>
@@ -57,7 +55,7 @@
     <dependency>
       <groupId>io.micrometer</groupId>
       <artifactId>micrometer-core</artifactId>
-      <version>1.18.0</version>
+      <version>1.18.1</version>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -77,7 +75,7 @@
       <!-- Spring's health classes use these annotations, and javac warns if it cannot find them. -->
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-annotations</artifactId>
-      <version>2.22</version>
+      <version>2.23</version>
       <scope>provided</scope>
     </dependency>
 
@@ -113,7 +111,7 @@
     <dependency>
       <groupId>com.h2database</groupId>
       <artifactId>h2</artifactId>
-      <version>2.5.252</version>
+      <version>2.6.260</version>
       <scope>test</scope>
     </dependency>
     <dependency>

@@ -39,7 +39,7 @@ public final class Batch implements AutoCloseable {
     if (!cluster.observers.isEmpty()) {
       for (Delivery delivery : deliveries) {
         unanswered
-            .computeIfAbsent(delivery.subscription(), unused -> new ArrayDeque<>())
+            .computeIfAbsent(delivery.subscription(), _ -> new ArrayDeque<>())
             .add(new Unanswered(delivery.sequence(), Observed.deliver(cluster, delivery)));
       }
     }

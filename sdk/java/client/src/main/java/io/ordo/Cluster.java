@@ -202,7 +202,7 @@ final class Cluster {
         }
         // DNS may be down by the time that another node leads.
         for (String known : addresses) {
-          var unused = resolver.resolve(parse(known).getHost());
+          var _ = resolver.resolve(parse(known).getHost());
         }
       } catch (Refusal e) {
         Log.LOGGER.log(Level.DEBUG, () -> "the members are unknown: " + e.getMessage());

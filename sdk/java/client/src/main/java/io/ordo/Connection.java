@@ -34,7 +34,7 @@ final class Connection {
             .directExecutor()
             .disableRetry()
             .disableServiceConfigLookUp()
-            .proxyDetector(unused -> null)
+            .proxyDetector(_ -> null)
             .keepAliveTime(10, TimeUnit.SECONDS)
             .keepAliveTimeout(20, TimeUnit.SECONDS)
             .maxInboundMessageSize(Wire.RESPONSE_BYTES_MAX)

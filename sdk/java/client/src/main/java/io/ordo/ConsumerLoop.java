@@ -364,7 +364,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       slot.stuckAt = null;
       troubles.end(slot.subscription);
     } else if (slot.subscription.state() == Subscription.State.WAITING) {
-      readPosition(slot, unused -> slot.stuckAt = null, () -> checkRecovery(slot));
+      readPosition(slot, _ -> slot.stuckAt = null, () -> checkRecovery(slot));
     } else {
       after(ASK_AGAIN_AFTER, () -> checkRecovery(slot));
     }

@@ -112,7 +112,7 @@ public final class OrdoClient implements AutoCloseable {
       closed = true;
     }
     if (handlers.keySet().stream().anyMatch(StreamLoop::isHandlerThread)) {
-      var unused = inBackground(this::close);
+      var _ = inBackground(this::close);
       return;
     }
     Queue<OrdoException> failures = new ConcurrentLinkedQueue<>();
@@ -155,7 +155,7 @@ public final class OrdoClient implements AutoCloseable {
     boolean isProducer = loop instanceof ProducerLoop;
     Map<StreamLoop<?, ?>, Runnable> parts = isProducer ? producers : handlers;
     parts.put(loop, close);
-    var unused = loop.ended.whenComplete((done, failure) -> parts.remove(loop));
+    var _ = loop.ended.whenComplete((done, failure) -> parts.remove(loop));
     // Workers and consumers keep the JVM alive.
     loop.start(/* daemon= */ isProducer);
   }

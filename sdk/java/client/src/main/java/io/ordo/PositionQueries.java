@@ -62,8 +62,7 @@ final class PositionQueries {
       SubscribeTo to = loop.subscribedAs(query.getSubscription());
       if (to != null && to.positionStore != null) {
         bySource
-            .computeIfAbsent(
-                new Source(to.positionStore, to.destination()), unused -> new ArrayList<>())
+            .computeIfAbsent(new Source(to.positionStore, to.destination()), _ -> new ArrayList<>())
             .add(index);
       } else if (to != null) {
         round.answers.set(

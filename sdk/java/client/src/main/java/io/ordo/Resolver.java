@@ -151,7 +151,7 @@ final class Resolver {
 
     @Override
     public void refresh() {
-      var unused =
+      var _ =
           resolve(target.getHost())
               .thenAcceptAsync(this::publish, args.getSynchronizationContext());
     }

@@ -456,7 +456,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
           finished(null, null);
           return;
         }
-        var unused = result.whenComplete(this::finished);
+        var _ = result.whenComplete(this::finished);
         if (result instanceof CompletableFuture<Outcome> future) {
           signal.onAbort(() -> future.cancel(true));
         }

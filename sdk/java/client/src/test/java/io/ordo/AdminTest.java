@@ -323,7 +323,7 @@ class AdminTest extends SharedServerTest {
     try (Producer producer = client.producer().start();
         Worker worker = client.worker().stage(name, a -> Outcome.reject("invalid")).start()) {
       for (int n = 1; n <= 1001; n++) {
-        var unused = producer.sendAsync(name, Message.of("secret " + n).withHeader("h", "secret"));
+        var _ = producer.sendAsync(name, Message.of("secret " + n).withHeader("h", "secret"));
       }
       await().until(() -> admin.getInterface(name).watermark() == 1001);
     }

@@ -230,7 +230,7 @@ class ConsumerTest extends SharedServerTest {
     try (Producer producer = client.producer().dedupMessages(1000).closeTimeout(WAIT_MAX).start()) {
       for (String text : List.of("1", "2")) {
         for (String each : names) {
-          var unused = producer.sendAsync(each, Message.of(text));
+          var _ = producer.sendAsync(each, Message.of(text));
         }
       }
     }

@@ -148,7 +148,7 @@ class SendQueuesTest {
 
   private void queue(String name, String... payloads) {
     for (String payload : payloads) {
-      var unused = add(name, payload);
+      var _ = add(name, payload);
     }
   }
 

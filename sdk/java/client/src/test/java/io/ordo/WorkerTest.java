@@ -127,7 +127,7 @@ class WorkerTest extends SharedServerTest {
             assignment -> {
               CompletableFuture<Outcome> result = new CompletableFuture<>();
               calls.add(result);
-              return result.thenApply(unused -> Outcome.complete(assignment.decode(UTF_8) + "!"));
+              return result.thenApply(_ -> Outcome.complete(assignment.decode(UTF_8) + "!"));
             })
         .start();
     List<CompletableFuture<Outcome>> waiting = new ArrayList<>();

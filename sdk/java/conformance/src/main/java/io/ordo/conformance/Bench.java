@@ -41,7 +41,7 @@ final class Bench {
     try (Producer producer = client.producer().start();
         Worker worker = stages.start();
         Consumer consumer = client.consumer().start()) {
-      var unused =
+      var _ =
           CompletableFuture.anyOf(worker.whenEnded(), consumer.whenEnded())
               .whenComplete((ended, failure) -> failOn(failure));
       interfaces.forEach(name -> receive(consumer, name));
@@ -73,7 +73,7 @@ final class Bench {
     for (int n = 0; n < messages && !done.isDone(); n++) {
       inFlight.acquireUninterruptibly();
       payload.putLong(0, n / interfaces.size() + 1L);
-      var unused =
+      var _ =
           producer
               .sendAsync(interfaces.get(n % interfaces.size()), Message.of(payload.array()))
               .whenComplete((accepted, failure) -> {

@@ -76,7 +76,7 @@ public final class Driver {
     } catch (RuntimeException e) {
       reply = CompletableFuture.failedFuture(e);
     }
-    var unused =
+    var _ =
         reply.exceptionally(Fields::failure).thenAccept(fields -> fields.with("id", id).write());
   }
 
@@ -208,7 +208,7 @@ public final class Driver {
   private void subscribe(String name, Consumer consumer, Fields wanted) {
     String target = wanted.text("interface");
     String destination = wanted.text("destination");
-    PositionStore store = (unused, interfaces) -> handlers.read(name, interfaces);
+    PositionStore store = (_, interfaces) -> handlers.read(name, interfaces);
     java.util.function.Consumer<SubscribeTo> subscriber =
         to -> {
           if (!wanted.texts("yields").contains(to.interfaceName())) {
@@ -270,7 +270,7 @@ public final class Driver {
   }
 
   private static void reportFailure(String name, CompletableFuture<Void> ended) {
-    var unused =
+    var _ =
         ended.exceptionally(thrown -> {
           Fields.failure(thrown).with("event", "failed").with("name", name).write();
           return null;

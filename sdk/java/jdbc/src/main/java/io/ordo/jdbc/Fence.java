@@ -89,6 +89,7 @@ final class Fence {
     }
 
     @Override
+    @SuppressWarnings("ReferenceEquality") // A proxy equals only itself.
     public Object invoke(Object proxy, Method method, Object[] arguments) throws Throwable {
       if (method.getName().equals("equals")) {
         return proxy == arguments[0];
@@ -106,6 +107,7 @@ final class Fence {
       }
     }
 
+    @SuppressWarnings("ReferenceEquality") // Only the very object has the parent's proxy.
     private Object wrap(Object proxy, Class<?> type, Object result) {
       if (result == null) {
         return null;

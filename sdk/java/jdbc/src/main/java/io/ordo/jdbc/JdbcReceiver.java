@@ -207,7 +207,7 @@ public final class JdbcReceiver {
   LossWatch watch(Consumer consumer) {
     return watches.computeIfAbsent(
         consumer,
-        unused -> {
+        _ -> {
           var watch =
               new LossWatch(
                   consumer, (destination, names) -> table.positions(database, destination, names));

@@ -50,7 +50,7 @@ final class LossWatch {
 
   /** Looks after each pause until the consumer has closed, and then runs {@code onClosed}. */
   void start(Duration pause, Runnable onClosed) {
-    var unused =
+    var _ =
         Watchdog.after(
             pause,
             () -> {

@@ -94,11 +94,12 @@ final class PositionTable {
           interface_id VARCHAR(36) NOT NULL, incarnation NUMERIC(10) NOT NULL,
           last_sequence NUMERIC(19) NOT NULL, epoch NUMERIC(19) NOT NULL,
           PRIMARY KEY (interface_name, destination))
-        """;
+        """
+            .formatted(name);
     try (Transaction transaction = new Transaction(database)) {
       // Their default collations take "icu" and "ICU" for one name.
       String options = isMySql ? "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin" : "";
-      transaction.execute(sql.formatted(name) + options);
+      transaction.execute(sql + options);
       transaction.commit();
     } catch (SQLException e) {
       // Another process may have created it at the same time.

@@ -213,6 +213,7 @@ final class Transaction implements AutoCloseable {
     }
   }
 
+  @SuppressWarnings("ReferenceEquality") // A proxy equals only itself.
   private Object invoke(Object proxy, Method method, Object[] arguments) throws Throwable {
     String name = method.getName();
     if (name.equals("equals")) {

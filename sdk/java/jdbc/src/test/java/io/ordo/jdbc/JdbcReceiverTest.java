@@ -217,16 +217,17 @@ class JdbcReceiverTest {
             (connection, delivery) -> {
               insert(connection, delivery);
               repeats.add(delivery.repeats());
-              int call = repeats.size();
-              if (call == 1) {
-                refusals.set(1);
-                Postgres.execute(connection, "SELECT pg_terminate_backend(pg_backend_pid())");
-              } else if (call == 3) {
-                throw new IllegalStateException(new SQLException("patient 4711", "40001"));
-              } else if (call == 4) {
-                throw new UncheckedIOException(new SocketTimeoutException("Read timed out"));
-              } else if (call == 5) {
-                Postgres.execute(connection, "ROLLBACK");
+              switch (repeats.size()) {
+                case 1 -> {
+                  refusals.set(1);
+                  Postgres.execute(connection, "SELECT pg_terminate_backend(pg_backend_pid())");
+                }
+                case 3 ->
+                    throw new IllegalStateException(new SQLException("patient 4711", "40001"));
+                case 4 ->
+                    throw new UncheckedIOException(new SocketTimeoutException("Read timed out"));
+                case 5 -> Postgres.execute(connection, "ROLLBACK");
+                default -> {}
               }
             });
     // In flight behind the first message, the second would have a repeat from the start.

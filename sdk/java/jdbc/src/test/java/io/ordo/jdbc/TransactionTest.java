@@ -109,9 +109,9 @@ class TransactionTest {
   }
 
   private static boolean waitsFor(Thread waiting, Thread owner) {
-    var info = ManagementFactory.getThreadMXBean().getThreadInfo(waiting.getId());
+    var info = ManagementFactory.getThreadMXBean().getThreadInfo(waiting.threadId());
     return info != null
-        && info.getLockOwnerId() == owner.getId()
+        && info.getLockOwnerId() == owner.threadId()
         && owner.getState() == Thread.State.WAITING;
   }
 

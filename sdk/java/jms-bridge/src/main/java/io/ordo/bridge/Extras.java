@@ -90,10 +90,10 @@ final class Extras {
   /** Any producer can set the header, so entries that make no sense are left out. */
   static Map<String, Object> parse(Map<String, String> headers) {
     String text = headers.get(HEADER);
-    if (text == null) {
-      return Map.of();
-    }
     Map<String, Object> extras = new LinkedHashMap<>();
+    if (text == null) {
+      return extras;
+    }
     for (String entry : text.split("&", -1)) {
       String[] sides = entry.split("=", 2);
       String[] name = sides[0].split(":", 2);

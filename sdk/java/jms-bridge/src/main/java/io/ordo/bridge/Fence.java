@@ -106,7 +106,7 @@ final class Fence {
     } catch (RouteException e) {
       activation.end(e.getMessage());
     } catch (JMSException | RuntimeException e) {
-      var unused = activation.fail("the fence's token on " + queueName + " may be lost", e);
+      var _ = activation.fail("the fence's token on " + queueName + " may be lost", e);
     }
   }
 

@@ -187,7 +187,7 @@ final class Ingest implements AutoCloseable {
     }
     AtomicReference<String> own = obstacle;
     item.inFlight = producer.sendAsync(name, item.inbound.message());
-    var unused =
+    var _ =
         item.inFlight.whenComplete((accepted, failure) -> {
           if (failure != null && !isFinal(name, failure)) {
             own.compareAndSet(null, describe(name, failure));

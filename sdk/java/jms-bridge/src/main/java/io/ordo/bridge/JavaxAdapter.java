@@ -47,6 +47,7 @@ final class JavaxAdapter {
   }
 
   /** Takes an argument or a result from one API to the other. */
+  @SuppressWarnings("ReferenceEquality") // unwrap returns its argument if that is no proxy.
   private Object convert(Object value) {
     if (value == null || value instanceof String || value instanceof Number) {
       return value;

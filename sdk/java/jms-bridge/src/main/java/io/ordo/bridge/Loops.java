@@ -65,15 +65,19 @@ final class Loops {
         for (String key : route instanceof Receive ? RECEIVE_OUTPUTS : OTHER_OUTPUTS) {
           String queue = queues.get(key);
           if (queue != null && brokerName.apply(queue).equals(brokerName.apply(receive.queue()))) {
-            String text = "the %s \"%s\" of route %s is the queue of route %s";
-            steps.add(new Step(next, text.formatted(key, queue, route.name(), next.name())));
+            String text =
+                "the %s \"%s\" of route %s is the queue of route %s"
+                    .formatted(key, queue, route.name(), next.name());
+            steps.add(new Step(next, text));
           }
         }
       } else if (route instanceof Receive receive) {
-        String text = "route %s feeds \"%s\", which route %s serves";
         fed(receive)
             .filter(names -> overlap(names, served(next)))
-            .forEach(n -> steps.add(new Step(next, text.formatted(route.name(), n, next.name()))));
+            .map(names ->
+                "route %s feeds \"%s\", which route %s serves"
+                    .formatted(route.name(), names, next.name()))
+            .forEach(text -> steps.add(new Step(next, text)));
       }
     }
     return steps;

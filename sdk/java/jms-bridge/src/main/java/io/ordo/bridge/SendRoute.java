@@ -91,7 +91,7 @@ final class SendRoute implements RouteWork {
     producer = session.createProducer(activation.queue(session, route.queue()));
     producer.setDeliveryMode(DeliveryMode.PERSISTENT);
     ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
-    var unused =
+    var _ =
         timer.scheduleWithFixedDelay(
             () -> budget.check(activation, status), 1, 1, TimeUnit.SECONDS);
     try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start();

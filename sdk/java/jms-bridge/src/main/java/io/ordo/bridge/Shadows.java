@@ -147,7 +147,7 @@ final class Shadows implements AutoCloseable {
       status.add(Counter.SHADOW_OMITTED, 1);
       return;
     }
-    var unused =
+    var _ =
         producer
             .sendAsync(copy.shadow(), copy.inbound().message())
             .whenComplete((accepted, failure) ->

@@ -166,7 +166,7 @@ final class StageRoute implements RouteWork {
         status.add(Counter.TRANSACTIONS, 1);
       }
     } catch (JMSException | InterruptedException | RuntimeException e) {
-      var unused = activation.fail("cannot send to " + route.queue(), e);
+      var _ = activation.fail("cannot send to " + route.queue(), e);
     }
   }
 

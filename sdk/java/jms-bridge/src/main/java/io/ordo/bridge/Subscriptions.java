@@ -76,7 +76,7 @@ final class Subscriptions implements AutoCloseable {
     }
     refresh();
     long ms = route.discover().toMillis();
-    var unused = timer.scheduleWithFixedDelay(this::refresh, ms, ms, TimeUnit.MILLISECONDS);
+    var _ = timer.scheduleWithFixedDelay(this::refresh, ms, ms, TimeUnit.MILLISECONDS);
   }
 
   /** The interfaces that are not known to be deleted. */

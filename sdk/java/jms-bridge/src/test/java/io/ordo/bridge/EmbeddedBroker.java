@@ -68,7 +68,8 @@ final class EmbeddedBroker implements BeforeAllCallback, AfterAllCallback {
     Subscription first =
         service.getDestination(new ActiveMQQueue(queue)).getConsumers().stream()
             .filter(consumer -> !consumer.isBrowser())
-            .min(Comparator.comparing(it -> it.getConsumerInfo().getConsumerId().getSessionId()))
+            .min(
+                Comparator.comparingLong(it -> it.getConsumerInfo().getConsumerId().getSessionId()))
             .orElseThrow();
     service.getBroker().removeConsumer(first.getContext(), first.getConsumerInfo());
   }

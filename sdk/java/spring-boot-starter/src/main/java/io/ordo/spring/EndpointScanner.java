@@ -216,7 +216,7 @@ final class EndpointScanner {
     String destination = checkName("destination", resolve(annotation.destination()));
     String receiver = resolve(annotation.receiver());
     // Checked now, so that the error names the method.
-    var unused = SubscribeTo.of(destination).receiver(receiver);
+    var _ = SubscribeTo.of(destination).receiver(receiver);
     boolean hasPositions = !annotation.positions().isEmpty();
     String bean = resolve(annotation.positions());
     PositionStore store =

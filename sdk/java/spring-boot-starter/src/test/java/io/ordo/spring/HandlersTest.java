@@ -227,7 +227,7 @@ class HandlersTest {
   }
 
   private static List<String> received(String name) {
-    return received.computeIfAbsent(name, unused -> new CopyOnWriteArrayList<>());
+    return received.computeIfAbsent(name, _ -> new CopyOnWriteArrayList<>());
   }
 
   @SpringBootConfiguration

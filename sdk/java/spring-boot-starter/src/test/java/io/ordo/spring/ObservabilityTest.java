@@ -229,7 +229,7 @@ class ObservabilityTest {
       for (String name : names) {
         admin.createInterface(name, InterfaceConfig.builder().stages(name).build());
         worker.stage(name, work -> Outcome.complete());
-        var unused = producer.sendAsync(name, Message.of("x"));
+        var _ = producer.sendAsync(name, Message.of("x"));
       }
       worker.start();
       eventually().until(() -> count("process", "outcome", "complete") >= names.size());

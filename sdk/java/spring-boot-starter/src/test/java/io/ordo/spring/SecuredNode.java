@@ -17,17 +17,6 @@ import java.util.Map;
 /** One node that requires TLS and roles, with its files in a given directory. */
 final class SecuredNode implements AutoCloseable {
   private static final int LAUNCHES_MAX = 5;
-  private static final String CONFIGURATION =
-      """
-      node_id = 1
-      data_dir = "data"
-      public = "127.0.0.1:%1$d"
-      peer = "127.0.0.1:%2$d"
-      http = "127.0.0.1:%3$d"
-      peers = [{ node_id = 1, public = "127.0.0.1:%1$d", peer = "127.0.0.1:%2$d" }]
-      tls = { certificate = "pki/node-1.crt", key = "pki/node-1.key", ca = "pki/ca.crt" }
-      access = { mode = "required", admin_certificate_name = "admin" }
-      """;
 
   private final Path directory;
   private Map<String, String> admin = Map.of();
@@ -73,7 +62,17 @@ final class SecuredNode implements AutoCloseable {
         ServerSocket http = new ServerSocket(0, 1, loopback)) {
       Files.writeString(
           directory.resolve("node.toml"),
-          CONFIGURATION.formatted(client.getLocalPort(), peer.getLocalPort(), http.getLocalPort()));
+          """
+          node_id = 1
+          data_dir = "data"
+          public = "127.0.0.1:%1$d"
+          peer = "127.0.0.1:%2$d"
+          http = "127.0.0.1:%3$d"
+          peers = [{ node_id = 1, public = "127.0.0.1:%1$d", peer = "127.0.0.1:%2$d" }]
+          tls = { certificate = "pki/node-1.crt", key = "pki/node-1.key", ca = "pki/ca.crt" }
+          access = { mode = "required", admin_certificate_name = "admin" }
+          """
+              .formatted(client.getLocalPort(), peer.getLocalPort(), http.getLocalPort()));
       admin =
           Map.of(
               "ORDO_CLUSTER", "127.0.0.1:" + client.getLocalPort(),

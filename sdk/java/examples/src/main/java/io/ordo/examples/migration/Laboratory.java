@@ -28,7 +28,7 @@ final class Laboratory {
 
   /** Announces a valid order, with its number among all orders of the interface. */
   synchronized void expect(String name, int number, String text) {
-    expected.computeIfAbsent(name, unused -> new ArrayDeque<>()).add(new Order(number, text));
+    expected.computeIfAbsent(name, _ -> new ArrayDeque<>()).add(new Order(number, text));
   }
 
   /** Demands that the sequences of these interfaces continue from one system to the other. */
@@ -62,7 +62,7 @@ final class Laboratory {
     if (numbered.contains(name) && sequence != order.number()) {
       throw new IllegalStateException(arrival + " should have the number " + order.number());
     }
-    List<Source> path = sources.computeIfAbsent(name, unused -> new ArrayList<>());
+    List<Source> path = sources.computeIfAbsent(name, _ -> new ArrayList<>());
     if (path.isEmpty() || path.get(path.size() - 1) != source) {
       path.add(source);
     }

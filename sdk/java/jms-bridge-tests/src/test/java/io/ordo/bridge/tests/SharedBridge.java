@@ -29,7 +29,7 @@ final class SharedBridge implements BeforeAllCallback {
   }
 
   private Started get(Provider provider) throws Exception {
-    return store.getOrComputeIfAbsent(Rigs.class).get(provider);
+    return store.computeIfAbsent(Rigs.class).get(provider);
   }
 
   /** JUnit closes this after the last test. */
