@@ -2,8 +2,10 @@
 
 import dataclasses
 import enum
+import inspect
 import math
 import os
+from typing import TYPE_CHECKING
 from uuid import uuid4
 
 import pytest
@@ -13,6 +15,9 @@ from ordo import _model, _pb
 from ordo._credentials import CredentialFiles
 
 from support import SECRET
+
+if TYPE_CHECKING:
+    from ordo import Assignment
 
 
 @pytest.fixture(autouse=True)
@@ -63,6 +68,17 @@ def test_bad_input_is_named_without_its_contents(call, text):
         call()
     assert text in str(raised.value)
     assert SECRET not in str(raised.value)
+
+
+def test_a_handler_may_be_annotated_with_a_type_that_only_type_checkers_import():
+    def handle(work: Assignment) -> None: ...
+
+    assert ordo.Client().worker().stage("a")(handle) is handle
+
+
+@pytest.mark.parametrize("kind", [ordo.Client, ordo.blocking.Client, ordo.Subscription])
+def test_a_constructor_that_names_such_a_type_has_a_signature(kind):
+    assert inspect.signature(kind).parameters
 
 
 def test_a_token_is_sent_in_plaintext_only_to_loopback_unless_allowed():

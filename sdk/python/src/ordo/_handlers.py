@@ -9,6 +9,7 @@ import queue
 import threading
 import traceback
 import types
+from annotationlib import Format
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
@@ -26,7 +27,8 @@ class Handler:
         if not callable(function):
             raise TypeError(f"{field}: expected a function, got {type(function).__name__}")
         try:
-            signature = inspect.signature(function)
+            # An annotation may name a type that only type checkers import.
+            signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
         except ValueError:
             pass  # Some built-in functions have none.
         else:
