@@ -88,6 +88,27 @@ def test_a_new_client_works_if_the_parent_has_closed_its_own(ordo_server: DevSer
     assert run(ordo_server, program) == ["1", "2", "3"]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows that gRPC has stopped")
+def test_a_thread_that_another_library_started_in_a_handler_is_not_taken_for_grpc(ordo_server: DevServer) -> None:
+    program = """
+        import ctypes
+
+        with Client() as client:
+            send(client.producer())
+            consumer = client.consumer()
+
+            @consumer.on("a")
+            def start_native_thread(delivery):
+                libc = ctypes.CDLL(None)
+                assert libc.pthread_create(ctypes.byref(ctypes.c_ulong()), None, libc.pause, None) == 0
+                consumer.stop()
+
+            consumer.run()
+        in_child(send_with_new_client)
+    """
+    assert run(ordo_server, program) == ["1", "2"]
+
+
 def test_a_client_in_use_makes_the_child_fail_at_once_and_is_not_harmed(ordo_server: DevServer) -> None:
     program = """
         client = Client()

@@ -16,18 +16,26 @@ REMEDY = (
 )
 _THREADS = Path("/proc/self/task")
 _STOP_MAX = 10.0
+# How the threads of this package and of the standard library are named. They may have ended by the time of a fork.
+_PYTHON_NAMES = (b"ordo-", b"Thread-", b"ThreadPool", b"asyncio_")
 
 
 def _native_threads() -> set[int]:
-    """The threads that are not Python's and have a name of their own, as all of gRPC's do. Only Linux lists them."""
+    """The threads that are not Python's and have a name of their own, as all of gRPC's do. Only Linux lists them.
+
+    A thread without a name of its own has that of the thread that started it.
+    """
     found = set()
+    threads = threading.enumerate()
+    # Linux keeps 15 bytes of a name.
+    inherited = (*_PYTHON_NAMES, *(it.name.encode(errors="replace")[:15] + b"\n" for it in threads))
     with contextlib.suppress(OSError):
         unnamed = (_THREADS / str(os.getpid()) / "comm").read_bytes()
         for thread in _THREADS.iterdir():
             with contextlib.suppress(OSError):  # It has ended.
-                if (thread / "comm").read_bytes() != unnamed:
+                if not (thread / "comm").read_bytes().startswith((unnamed, *inherited)):
                     found.add(int(thread.name))
-    return found - {thread.native_id for thread in threading.enumerate()}
+    return found - {thread.native_id for thread in threads}
 
 
 class Grpc:
