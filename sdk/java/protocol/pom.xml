@@ -20,14 +20,22 @@
 
   <dependencies>
     <dependency>
+      <!-- The lite runtime is smaller, but needs sun.misc.Unsafe, about which the JVM warns. -->
       <groupId>com.google.protobuf</groupId>
-      <artifactId>protobuf-javalite</artifactId>
+      <artifactId>protobuf-java</artifactId>
       <version>${protobuf.version}</version>
     </dependency>
     <dependency>
+      <!-- It works with either runtime. grpc-protobuf would add all of Google's common protos. -->
       <groupId>io.grpc</groupId>
       <artifactId>grpc-protobuf-lite</artifactId>
       <version>${grpc.version}</version>
+      <exclusions>
+        <exclusion>
+          <groupId>com.google.protobuf</groupId>
+          <artifactId>protobuf-javalite</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
@@ -44,8 +52,6 @@
         <version>5.1.14</version>
         <configuration>
           <protoc>${protobuf.version}</protoc>
-          <!-- The lite runtime has a third of the code, and starts without building descriptors. -->
-          <liteOnly>true</liteOnly>
           <sourceDirectories>
             <sourceDirectory>${project.basedir}/../../../proto</sourceDirectory>
             <sourceDirectory>${project.basedir}/src/main/proto</sourceDirectory>

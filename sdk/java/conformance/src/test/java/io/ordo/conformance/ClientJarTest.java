@@ -68,6 +68,24 @@ class ClientJarTest {
     assertThat(providers).isNotEmpty().allMatch(files::contains);
   }
 
+  /** The generated code has its descriptors in string constants, which shading could rewrite. */
+  @Test
+  void everyMessageStillHasItsDescriptor() throws ReflectiveOperationException {
+    Class<?> message = Class.forName("io.ordo.shaded.google.protobuf.Message");
+    List<String> descriptors = new ArrayList<>();
+    for (String name : files) {
+      if (name.matches("io/ordo/shaded/(v1|rpc)/\\w+\\.class")) {
+        Class<?> type = Class.forName(name.replaceFirst("\\.class$", "").replace('/', '.'));
+        if (message.isAssignableFrom(type)) {
+          Object descriptor = type.getMethod("getDescriptor").invoke(null);
+          descriptors.add(
+              (String) descriptor.getClass().getMethod("getFullName").invoke(descriptor));
+        }
+      }
+    }
+    assertThat(descriptors).isNotEmpty().allMatch(name -> name.matches("ordo\\.(v1|rpc)\\.\\w+"));
+  }
+
   @Test
   void noShadedTypeIsInAPublicSignature() throws ClassNotFoundException {
     List<String> signatures = new ArrayList<>();
