@@ -88,6 +88,10 @@
               <transformers>
                 <transformer implementation="org.apache.maven.plugins.shade.resource.ManifestResourceTransformer">
                   <mainClass>io.ordo.bridge.Main</mainClass>
+                  <manifestEntries>
+                    <!-- Providers load native libraries, such as Netty's for epoll. -->
+                    <Enable-Native-Access>ALL-UNNAMED</Enable-Native-Access>
+                  </manifestEntries>
                 </transformer>
               </transformers>
             </configuration>

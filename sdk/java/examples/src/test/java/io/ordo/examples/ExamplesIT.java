@@ -35,6 +35,7 @@ class ExamplesIT {
     String finish(int status) throws Exception {
       assertThat(process.waitFor(5, MINUTES)).as("ended in time").isTrue();
       assertThat(process.exitValue()).as(Files.readString(err)).isEqualTo(status);
+      assertThat(Files.readString(err)).doesNotContain("sun.misc.Unsafe", "restricted method");
       return output();
     }
 

@@ -25,8 +25,10 @@ final class ClientIdProbe {
     command.add(Path.of(System.getProperty("java.home"), "bin", "java").toString());
     // A provider may need system properties, for example for TLS. A JMX port cannot be shared.
     ManagementFactory.getRuntimeMXBean().getInputArguments().stream()
-        .filter(option -> option.matches("-D(?!com\\.sun\\.management).*|--add-.*"))
+        .filter(option -> option.matches("-D(?!com\\.sun\\.management).*|--(add|sun-misc)-.*"))
         .forEach(command::add);
+    // The jar's manifest grants this only with -jar.
+    command.add("--enable-native-access=ALL-UNNAMED");
     command.addAll(List.of("-cp", System.getProperty("java.class.path")));
     command.addAll(List.of(ClientIdProbe.class.getName(), config.toString(), clientId));
     Process process =
