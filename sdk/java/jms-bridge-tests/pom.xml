@@ -14,7 +14,7 @@
 
   <properties>
     <artemis.version>2.58.0</artemis.version>
-    <!-- Version 5 is the last for javax.jms. -->
+    <!-- Version 5 of each is the last for javax.jms. -->
     <classic.version>5.19.8</classic.version>
     <openmq.version>5.1.4</openmq.version>
     <maven.install.skip>true</maven.install.skip>
@@ -140,6 +140,11 @@
       <plugin>
         <artifactId>maven-failsafe-plugin</artifactId>
         <configuration>
+          <!-- Artemis's Netty loads a native library and uses sun.misc.Unsafe. -->
+          <argLine>
+            ${test.jvmArgs} "-Djava.io.tmpdir=${java.io.tmpdir}"
+            --enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow
+          </argLine>
           <systemPropertyVariables>
             <artemis.jakarta.jar>${project.build.directory}/dependency/artemis-jakarta-client-${artemis.version}.jar</artemis.jakarta.jar>
             <openmq.lib>${project.build.directory}/dependency/mq/lib</openmq.lib>

@@ -48,6 +48,11 @@ public final class OpenMqMain {
             "persist.file.sync.enabled=true")) {
       options.add("-Dimq." + setting);
     }
+    // OpenMQ's own formatter needs an internal class that the JDK no longer has.
+    for (String handler : List.of("FileHandler", "ConsoleHandler")) {
+      options.add(
+          "-Djava.util.logging." + handler + ".formatter=java.util.logging.SimpleFormatter");
+    }
     PrintStream out = System.out;
     System.setOut(System.err);
     broker.getMethod("main", String[].class).invoke(null, (Object) options.toArray(String[]::new));

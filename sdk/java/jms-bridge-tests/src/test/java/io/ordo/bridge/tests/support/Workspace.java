@@ -92,8 +92,8 @@ public final class Workspace implements AutoCloseable {
         List.of(
             "-Xmx1g",
             "-XX:-UsePerfData",
-            // For the log of OpenMQ's broker.
-            "--add-exports=java.base/sun.security.action=ALL-UNNAMED",
+            // As the bridge's manifest does for `java -jar`.
+            "--enable-native-access=ALL-UNNAMED",
             "-Djava.io.tmpdir=" + directory,
             "-Dactivemq.idgenerator.hostname=tests",
             "-Dactivemq.idgenerator.localport=" + nextJvm.getAndIncrement(),
