@@ -42,6 +42,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.mariadb.jdbc.MariaDbDataSource;
 import org.mariadb.jdbc.MariaDbPoolDataSource;
+import org.mariadb.jdbc.export.MariaDbDataTruncation;
 
 /** What differs on MariaDB: its collations, its counts of rows and its driver's exceptions. */
 @Tag("long")
@@ -126,9 +127,11 @@ class MariaDbTest {
       awaitDelivery(name, "default");
     }
     assertThat(results(name)).containsExactly("a", "b");
-    String thrown = "the handler threw " + SQLTransientConnectionException.class.getName();
+    String thrown = "the handler threw ";
     assertThat(admin.listDeadLetters(name).map(DeadLetter::reason))
-        .containsExactly(thrown + " (SQLSTATE 45000)", thrown + " (SQLSTATE 01000)");
+        .containsExactly(
+            thrown + SQLTransientConnectionException.class.getName() + " (SQLSTATE 45000)",
+            thrown + MariaDbDataTruncation.class.getName() + " (SQLSTATE 01000)");
   }
 
   /** The pool's own {@code abort} would turn auto-commit on and lend the connection again. */
@@ -240,7 +243,7 @@ class MariaDbTest {
   }
 
   private static String url(String options) {
-    return "jdbc:mariadb://127.0.0.1:" + port + "/lab?user=lab" + options;
+    return "jdbc:mariadb://127.0.0.1:" + port + "/lab?sslMode=disable&user=lab" + options;
   }
 
   private static void updateAChangedRow(Connection connection) throws SQLException {
