@@ -69,7 +69,7 @@ section_release() {
         ordo_install debootstrap bubblewrap umoci skopeo iproute2
     fi
     manifest_tools
-    java_tools
+    ordo_java
     if ! { command -v rpm && command -v qemu-x86_64; } >/dev/null; then ordo_install rpm qemu-user; fi
     artifacts=${ORDO_TEST_ARTIFACTS:-$(cluster/release)}
     ORDO_TEST_COMPILERS=$(ordo_portable_compilers "$(uname -m)") tests/packages/release "$artifacts"
@@ -90,7 +90,7 @@ platform_test() { # NAME
 section_kubernetes() { platform_test kubernetes; }
 section_systemd() { platform_test systemd; }
 section_compose() { platform_test compose; }
-section_keycloak() { java_tools; platform_test keycloak; }
+section_keycloak() { ordo_java; platform_test keycloak; }
 
 section_arm64() {
     build --quiet

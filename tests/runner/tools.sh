@@ -8,10 +8,7 @@ actionlint=1.7.12
 shellcheck=0.11.0
 compose=5.5.1
 seaweedfs=4.18 # an S3 server
-# A later version of these is used if it is installed.
-nodejs=26
-openjdk=25
-apache_maven=3.10
+nodejs=26 # unless a later version is installed
 python_packages=(
     buf-bin==1.75.0 # the linter of the protos
     PyYAML==6.0.5 # reads what Helm renders
@@ -68,45 +65,15 @@ browser() {
     if ! has_browser; then ordo_install chromium chromium-driver; fi
 }
 
-# Whether the command prints this version or a later one, as in "v26.1.0" or "javac 25".
-has_version() { # VERSION COMMAND...
-    local output
-    output=$("${@:2}" 2>/dev/null) && [[ $output =~ [[:blank:]v]([0-9]+(\.[0-9]+)*) ]] &&
-        printf '%s\n' "$1" "${BASH_REMATCH[1]}" | sort -C -V
-}
-
 # Only tests need Node.js. `npm ci` writes node_modules/.package-lock.json last.
 node_tools() {
-    if ! has_version "$nodejs" node --version; then ordo_conda_program node nodejs "$nodejs" || true; fi
-    if ! { has_version "$nodejs" node --version && command -v npm >/dev/null; }; then
+    if ! ordo_has_version "$nodejs" node --version; then ordo_conda_program node nodejs "$nodejs" || true; fi
+    if ! { ordo_has_version "$nodejs" node --version && command -v npm >/dev/null; }; then
         echo "tests/run: Node.js $nodejs or later is needed, with npm; install it from https://nodejs.org, or install micromamba" >&2
         return 2
     fi
     if [[ ! tests/web/node_modules/.package-lock.json -nt tests/web/package-lock.json ]]; then
         npm ci --prefix tests/web --ignore-scripts --no-audit --no-fund --loglevel error
-    fi
-}
-
-# Maven uses the JDK in JAVA_HOME, and the scripts use the one in PATH.
-has_jdk() {
-    has_version "$openjdk" javac --version &&
-        { [[ -z ${JAVA_HOME:-} ]] || has_version "$openjdk" "$JAVA_HOME/bin/javac" --version; }
-}
-
-# Debian 12's JDK and Maven are too old, and so is conda-forge's Maven.
-java_tools() {
-    local home=$ORDO_CACHE/openjdk-$openjdk/lib/jvm
-    if ! has_jdk; then
-        if [[ ! -x $home/bin/javac ]] && ! ordo_conda openjdk "$openjdk"; then
-            echo "tests/run: JDK $openjdk or later is needed, in PATH and in JAVA_HOME if that is set;" \
-                "install it from https://adoptium.net, or install micromamba" >&2
-            return 2
-        fi
-        export JAVA_HOME=$home PATH=$home/bin:$PATH
-    fi
-    if ! has_version "$apache_maven" mvn --batch-mode --version; then
-        echo "tests/run: Maven $apache_maven or later is needed; install it from https://maven.apache.org/download.cgi" >&2
-        return 2
     fi
 }
 
@@ -120,7 +87,7 @@ mariadb_server() {
 }
 
 maven() {
-    java_tools
+    ordo_java
     (cd sdk/java && mvn --batch-mode --no-transfer-progress "-Djava.io.tmpdir=$TMPDIR" "$@")
 }
 
@@ -170,5 +137,5 @@ section_tools() {
     manifest_tools
     web_tools
     postgres_server
-    java_tools
+    ordo_java
 }
