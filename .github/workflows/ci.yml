@@ -14,13 +14,16 @@ jobs:
     runs-on: ubuntu-latest
     # The tests make network namespaces, and keep their files in /dev/shm.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged --tmpfs /dev/shm:exec,size=8g
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # tests compare with earlier versions
       - uses: mamba-org/setup-micromamba@v2
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       # The checkout belongs to the runner's user, not to the container's.
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run
@@ -31,11 +34,14 @@ jobs:
     runs-on: ubuntu-latest
     # The artifacts are tested in namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
       - run: git config --global --add safe.directory "$PWD"
       # The image gets this system's libraries.
       - run: apt-get update && apt-get --yes upgrade

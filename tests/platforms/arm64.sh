@@ -12,8 +12,8 @@ tools=$(ordo_portable_compilers aarch64)
 sysroot=$("$tools-gcc" -print-sysroot)
 target=$(ordo_target)/arm64
 # With its source, the standard library can be built for any target.
-[[ -d $ORDO_CACHE/rust-1.96 ]] || ordo_conda rust 1.96 '' rust-src=1.96
-env ROCKSDB_COMPILE=1 ROCKSDB_STATIC=1 "PATH=$ORDO_CACHE/rust-1.96/bin:$PATH" RUSTC_BOOTSTRAP=1 \
+rustup component add rust-src
+env ROCKSDB_COMPILE=1 ROCKSDB_STATIC=1 RUSTC_BOOTSTRAP=1 \
     "CC_aarch64_unknown_linux_gnu=$tools-gcc" "CXX_aarch64_unknown_linux_gnu=$tools-g++" "AR_aarch64_unknown_linux_gnu=$tools-ar" \
     "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=$tools-link" "BINDGEN_EXTRA_CLANG_ARGS=--sysroot=$sysroot" \
     cargo build -Zbuild-std --locked --workspace --profile quick --target aarch64-unknown-linux-gnu --target-dir "$target" \

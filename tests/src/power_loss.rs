@@ -189,12 +189,8 @@ impl Power {
             admin.create_interface("lab", staged(&[])).await?;
             return Ok(before);
         }
-        for place in 0..3 {
-            ensure!(
-                self.nodes.nodes[place].runs(),
-                "{}",
-                self.nodes.nodes[place].said()
-            );
+        for node in &mut self.nodes.nodes {
+            ensure!(node.runs(), "{}", node.said());
         }
         // A known message gets its first answer; an acknowledged one that was lost would get a new sequence.
         let known = self.sent.saturating_sub(400).max(1);

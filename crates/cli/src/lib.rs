@@ -31,7 +31,6 @@ use cli::{Cli, Command};
 use exit::Exit;
 
 /// Parses this process's arguments, runs the command, prints any error, and returns the exit status.
-#[must_use]
 pub fn main() -> ExitCode {
     #[cfg(all(target_arch = "x86_64", target_feature = "pclmulqdq"))]
     cpu::check();

@@ -49,7 +49,7 @@ fn without_trace(headers: &[Header]) -> impl Iterator<Item = &Header> {
 }
 
 fn digest_sorted<'a>(payload: &[u8], headers: impl Iterator<Item = &'a Header>) -> Digest {
-    let mut sorted: smallvec::SmallVec<[&Header; 8]> = headers.collect();
+    let mut sorted: smallvec::SmallVec<&Header, 8> = headers.collect();
     sorted.sort_by_key(|header| &header.name);
     digest_of(payload, sorted.into_iter())
 }

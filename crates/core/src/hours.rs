@@ -44,7 +44,7 @@ pub struct FinishedHour {
 /// would cost a cache miss.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HourIndex {
-    hours: SmallVec<[FinishedHour; 1]>,
+    hours: SmallVec<FinishedHour, 1>,
     /// The first sequence that this index of hours covers. Meaningless if `hours` is empty.
     from: Sequence,
     /// The latest hour in `hours`; 0 if the list is empty.

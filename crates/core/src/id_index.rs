@@ -36,7 +36,7 @@ const _: () = assert!(
 /// confirm each match and supply the id at a place when a table is rebuilt.
 #[derive(Clone, Default)]
 pub(crate) struct IdIndex {
-    tables: SmallVec<[IdTable; 1]>,
+    tables: SmallVec<IdTable, 1>,
     /// The number of ids in the buckets of all tables, excluding overflowed ids.
     len: usize,
 }

@@ -360,7 +360,7 @@ struct TouchedMessages<'a> {
     /// The message that the command changed, and the last released message.
     messages: [Option<(Sequence, &'a Slot)>; 2],
     /// The dead letters of the message that the command changed.
-    dead_letters: SmallVec<[&'a DeadLetterSummary; 2]>,
+    dead_letters: SmallVec<&'a DeadLetterSummary, 2>,
 }
 
 /// Returns the human-readable sentence that states the invariant called `name`.

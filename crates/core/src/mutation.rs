@@ -426,7 +426,7 @@ pub struct Record {
     /// The time at which the message was ingested.
     pub accepted_at: WallTime,
     /// Time at which each stage was completed, in milliseconds after `accepted_at`.
-    pub stage_times: SmallVec<[u32; 4]>,
+    pub stage_times: SmallVec<u32, 4>,
     /// The wall-clock time at which the last destination finished the message.
     pub finished_at: WallTime,
     /// The cluster time at which the last destination finished the message. Retention counts from this time.

@@ -32,7 +32,7 @@ pub struct WatchGroup {
     #[serde(serialize_with = "str::serialize", deserialize_with = "shared")]
     pub destination: Arc<str>,
     /// The events, in order.
-    pub events: SmallVec<[WatchEvent; 1]>,
+    pub events: SmallVec<WatchEvent, 1>,
 }
 
 fn shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {

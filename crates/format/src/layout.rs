@@ -33,7 +33,7 @@ pub fn grid(headings: &[impl AsRef<str>], rows: impl Iterator<Item = Vec<String>
     let headings = headings.iter().map(AsRef::as_ref);
     let mut table = Table::new();
     table
-        .load_preset(presets::NOTHING)
+        .load_style(presets::NOTHING)
         .set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(
         headings

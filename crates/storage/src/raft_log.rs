@@ -228,7 +228,7 @@ fn encode_membership(index: u64, membership: &Membership) -> Result<Bytes, LogEr
             .map(|(id, member)| (*id, member.clone()))
             .collect(),
     };
-    let bytes = postcard::to_stdvec(&record);
+    let bytes = postcard::to_vec(&record);
     bytes
         .map(Bytes::from)
         .map_err(|error| LogError::Unreadable {

@@ -167,12 +167,14 @@ fn check_no_secret(field: &str, text: &str) -> Result<(), Failure> {
     }
 }
 
-/// Returns true if `text` has no control or invisible characters, that is, if `Debug` would escape only quotes and
-/// backslashes.
+/// Returns true if `text` has no control, format, private or unassigned characters, and no separator but the space.
+/// Combining marks are printable, because Thai and Hindi names need them.
 fn is_printable(text: &str) -> bool {
-    let is_kept = |character: &char| *character != '\\';
-    let escaped = text.escape_debug().filter(is_kept);
-    escaped.eq(text.chars().filter(is_kept))
+    use unicode_properties::GeneralCategoryGroup::{Other, Separator};
+    use unicode_properties::UnicodeGeneralCategory;
+    text.chars().all(|character| {
+        character == ' ' || !matches!(character.general_category_group(), Other | Separator)
+    })
 }
 
 fn invalid(field: &str, problem: &str, allowed: &str) -> Failure {

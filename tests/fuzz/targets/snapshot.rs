@@ -240,7 +240,7 @@ fn fields(transfer: &Transfer, files: &[File]) -> Vec<u8> {
         files: files.to_vec(),
     };
     let mut bytes = vec![1];
-    bytes.extend(postcard::to_stdvec(&manifest).expect("plain data"));
+    bytes.extend(postcard::to_vec(&manifest).expect("plain data"));
     bytes
 }
 

@@ -3,9 +3,11 @@
 //! cargo-semver-checks and cargo-public-api read rustdoc's JSON, which needs a matching nightly compiler and another
 //! build of all dependencies. The crate exports everything from its root, so its syntax is enough.
 
+use quote::quote;
 use syn::visit_mut::VisitMut;
 use syn::{
-    Attribute, Fields, FnArg, ImplItem, Item, Signature, TraitItem, Type, UseTree, Visibility,
+    Attribute, Fields, FnArg, ImplItem, Item, ReceiverKind, Signature, TraitItem, Type, UseTree,
+    Visibility,
 };
 
 use crate::Items;
@@ -98,7 +100,7 @@ fn members(item: &Item, name: &str) -> Vec<String> {
             members.push(format!("requires {bounds} {{ {required} }}"));
         }
         Item::Impl(item) if type_name(&item.self_ty).is_some_and(|it| it == name) => {
-            match item.trait_.as_ref().and_then(|it| it.1.segments.last()) {
+            match item.trait_.as_ref().and_then(|it| it.0.segments.last()) {
                 Some(implemented) => members.push(format!("impl {}", text(implemented))),
                 None => members.extend(item.items.iter().filter_map(associated)),
             }
@@ -137,7 +139,13 @@ fn signature(signature: &Signature) -> String {
     let mut signature = signature.clone();
     WithoutModules.visit_signature_mut(&mut signature);
     let inputs = signature.inputs.iter().map(|input| match input {
-        FnArg::Receiver(receiver) => text(&receiver.ty),
+        FnArg::Receiver(receiver) => match &receiver.kind {
+            ReceiverKind::Reference(and, lifetime, mutability) => {
+                text(&quote!(#and #lifetime #mutability Self))
+            }
+            ReceiverKind::Typed(_, written) => text(written),
+            _ => "Self".to_owned(),
+        },
         FnArg::Typed(parameter) => text(&parameter.ty),
     });
     let inputs = inputs.collect::<Vec<_>>().join(", ");

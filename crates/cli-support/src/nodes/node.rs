@@ -40,7 +40,7 @@ impl LocalNode {
     /// Creates one node for every three addresses (client, peer and HTTP), with ids from 1 and files in `directory`.
     /// Nothing is written or started.
     pub fn all_at(addresses: &[SocketAddr], directory: &Path) -> Vec<Self> {
-        let node = |(id, addresses): (u64, &[SocketAddr])| Self {
+        let node = |(id, addresses): (u64, &[SocketAddr; 3])| Self {
             id,
             public: addresses[0],
             peer: addresses[1],
@@ -50,7 +50,7 @@ impl LocalNode {
             log: directory.join(format!("node{id}.log")),
             process: None,
         };
-        (1..).zip(addresses.chunks_exact(3)).map(node).collect()
+        (1..).zip(addresses.as_chunks().0).map(node).collect()
     }
 
     /// Writes the node's configuration file, which lists `members` as peers and ends with the TOML tables in `extra`.

@@ -54,7 +54,7 @@ impl InterfaceContext<'_> {
         let from = self.destination(number).reported_through();
         let wanted = checkpoint.0.saturating_sub(from.0);
         let count = self.take_steps(wanted);
-        let mut outcomes: SmallVec<[WatchEvent; 4]> = SmallVec::new();
+        let mut outcomes: SmallVec<WatchEvent, 4> = SmallVec::new();
         for sequence in (from.0 + 1..=from.0 + count).map(Sequence) {
             let Some(slot) = self.interface.slot(sequence) else {
                 self.mark_broken(SLOTS_ARE_THE_UNFINISHED);

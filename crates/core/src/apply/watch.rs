@@ -80,7 +80,7 @@ impl InterfaceContext<'_> {
         // events are often for the same interface, and most destinations have the same name.
         let destination = match last.filter(|last| *last.destination == *destination) {
             Some(last) if last.interface == interface.name => {
-                return last.events.extend_from_slice(events);
+                return last.events.extend(events);
             }
             Some(last) => Arc::clone(&last.destination),
             None => destination.into(),

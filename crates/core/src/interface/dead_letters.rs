@@ -53,7 +53,7 @@ pub struct DeadLetter {
     /// The total number of headers in all header rows.
     pub header_count: u8,
     /// Time at which each earlier stage was completed, in milliseconds after `accepted_at`.
-    pub stage_times: SmallVec<[u32; 4]>,
+    pub stage_times: SmallVec<u32, 4>,
     /// The sequence under which this dead letter is currently being redriven, if any.
     pub redriven_as: Option<Sequence>,
     /// The earlier dead letter that the failed message was redriving, if the message was a redrive.

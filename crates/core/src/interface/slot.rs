@@ -133,7 +133,7 @@ impl Slot {
         let mut past = SlotHistory::default();
         past.change(|past| {
             past.redrive_of = Some(key);
-            past.stage_times.extend_from_slice(&dead_letter.stage_times);
+            past.stage_times.extend(&dead_letter.stage_times);
         });
         Self {
             message_id,

@@ -34,7 +34,7 @@ pub(crate) enum SlotHistory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LongSlotHistory {
     pub(crate) redrive_of: Option<DeadLetterKey>,
-    pub(crate) stage_times: SmallVec<[u32; 8]>,
+    pub(crate) stage_times: SmallVec<u32, 8>,
     pub(crate) turn_entered: Turn,
     pub(crate) outages_before: u32,
     pub(crate) setbacks: Setbacks,
@@ -157,7 +157,7 @@ impl SlotHistory {
     pub(crate) fn to_long(&self) -> LongSlotHistory {
         LongSlotHistory {
             redrive_of: self.redrive_of().copied(),
-            stage_times: SmallVec::from_slice(self.stage_times()),
+            stage_times: SmallVec::from(self.stage_times()),
             turn_entered: self.turn_entered(),
             outages_before: self.outages_before(),
             setbacks: *self.setbacks(),

@@ -20,7 +20,7 @@ pub(super) struct SlotRow {
     not_before: ClusterTime,
     body: BodyId,
     redrive_of: Option<DeadLetterKey>,
-    stage_times: SmallVec<[u32; 8]>,
+    stage_times: SmallVec<u32, 8>,
     turn: Turn,
     turn_entered: Turn,
     payload_bytes: u32,

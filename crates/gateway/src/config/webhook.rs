@@ -433,7 +433,7 @@ impl GatewayConfig {
         }
         let content_type = &webhook.content_type;
         if !(content_type.contains('/') || webhook.posts_hl7())
-            || HeaderValue::from_str(content_type).is_err()
+            || HeaderValue::from_bytes(content_type.as_bytes()).is_err()
         {
             let found = format!("{content_type:?}");
             let allowed = "a media type, such as \"application/json\", or \"hl7\"";

@@ -23,7 +23,7 @@ pub(super) const STATE: &str = "ordo-state";
 /// Sets a header. The value must be valid in HTTP, as names, numbers, ids and encoded values are; an invalid value is
 /// silently dropped.
 pub(super) fn set(map: &mut HeaderMap, name: &'static str, value: impl Display) {
-    if let Ok(value) = HeaderValue::try_from(value.to_string()) {
+    if let Ok(value) = HeaderValue::try_from(value.to_string().into_bytes()) {
         map.insert(name, value);
     }
 }

@@ -155,7 +155,7 @@ fn parse_secrets(text: &str) -> Result<Vec<Vec<u8>>, String> {
 }
 
 fn parse_authorization(text: &str) -> Result<HeaderValue, String> {
-    let value = HeaderValue::from_str(text.trim()).ok();
+    let value = HeaderValue::from_bytes(text.trim().as_bytes()).ok();
     let value = value.filter(|value| !value.is_empty());
     let mut value = value.ok_or("does not have exactly one line of text")?;
     value.set_sensitive(true);
@@ -189,6 +189,7 @@ mod tests {
             assert_eq!(parse_secrets(&text).unwrap_err(), error);
         }
         assert_eq!(parse_authorization("Bearer a\n").unwrap(), "Bearer a");
+        assert_eq!(parse_authorization("Key clé").unwrap(), "Key clé");
         assert!(parse_authorization("\n").is_err() && parse_authorization("a\nb").is_err());
     }
 

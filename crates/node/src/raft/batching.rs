@@ -101,7 +101,7 @@ impl AppendBatching {
             && eligible.voters.contains(&node_id)
             && eligible.not_before.is_none_or(|at| at <= Instant::now())
             && (self.batched)
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
                 .is_ok()
     }
 }

@@ -217,7 +217,7 @@ impl WriteAllowance {
         let take = |left: i64| (left >= signed(at_least)).then(|| left - signed(bytes));
         let taken = self
             .left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         if taken.is_ok() {
             self.taken.fetch_add(bytes, Ordering::Relaxed);
         }

@@ -401,7 +401,7 @@ mod tests {
             ("[[interface]]\n[interface]", "line 2: invalid TOML"),
             (
                 "[[interface]]\n[[interface]]\nstages = [\n[[interface]]",
-                "line 4: invalid TOML",
+                "line 3: invalid TOML",
             ),
         ] {
             let error = error(text);

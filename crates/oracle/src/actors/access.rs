@@ -75,7 +75,7 @@ impl AccessActor {
         let places = (0..TOKENS).map(|place| {
             let mut random = StdRng::seed_from_u64(random.random());
             async move {
-                for number in 0_u64.. {
+                for number in 0..u64::MAX {
                     self.use_token(&format!("{name}-{place}-{number}"), &mut random)
                         .await;
                     sleep(RETRY_PAUSE).await;

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 /// A complete encoded key, stored inline to avoid a heap allocation.
-type WholeKey = SmallVec<[u8; 48]>;
+type WholeKey = SmallVec<u8, 48>;
 
 #[derive(Default)]
 pub(super) struct GroupedRows<V>(BTreeMap<u32, SortedMap<WholeKey, V>>);
@@ -23,7 +23,7 @@ fn group_of(key: &[u8]) -> u32 {
 
 impl<V: Default> GroupedRows<V> {
     pub(super) fn get(&self, key: &[u8]) -> Option<&V> {
-        self.0.get(&group_of(key))?.get(&WholeKey::from_slice(key))
+        self.0.get(&group_of(key))?.get(&WholeKey::from(key))
     }
 
     /// Returns the first row whose key satisfies the lower bound `from`.
@@ -32,7 +32,7 @@ impl<V: Default> GroupedRows<V> {
             Bound::Included(key) | Bound::Excluded(key) => group_of(key),
             Bound::Unbounded => 0,
         };
-        let from = from.map(WholeKey::from_slice);
+        let from = from.map(WholeKey::from);
         self.0
             .range(first..)
             .find_map(|(_, rows)| rows.next(from.as_ref()))
@@ -46,7 +46,7 @@ impl<V: Default> GroupedRows<V> {
     /// `None` means no row.
     pub(super) fn change(&mut self, key: &[u8], change: impl FnOnce(Option<V>) -> Option<V>) {
         let rows = self.0.entry(group_of(key)).or_default();
-        rows.change(WholeKey::from_slice(key), change);
+        rows.change(WholeKey::from(key), change);
         if rows.last_key().is_none() {
             self.0.remove(&group_of(key));
         }
@@ -65,10 +65,7 @@ impl<V: Default> GroupedRows<V> {
         let emptied = self
             .0
             .extract_if(group_of(first)..=group_of(end), |_, rows| {
-                rows.remove_range(
-                    WholeKey::from_slice(first)..WholeKey::from_slice(end),
-                    &mut gone,
-                );
+                rows.remove_range(WholeKey::from(first)..WholeKey::from(end), &mut gone);
                 rows.last_key().is_none()
             });
         emptied.for_each(drop);

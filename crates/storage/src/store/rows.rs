@@ -187,8 +187,7 @@ fn prepend_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
 
 fn append_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
     out.push(version);
-    *out = postcard::to_extend(fields, std::mem::take(out))
-        .expect("a row is plain data and memory takes all of it");
+    postcard::to_extend(fields, out).expect("a row is plain data and memory takes all of it");
 }
 
 /// Decodes the row that is stored under `key`.

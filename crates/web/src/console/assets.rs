@@ -35,7 +35,8 @@ const ASSETS: &[(&str, &str, &str)] = &[
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let contents = ASSETS.iter().map(|(_, _, content)| content);
     let hash = contents.fold(Sha256::new(), Sha256::chain_update);
-    format!("v={:.12x}", hash.finalize())
+    let [a, b, c, d, ..] = hash.finalize().0;
+    format!("v={:08x}", u32::from_be_bytes([a, b, c, d]))
 });
 
 pub(super) fn address(name: &str) -> String {

@@ -113,7 +113,7 @@ mod tests {
         let id = random_id();
         let line =
             format!("a=é; b; ordo_session_7481={id}; ordo_session_7480=; ordo_login_7480={id}");
-        let headers = HeaderMap::from_iter([(COOKIE, line.parse().unwrap())]);
+        let headers = HeaderMap::from_iter([(COOKIE, line.into_bytes().try_into().unwrap())]);
         assert_eq!(CookieKind::Session.read(&url, &headers), None);
         assert_eq!(CookieKind::Login.read(&url, &headers), Some(id));
     }

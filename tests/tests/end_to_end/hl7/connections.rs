@@ -74,7 +74,7 @@ async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_n
     );
     let (arrivals, mut arrived) = mpsc::unbounded_channel();
     tokio::spawn(async move {
-        for connection in 0_u32.. {
+        for connection in 0..u32::MAX {
             let (mut stream, _) = listener.accept().await.unwrap();
             let arrivals = arrivals.clone();
             tokio::spawn(async move {

@@ -230,10 +230,9 @@ async fn without_a_quorum_no_leader_is_named() {
     let mut nodes = Nodes::three().await.unwrap();
     let leader = nodes.leader().await;
     let left = (leader + 1) % 3;
-    for place in 0..3 {
-        let leaves = place != left;
-        if leaves {
-            nodes.nodes[place].kill().unwrap();
+    for (place, node) in nodes.nodes.iter_mut().enumerate() {
+        if place != left {
+            node.kill().unwrap();
         }
     }
     let said = nodes.succeeds("cluster status").await;
@@ -245,9 +244,9 @@ async fn without_a_quorum_no_leader_is_named() {
     // A leader that lost its followers is not named either.
     nodes.nodes[leader].start().unwrap();
     let leader = nodes.leader().await;
-    for place in 0..3 {
-        if place != leader && nodes.nodes[place].runs() {
-            nodes.nodes[place].kill().unwrap();
+    for (place, node) in nodes.nodes.iter_mut().enumerate() {
+        if place != leader && node.runs() {
+            node.kill().unwrap();
         }
     }
     let said = nodes.succeeds("cluster status").await;

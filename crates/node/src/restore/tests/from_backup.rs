@@ -1,3 +1,8 @@
+#![expect(
+    clippy::single_range_in_vec_init,
+    reason = "an archive may have one segment"
+)]
+
 use super::*;
 use crate::config::BackupConfig;
 use crate::identity::{IDENTITY, IdentityError, NodeIdentity, RESTORING};

@@ -371,7 +371,7 @@ impl IngestAcceptor {
         let fit = candidates
             .iter()
             .filter(|candidate| candidate.refused.is_none());
-        let sizes: SmallVec<[u64; 8]> = fit
+        let sizes: SmallVec<u64, 8> = fit
             .map(|candidate| size_of(&candidate.ingest) as u64)
             .collect();
         let (permit, mut free, mut transient) =

@@ -181,9 +181,9 @@ fn the_estimate_says_what_a_compaction_leaves() {
         let mut word = 1u64;
         let written = engine.write(&mut |batch| {
             for (interface, sequence) in (0..interfaces * each).map(|n| (n / each, n % each)) {
-                for part in value[..random].chunks_exact_mut(8) {
+                for part in value[..random].as_chunks_mut().0 {
                     word = word.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    part.copy_from_slice(&word.to_le_bytes());
+                    *part = word.to_le_bytes();
                 }
                 batch.put(&key(interface, sequence), &value);
             }
