@@ -39,9 +39,11 @@ pub fn ordo() -> PathBuf {
     }
     let test = std::env::current_exe().expect("a running program has a path");
     let directory = test.parent().expect("a program is in a directory");
-    // Tests run in target/<profile>/deps, programs are one level up.
-    if directory.ends_with("deps") {
-        return link_named_ordo(&directory.with_file_name("ordo-under-test"));
+    // Programs are in target/<profile>, and tests are in a directory below that.
+    let above = directory.ancestors().skip(1);
+    let mut candidates = above.map(|ancestor| ancestor.join("ordo-under-test"));
+    if let Some(program) = candidates.find(|candidate| candidate.is_file()) {
+        return link_named_ordo(&program);
     }
     let program = directory.join("ordo");
     assert!(
