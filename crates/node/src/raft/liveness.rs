@@ -356,13 +356,7 @@ impl State {
             .into_iter()
             .flatten()
             .filter(|id| **id != self.node_id);
-        let report = |node_id: &u64| {
-            let link = self.links.get(node_id)?;
-            if link.small_failures > 0 || link.is_broken() {
-                return None;
-            }
-            link.report()
-        };
+        let report = |node_id: &u64| self.report_if_reached(*node_id);
         let is_split = |(from, to): &(u64, u64)| match (report(from), report(to)) {
             (Some(report), Some(_)) => report.unreached_node_ids.contains(to),
             _ => self.own.leads && self.splits.contains(&(*from, *to)),
@@ -371,6 +365,23 @@ impl State {
             .clone()
             .flat_map(|from| others.clone().map(move |to| (*from, *to)));
         pairs.filter(is_split).collect()
+    }
+
+    /// Returns true if this node now reaches both voters of a pair in `splits`. A pair that a leader only remembers
+    /// does not count, because the leader may itself be cut off from one of the two.
+    fn joins_split_voters(&self) -> bool {
+        let reaches = |node_id: &u64| self.report_if_reached(*node_id).is_some();
+        let mut splits = self.splits.iter();
+        splits.any(|(from, to)| reaches(from) && reaches(to))
+    }
+
+    /// Returns a peer's last probe response, unless the link to that peer is failing.
+    fn report_if_reached(&self, node_id: u64) -> Option<&ProbeResponse> {
+        let link = self.links.get(&node_id)?;
+        if link.small_failures > 0 || link.is_broken() {
+            return None;
+        }
+        link.report()
     }
 
     /// Returns how many times the current backoff was doubled, or `None` if this node is not backing off.

@@ -211,7 +211,7 @@ impl State {
             cannot_commit: self.stalled_commits().is_some(),
             write_ms: self.own.writes.last.as_millis() as u64,
             avoids_leadership: self.own.avoids_leadership,
-            joins_split_voters: !self.splits.is_empty(),
+            joins_split_voters: self.joins_split_voters(),
         }
     }
 

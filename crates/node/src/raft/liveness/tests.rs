@@ -232,15 +232,16 @@ async fn a_tie_breaker_leads_until_the_rooms_are_known_to_reach_each_other_again
     let mut nodes = Nodes::new();
     nodes.tie_breakers = vec![1];
     let cut = vec![(2, 3), (3, 2)];
-    for (lossy, down, stays) in [
-        (cut.clone(), vec![], true),
-        (cut, vec![3], true),
-        (vec![], vec![], false),
+    for (lossy, down, joins, stays) in [
+        (cut.clone(), vec![], true, true),
+        // A leader that claimed to join both sides would keep the status from suggesting a voter that does.
+        (cut, vec![3], false, true),
+        (vec![], vec![], false, false),
     ] {
         nodes.lossy = lossy;
         nodes.down = down;
         nodes.after(10).await;
-        assert_eq!(nodes.nodes[&1].report().joins_split_voters, stays);
+        assert_eq!(nodes.nodes[&1].report().joins_split_voters, joins);
         assert_eq!(nodes.nodes[&1].preferred_leader().is_none(), stays);
     }
 }
