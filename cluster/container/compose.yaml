@@ -5,7 +5,7 @@
 name: ordo
 
 x-container: &container
-  image: ordo:0.8.0
+  image: ordo:0.9.0
   pull_policy: never
   init: true
   read_only: true

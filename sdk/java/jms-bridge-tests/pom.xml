@@ -6,7 +6,7 @@
   <parent>
     <groupId>io.ordo</groupId>
     <artifactId>ordo-parent</artifactId>
-    <version>0.8.0</version>
+    <version>0.9.0</version>
   </parent>
 
   <artifactId>ordo-jms-bridge-tests</artifactId>
