@@ -34,10 +34,15 @@ impl FeatureLevel {
     pub const V8: Self = Self(8);
     /// The level introduced by Ordo 0.8.
     pub const V9: Self = Self(9);
-    /// The level of a cluster that has never been raised.
+    /// The level introduced by Ordo 0.9.
+    pub const V10: Self = Self(10);
+    /// The level of a state that has never been raised.
     pub const BASE: Self = Self::V2;
+    /// The lowest level at which a node serves, which is the previous release's. A leader raises a cluster to it in its
+    /// first entry, so lower levels occur only in the entries that apply replays.
+    pub const FLOOR: Self = Self::V9;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::V9;
+    pub const LATEST: Self = Self::V10;
 
     /// Returns the level and the name of each setting in use. Each row of `settings` holds the level that a setting
     /// needs, the setting's name, and whether the setting is in use.
