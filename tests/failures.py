@@ -12,11 +12,12 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 
-def selector(section: str, report: Path, case: ElementTree.Element) -> str:
+def selector(report: Path, case: ElementTree.Element) -> str:
     """Returns the word that selects a test in `tests/run SECTION -- WORD`."""
     name = case.get("name", "")
     owner = case.get("classname", "")
-    if section == "conformance":
+    if report.stem in {"rust", "python", "java"}:
+        # The conformance suite names each report after its driver.
         return f"{report.stem}:{name}"
     if report.stem.endswith(".js"):
         # The tests of a file build on each other, so the whole file is repeated.
@@ -31,7 +32,7 @@ def selector(section: str, report: Path, case: ElementTree.Element) -> str:
     return name
 
 
-def failed_tests(section: str, reports: Path) -> Iterator[tuple[str, str]]:
+def failed_tests(reports: Path) -> Iterator[tuple[str, str]]:
     """Yields the selector and the description of each failed test."""
     for report in reports.glob("*.xml"):
         try:
@@ -41,13 +42,13 @@ def failed_tests(section: str, reports: Path) -> Iterator[tuple[str, str]]:
             continue
         for case in cases:
             if case.find("failure") is not None or case.find("error") is not None:
-                word = selector(section, report, case)
+                word = selector(report, case)
                 yield word, f"{word}: {case.get('name')}" if word.endswith(".js") else word
 
 
 def main(section: str, reports: str, log: str) -> None:
     print(f"Failed: {section}")
-    failed = sorted(set(failed_tests(section, Path(reports))))
+    failed = sorted(set(failed_tests(Path(reports))))
     for _, description in failed:
         print(f"  {description}")
     if failed:

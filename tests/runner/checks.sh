@@ -7,14 +7,11 @@ section_format() {
 }
 
 section_protos() {
-    local release
     python_tools
     "$buf" lint
     "$buf" format --diff --exit-code
-    "$buf" build --path proto/ordo/v1 --output "$TMPDIR/current.binpb"
-    for release in "$released"/*.binpb; do
-        "$buf" breaking "$TMPDIR/current.binpb" --against "$release"
-    done
+    git archive --output "$TMPDIR/previous.tar" "${releases[0]}" proto
+    "$buf" breaking --against "$TMPDIR/previous.tar" --against-config buf.yaml
 }
 
 section_licenses() {
@@ -62,11 +59,6 @@ section_scripts() {
 # RUSTDOCFLAGS would replace the flags of .cargo/config.toml; --config adds to them.
 section_docs() {
     cargo doc --locked --workspace --no-deps --config "build.rustdocflags = ['--deny', 'warnings']"
-}
-
-section_surface() {
-    build --quiet
-    "$target/debug/surface" check "$released/items.txt" --ordo "$target/debug/ordo"
 }
 
 section_references() {

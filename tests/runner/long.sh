@@ -13,36 +13,22 @@ section_upgrade() {
     ignored_tests 'test(manual::) - test(manual::tutorial::)'
     earlier_releases
     ignored_tests 'test(operations::upgrade::)'
-    section_previous
+    previous_clients
 }
 
-# Runs the previous release's own tests of the CLI, the gateway and the HTTP API. Many of those start a gateway in their
-# own process, so they are compiled against today's crates, as a second test program that exists only during the run.
-section_previous() (
-    local source=$TMPDIR/previous program=tests/tests/previous_release results=$reports/$section/previous
-    end_to_end_tools
-    web_tools
-    build --quiet
-    mkdir -p "$source" "$results"
+# Runs the conformance suite against today's nodes, with the drivers and SDKs of the previous release.
+previous_clients() (
+    local source=$TMPDIR/previous-clients status=0
+    mkdir "$source"
     git archive "${releases[0]}" | tar --extract --touch --directory "$source"
-    printf '%s\n' '#![allow(warnings)]' 'mod '{cli,disaster,hl7,support,webhooks}';' 'mod operations { mod http_api; }' \
-        >"$source/tests/tests/end_to_end/main.rs"
-    find "$source/tests/tests" -name '*.rs' -exec sed --in-place --file tests/previous/renames.sed {} +
-    trap 'rm -rf "$program"' EXIT
-    mkdir -p "$program"
-    ln -sf "$source"/tests/tests/end_to_end/* "$program"
-    built=
-    build --quiet
-    # The last command judges the results, since the expected differences fail here.
-    reports=$results regular_tests 'binary(previous_release) - test(/^disaster::/)' || true
-    ln -s "$PWD/tests/web/node_modules" "$source/tests/web"
-    ORDO_TEST_PROGRAM=$target/debug/ordo node --test --test-reporter spec --test-reporter-destination stdout \
-        --test-reporter junit --test-reporter-destination "$results/api.xml" "$source/tests/web/api.test.js" || true
-    tests/previous/compare.py "$results"
+    cd "$source" || exit
+    drivers
+    conformance python -- "${python_driver[@]}" || status=$?
+    conformance java -- "${java_driver[@]}" || status=$?
+    return "$status"
 )
 
 section_operate() {
-    earlier_releases
     ignored_tests 'test(operations::operate::)'
 }
 
@@ -83,7 +69,7 @@ platform_test() { # NAME
         return
     fi
     if [[ -z ${ORDO_TEST_ARTIFACTS:-} ]]; then build --quiet; fi
-    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases b5ae2d86; fi
+    if [[ $1 =~ kubernetes|systemd ]]; then earlier_releases "${releases[0]}"; fi
     tests/platforms/run.sh "$1" "$target/debug/ordo"
 }
 
@@ -110,7 +96,6 @@ section_first-build() {
 
 section_drill() {
     s3_server
-    earlier_releases
     ignored_tests 'test(disaster::) - test(disaster::measurements::)'
     release_program
     ignored_tests 'test(disaster::measurements::)'

@@ -1,4 +1,4 @@
-//! The pages of `docs/reference` that are generated from the code: commands, metrics and errors.
+//! The pages of `docs/reference` that are generated from the code: commands, metrics, errors and the OpenAPI document.
 
 use std::fmt::Write;
 use std::fs;
@@ -36,11 +36,12 @@ pub fn check(directory: &Path, source: &Path, ordo: &Path) -> Result<()> {
     Ok(())
 }
 
-fn pages(source: &Path, ordo: &Path) -> Result<[(&'static str, String); 3]> {
+fn pages(source: &Path, ordo: &Path) -> Result<[(&'static str, String); 4]> {
     Ok([
         ("cli.md", commands(ordo)?),
         ("metrics.md", metrics(source)?),
         ("errors.md", errors(source)?),
+        ("openapi.json", command_line::output(ordo, "web --openapi")?),
     ])
 }
 

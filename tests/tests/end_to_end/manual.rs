@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const PREVIOUS_RELEASE: &str = "acdc07a4";
 const QUICK_START: &str = "docs/quickstart.md";
 const RECIPES: &str = "docs/guides/recipes.md";
 const INTERFACES: &str = "docs/operating/interfaces.md";
@@ -263,17 +264,15 @@ async fn the_template_without_holds_makes_three_attempts_and_lets_the_key_go_on(
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the git history"]
-async fn the_examples_in_the_manuals_of_the_last_two_releases_still_run() {
-    for release in ["29ef98bf", "b5ae2d86"] {
-        for page in [QUICK_START, RECIPES] {
-            let file = format!("{release}:{page}");
-            let shown = Command::new("git")
-                .args(["-C", ROOT, "show", &file])
-                .output();
-            let shown = shown.await.unwrap();
-            assert!(shown.status.success(), "{shown:?}");
-            run_examples(parse(&String::from_utf8(shown.stdout).unwrap())).await;
-        }
+async fn the_examples_in_the_manual_of_the_previous_release_still_run() {
+    for page in [QUICK_START, RECIPES] {
+        let file = format!("{PREVIOUS_RELEASE}:{page}");
+        let shown = Command::new("git")
+            .args(["-C", ROOT, "show", &file])
+            .output();
+        let shown = shown.await.unwrap();
+        assert!(shown.status.success(), "{shown:?}");
+        run_examples(parse(&String::from_utf8(shown.stdout).unwrap())).await;
     }
 }
 

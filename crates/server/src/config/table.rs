@@ -207,8 +207,6 @@ impl<'a> Table<'a> {
         let allowed = self.known.join(", ");
         for name in self.values.keys() {
             if !self.known.contains(&name.as_str()) {
-                // Keep this text: `tests/surface` searches for it to find the configuration keys of the node and the
-                // gateway.
                 self.invalid(name, "not a key of the configuration", &allowed);
             }
         }
