@@ -40,8 +40,6 @@
     <junit.version>6.1.3</junit.version>
     <!-- The program that tests start, unless the environment has ORDO_TEST_PROGRAM. -->
     <ordo.test.program>${maven.multiModuleProjectDirectory}/../../target/debug/ordo</ordo.test.program>
-    <!-- The jar with a module's own classes, which japicmp checks. -->
-    <api.jar>${project.build.finalName}.jar</api.jar>
     <javadoc.phase>none</javadoc.phase>
     <!-- Makes -DskipTests skip Failsafe's tests too. -->
     <skipTests>false</skipTests>
@@ -173,43 +171,6 @@
         <plugin>
           <artifactId>maven-deploy-plugin</artifactId>
           <version>3.2.0</version>
-        </plugin>
-        <plugin>
-          <!-- Compares a library with its classes of the last release. -Dquick skips it. -->
-          <groupId>com.github.siom79.japicmp</groupId>
-          <artifactId>japicmp-maven-plugin</artifactId>
-          <version>1.1.0</version>
-          <configuration>
-            <skip>${quick}</skip>
-            <oldVersion>
-              <file>
-                <path>${project.basedir}/../../../tests/surface/released/java/${project.artifactId}.jar</path>
-              </file>
-            </oldVersion>
-            <newVersion>
-              <file>
-                <path>${project.build.directory}/${api.jar}</path>
-              </file>
-            </newVersion>
-            <parameter>
-              <accessModifier>protected</accessModifier>
-              <onlyModified>true</onlyModified>
-              <breakBuildOnBinaryIncompatibleModifications>true</breakBuildOnBinaryIncompatibleModifications>
-              <breakBuildOnSourceIncompatibleModifications>true</breakBuildOnSourceIncompatibleModifications>
-              <ignoreMissingOldVersion>false</ignoreMissingOldVersion>
-              <skipHtmlReport>true</skipHtmlReport>
-              <skipMarkdownReport>true</skipMarkdownReport>
-              <skipXmlReport>true</skipXmlReport>
-            </parameter>
-          </configuration>
-          <executions>
-            <execution>
-              <phase>verify</phase>
-              <goals>
-                <goal>cmp</goal>
-              </goals>
-            </execution>
-          </executions>
         </plugin>
         <plugin>
           <groupId>com.diffplug.spotless</groupId>

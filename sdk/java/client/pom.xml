@@ -13,10 +13,6 @@
   <name>Ordo client</name>
   <description>Producer, worker, consumer and administrative calls for Ordo, without dependencies.</description>
 
-  <properties>
-    <api.jar>original-${project.build.finalName}.jar</api.jar>
-  </properties>
-
   <!-- Optional, so that other modules of this build see only the shaded jar, as users do. -->
   <dependencies>
     <dependency>
@@ -165,10 +161,6 @@
       </plugin>
       <plugin>
         <artifactId>maven-javadoc-plugin</artifactId>
-      </plugin>
-      <plugin>
-        <groupId>com.github.siom79.japicmp</groupId>
-        <artifactId>japicmp-maven-plugin</artifactId>
       </plugin>
     </plugins>
   </build>

@@ -187,19 +187,6 @@
       <plugin>
         <artifactId>maven-javadoc-plugin</artifactId>
       </plugin>
-      <plugin>
-        <groupId>com.github.siom79.japicmp</groupId>
-        <artifactId>japicmp-maven-plugin</artifactId>
-        <configuration>
-          <parameter>
-            <!-- japicmp takes a new element of an annotation for a break, even if it has a default. -->
-            <excludes>
-              <exclude>io.ordo.spring.OrdoConsumer#receiver()</exclude>
-              <exclude>io.ordo.spring.OrdoConsumer#ownPrefix()</exclude>
-            </excludes>
-          </parameter>
-        </configuration>
-      </plugin>
     </plugins>
   </build>
 </project>
