@@ -72,29 +72,10 @@ async def test_an_interface_continues_an_old_numbering_under_a_hold_and_is_switc
     assert (over.forwarding, over.destinations[0].operator_hold.reason) == (False, "switched over")
 
 
-async def test_options_that_an_older_leader_would_ignore_are_refused(client, monkeypatch):
-    admin = client.admin
+async def test_the_first_sequence_is_at_least_1(client):
     with pytest.raises(ValueError, match="first_sequence"):
-        await admin.create_interface("a", first_sequence=0)
-    for level in [name for name in vars(_admin) if name.endswith("_LEVEL")]:
-        monkeypatch.setattr(_admin, level, (await admin.cluster_status()).feature_level + 1)
-    keeping = ordo.InterfaceConfig(kept_headers=["ward"])
-    chain = ["s", ordo.StageConfig("t", chained=True)]
-    configs = keeping, ordo.InterfaceConfig(keep_original=True), ordo.InterfaceConfig(managed_by="x")
-    configs += (ordo.InterfaceConfig(keep_id_hours=25), ordo.InterfaceConfig(breaker_failures=2))
-    configs += (ordo.InterfaceConfig(stages=[ordo.StageConfig("s", on_reject=ordo.OnReject.FINAL)]),)
-    configs += (ordo.InterfaceConfig(destinations=[ordo.DestinationConfig("d", on_reject=ordo.OnReject.FINAL)]),)
-    options = {"held": True}, {"first_sequence": 2}, {"first_sequence_pending": True}, {"stages": chain}
-    for option in [*options, {"safe": True}, *({"config": config} for config in configs)]:
-        with pytest.raises(ordo.RefusedError) as raised:
-            await admin.create_interface("a", **option)
-        assert raised.value.reason is ordo.Reason.FEATURE_LEVEL
-    created = await admin.create_interface("a", ordo.InterfaceConfig(keep_id_hours=24))
-    assert created.first_sequence == 1
-    with pytest.raises(ordo.RefusedError, match="kept_headers needs feature level"):
-        await admin.update_interface("a", keeping, config_version=created.config_version)
-    with pytest.raises(ordo.RefusedError, match="by its reason needs feature level"):
-        await admin.end_delivery_hold("a", reason="")
+        await client.admin.create_interface("a", first_sequence=0)
+    assert (await client.admin.create_interface("a")).first_sequence == 1
 
 
 async def test_an_update_keeps_final_rejections_unless_it_sets_on_reject(client: ordo.Client) -> None:

@@ -133,8 +133,6 @@ async def test_refusals_are_explained(caplog):
     for number in (1, 2):
         leader.tell(number, ended={"reason": ordo.Reason.NODE_FULL.value})
     assert caplog.text.count("refused for a limit") == 1
-    leader.tell(1, ended={"reason": ordo.Reason.UNKNOWN_INTERFACE.value})
-    assert leader.prefix.error.reason is ordo.Reason.FEATURE_LEVEL
 
 
 async def test_an_owner_yields_outlives_an_interface_and_hands_over(client):

@@ -201,12 +201,9 @@ async def test_what_the_caller_gives_is_kept(traced: ordo.Client, spans: Recorde
     assert [parents[1], parents[2], parents[3]] == [link.context, None, None]
 
 
-@pytest.mark.parametrize("has_level", [True, False])
 async def test_an_order_continues_the_trace_and_can_be_finished_again(
-    traced: ordo.Client, client: ordo.Client, spans: Recorder, monkeypatch: pytest.MonkeyPatch, has_level: bool
+    traced: ordo.Client, client: ordo.Client, spans: Recorder
 ) -> None:
-    if not has_level:
-        monkeypatch.setattr(ordo._orders, "_TRACE_LEVEL", (await client.admin.cluster_status()).feature_level + 1)
     await traced.admin.create_interface("a")
     order_id, headers = uuid4(), {"patient": SECRET}
     await traced.orders.begin("a", order_id, key=SECRET)
@@ -216,7 +213,7 @@ async def test_an_order_continues_the_trace_and_can_be_finished_again(
     await receive(traced, "a", 1)
     (request,), (send,), parent = spans.named("request"), spans.named("send"), spans.named("deliver")[0].parent
     assert send.parent == request.context
-    assert (parent and parent.span_id) == (send.context.span_id if has_level else None)
+    assert (parent and parent.span_id) == send.context.span_id
 
     for repeating in traced, client:
         assert await repeating.orders.finish("a", order_id, 1, headers=headers) == 1

@@ -1,6 +1,5 @@
 """The common administrative calls."""
 
-import dataclasses
 from collections.abc import Iterable
 from uuid import UUID
 
@@ -10,8 +9,8 @@ from . import _pb as pb
 from . import _values as values
 from ._cluster import Cluster, Kind
 from ._connection import Metadata
-from ._enums import OnReject, Reason
-from ._errors import Failure, RefusedError
+from ._enums import Reason
+from ._errors import RefusedError
 from ._model import (
     ClusterStatus,
     DeadLetter,
@@ -34,19 +33,6 @@ _PAGE = 1000
 # Tries of a read-modify-write that others keep interrupting.
 _UPDATE_TRIES = 5
 _FIRST_SEQUENCE_MAX = 10**14
-_MIGRATION_LEVEL = 4
-_KEPT_HEADERS_LEVEL = 4
-_CHAINED_LEVEL = 4
-_ORIGINALS_LEVEL = 5
-_MANAGED_LEVEL = 5
-_PENDING_LEVEL = 5
-_HOLD_REASONS_LEVEL = 5
-_LIVE_LEVEL = 6
-_MASK_LEVEL = 6
-_KEPT_IDS_LEVEL = 7
-_BREAKER_LEVEL = 8
-_FINAL_REJECTIONS_LEVEL = 9
-_KEEP_ID_HOURS_DEFAULT = 24
 
 
 class Admin:
@@ -90,13 +76,15 @@ class Admin:
 
         `safe` adds the settings of `ordo interface create --safe`: the circuit breaker, key holds in stages and at
         every destination, and payloads and originals kept for seven days. Fields of `config` that differ from their
-        defaults override it. It needs feature level 8.
+        defaults override it.
 
         With `exist_ok`, an interface that already has the name is returned as it is, whatever its configuration.
-        With `held`, every destination starts with an operator hold. That, and a `first_sequence` above 1, need feature
-        level 4. With `first_sequence_pending`, which needs level 5, it accepts nothing until `set_first_sequence`.
+        With `held`, every destination starts with an operator hold. With `first_sequence_pending`, it accepts nothing
+        until `set_first_sequence`.
         """
-        request = pb.CreateInterfaceRequest(name=to_name("name", name))
+        request = pb.CreateInterfaceRequest(
+            name=to_name("name", name), held=held, first_sequence_pending=first_sequence_pending
+        )
         to_wire(InterfaceConfig() if config is None else config, request.config, "config")
         for stage in [stages] if isinstance(stages, str) else stages:
             to_wire(StageConfig(stage) if isinstance(stage, str) else stage, request.config.stages.add(), "stages")
@@ -108,13 +96,8 @@ class Admin:
             make_safe(request.config, pb.InterfaceConfig())
         if _first_sequence(first_sequence) > 1 and first_sequence_pending:
             raise ValueError(f"first_sequence: {first_sequence} is invalid; allowed: 1 with first_sequence_pending")
-        if first_sequence_pending:
-            await self._require_level("first_sequence_pending", _PENDING_LEVEL)
-            request.held, request.first_sequence_pending = held, True
-        elif first_sequence > 1 or held:
-            await self._require_level("held" if held else "first_sequence", _MIGRATION_LEVEL)
-            request.held, request.first_sequence = held, first_sequence
-        await self._check_config(request.config)
+        if first_sequence > 1:
+            request.first_sequence = first_sequence
         try:
             created = await self._call(Kind.CHANGE, "CreateInterface", request, pb.CreateInterfaceResponse)
         except RefusedError as error:
@@ -125,31 +108,6 @@ class Admin:
         if self._cluster.created is not None:
             self._cluster.created[name] = interface.interface_id
         return interface
-
-    async def _check_config(self, config: pb.InterfaceConfig) -> None:
-        policies = [stage.on_reject for stage in config.stages] + [to.on_reject for to in config.destinations]
-        if OnReject.FINAL.value in policies:
-            await self._require_level("on_reject = final", _FINAL_REJECTIONS_LEVEL)
-        if config.breaker_failures:
-            await self._require_level("breaker_failures, which safe sets,", _BREAKER_LEVEL)
-        if config.kept_headers.names:
-            await self._require_level("kept_headers", _KEPT_HEADERS_LEVEL)
-        if any(stage.chained for stage in config.stages):
-            await self._require_level("chained", _CHAINED_LEVEL)
-        if config.keep_original:
-            await self._require_level("keep_original", _ORIGINALS_LEVEL)
-        if config.managed_by:
-            await self._require_level("managed_by", _MANAGED_LEVEL)
-        if config.keep_id_hours > _KEEP_ID_HOURS_DEFAULT:
-            await self._require_level("keep_id_hours above 24", _KEPT_IDS_LEVEL)
-
-    async def _require_level(self, setting: str, level: int) -> None:
-        """Refuses a setting that the cluster lacks, because an older leader would ignore it."""
-        # Finds the leader: a follower may not have applied the level yet.
-        await self.list_interfaces(limit=1)
-        if (await self.cluster_status()).feature_level < level:
-            text = f"{setting} needs feature level {level}; upgrade all nodes, then run `ordo cluster level raise`"
-            raise Failure(text, None, Reason.FEATURE_LEVEL).as_error(RefusedError, "refused")
 
     async def get_interface(self, name: str) -> Interface:
         request = pb.GetInterfaceRequest(name=to_name("name", name))
@@ -186,8 +144,8 @@ class Admin:
         Args:
             release_held: Allows a change that ends a hold.
             discard: Allows removing destinations that have a backlog or dead letters.
-            live: Allows adding, removing and reordering stages while there are messages. Needs feature level 6.
-            update_mask: Changes only these fields, such as "window" or "stages.lease_ms". Needs feature level 6.
+            live: Allows adding, removing and reordering stages while there are messages.
+            update_mask: Changes only these fields, such as "window" or "stages.lease_ms".
             safe: Adds the preset, as `create_interface` does. It never shortens a retention, or replaces a policy that
                 holds or halts. Not with `update_mask`.
         """
@@ -200,10 +158,7 @@ class Admin:
             discard=discard,
             live=live,
         )
-        if live:
-            await self._require_level("live", _LIVE_LEVEL)
         if update_mask is not None:
-            await self._require_level("update_mask", _MASK_LEVEL)
             request.update_mask.SetInParent()
             request.update_mask.paths.extend([update_mask] if isinstance(update_mask, str) else update_mask)
         return await self._update(request, config, safe)
@@ -217,7 +172,6 @@ class Admin:
             read = pb.GetInterfaceRequest(name=request.name)
             found = await self._call(Kind.READ, "GetInterface", read, pb.GetInterfaceResponse)
             make_safe(request.config, found.interface.config)
-        await self._check_config(request.config)
         updated = await self._call(Kind.CHANGE, "UpdateInterface", request, pb.UpdateInterfaceResponse)
         return from_wire(Interface, updated.interface)
 
@@ -238,13 +192,10 @@ class Admin:
         while True:
             interface = await self.get_interface(name)
             before = interface.config
-            config = dataclasses.replace(
-                before, paused=paused, draining=before.draining if draining is None else draining
-            )
-            if config == before:
+            config = InterfaceConfig(paused=paused, draining=before.draining if draining is None else draining)
+            if (config.paused, config.draining) == (before.paused, before.draining):
                 return interface
             request = pb.UpdateInterfaceRequest(name=name, config_version=interface.config_version)
-            # A leader that ignores the mask takes the whole configuration.
             request.update_mask.paths.extend(["paused", "draining"])
             try:
                 return await self._update(request, config)
@@ -391,8 +342,7 @@ class Admin:
     async def hold_delivery(self, interface: str, destination: str | None = None, *, reason: str = "") -> Interface:
         """Puts an operator hold on a destination, or on all: nothing more is sent until `end_delivery_hold`.
 
-        Deliveries that were already sent can still be answered. A destination has one hold for each reason, up to 8;
-        below feature level 5 it has only the first.
+        Deliveries that were already sent can still be answered. A destination has one hold for each reason, up to 8.
         """
         request = pb.HoldDeliveryRequest(
             interface=to_name("interface", interface),
@@ -407,7 +357,7 @@ class Admin:
     ) -> Interface:
         """Ends the operator holds of a destination, or of all. Other holds and pauses stay.
 
-        With a `reason`, which needs feature level 5, it ends only the hold with exactly that reason.
+        With a `reason`, it ends only the hold with exactly that reason.
         With a destination's `turn`, it is refused if another decision came first.
         """
         request = pb.EndDeliveryHoldRequest(
@@ -417,7 +367,6 @@ class Admin:
         )
         if reason is not None:
             request.reason = to_name("reason", reason, 0)
-            await self._require_level("ending a hold by its reason", _HOLD_REASONS_LEVEL)
         changed = await self._call(Kind.CHANGE, "EndDeliveryHold", request, pb.EndDeliveryHoldResponse)
         return from_wire(Interface, changed.interface)
 

@@ -1,7 +1,7 @@
 """What a worker's handler gets, and what it returns."""
 
 from collections.abc import Callable, Iterable, Mapping
-from uuid import UUID, uuid5
+from uuid import UUID
 
 from google.protobuf.message import Message
 
@@ -116,10 +116,7 @@ class Assignment:
     @property
     def idempotency_key(self) -> UUID:
         """The same across retries, redrives and restores; different for another stage and after an edit."""
-        if self._wire.idempotency_key:
-            return UUID(bytes=self._wire.idempotency_key)
-        # Nodes of version 0.1 send none.
-        return uuid5(self.interface_id, f"{self.incarnation}/{self.origin}/{self.stage}/{self.edits}")
+        return UUID(bytes=self._wire.idempotency_key)
 
     @property
     def lease(self) -> float:

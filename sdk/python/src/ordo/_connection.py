@@ -223,7 +223,7 @@ class Stream[R: Message]:
         except TimeoutError:
             raise Failure(f"{self.address} did not respond within {timeout:g} s", unsent=True) from None
         if _value(_INCARNATION, headers) is None and not self._call.done():
-            # Either the status of a refusal is about to arrive, or the node has version 0.1.
+            # A node accepts a stream with its incarnation, so the status of a refusal is probably about to arrive.
             ended = Signal()
             self._call.add_done_callback(lambda _: ended.set())
             await ended.wait(_STATUS_WITHIN)

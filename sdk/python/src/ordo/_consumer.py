@@ -166,8 +166,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
                 A coroutine runs on the event loop, and a plain function in a thread.
             position: The last delivery that the receiver has stored. It counts as an acknowledgment.
             position_store: For a receiver that stores the position of every message that it acknowledges. It is read
-                before subscribing, unless `position` is given. From feature level 8 on, the leader also asks for it
-                while nothing is delivered, and holds the destination if the receiver has lost messages.
+                before subscribing, unless `position` is given. The leader also asks for it while nothing is delivered,
+                and holds the destination if the receiver has lost messages.
             on_skip: Takes each SkipMarker, in its place in the order. Without it, they are acknowledged.
             credits: The most unacknowledged deliveries. 0 is as many as the destination allows.
             credit_bytes: No further delivery is sent while the payloads of the unacknowledged ones have this many
@@ -207,7 +207,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         credit_bytes: int = 0,
         receiver: str = "",
     ) -> Subscription:
-        """Owns a destination of all interfaces under a prefix, or stands by for its owner. Needs feature level 8.
+        """Owns a destination of all interfaces under a prefix, or stands by for its owner.
 
         Each interface is handled as by `subscribe` while it has something to deliver. The result has the prefix as its
         `interface`, and the state "granted" while it owns that. Closing it returns the prefix and the grants.

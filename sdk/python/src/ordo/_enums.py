@@ -117,7 +117,7 @@ class FailureAction(_Open):
 
 
 class OnReject(_Open):
-    """What a rejection leads to. FINAL skips the message without a dead letter or a hold, and needs feature level 9."""
+    """What a rejection leads to. FINAL skips the message without a dead letter or a hold."""
 
     UNSPECIFIED = 0
     FAIL = 1

@@ -129,10 +129,6 @@ class DestinationState:
     operator_holds: Sequence[OperatorHold] = ()
     """One for each reason, oldest first. Nothing is sent until all have ended. They are independent of `held`."""
 
-    def __post_init__(self) -> None:
-        if self.operator_hold and not self.operator_holds:  # Nodes before version 0.4 leave the list out.
-            object.__setattr__(self, "operator_holds", (self.operator_hold,))
-
 
 @dataclass(frozen=True)
 class StageSuspension:
@@ -367,8 +363,6 @@ def _readers(kind: Any) -> list[tuple[str, Callable[[Any, bool], Any]]]:
 def _reader(name: str, hint: Any) -> Callable[[Any, bool], Any]:
     if name == "withheld":
         return lambda wire, withheld: withheld
-    if name == "first_sequence":
-        return lambda wire, _: wire.first_sequence or 1  # Nodes before version 0.3 leave it out.
     if name == "kept_headers":
         return lambda wire, _: tuple(wire.kept_headers.names) if wire.HasField(name) else None
     arguments = typing.get_args(hint)

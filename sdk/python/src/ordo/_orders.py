@@ -1,7 +1,5 @@
 """Orders that a producer sends in parts."""
 
-import math
-import time
 from collections.abc import Mapping
 from uuid import UUID
 
@@ -13,10 +11,6 @@ from ._cluster import Cluster, Kind
 from ._model import OpenOrder, OrderState, from_wire
 from ._values import Data, Duration, to_id, to_name
 
-# Below it, nodes compare the trace headers of a repeated finish, and would refuse one under another span.
-_TRACE_LEVEL = 4
-_LEVEL_AGE_MAX = 60.0
-
 
 class Orders:
     """Builds one message from parts: begin, add items, finish. Get it from `Client.orders`.
@@ -27,7 +21,6 @@ class Orders:
     def __init__(self, cluster: Cluster, timeout: float) -> None:
         self._cluster = cluster
         self._timeout = timeout
-        self._level, self._level_read_at = 0, -math.inf
 
     async def _call[R: Message](self, kind: Kind, method: str, request: Message, response: type[R]) -> R:
         return await self._cluster.call(kind, f"OrderService/{method}", request, response, self._timeout)
@@ -80,19 +73,10 @@ class Orders:
         if self._cluster.tracing is None:
             return await self._finish(request)
         with self._cluster.tracing.send(interface, order_id, request.headers).current() as span:
-            if await self._feature_level() >= _TRACE_LEVEL:
-                request.headers.extend(span.headers_to_add(request.headers))
+            request.headers.extend(span.headers_to_add(request.headers))
             span.sequence = await self._finish(request)
             span.outcome = "accepted"
             return span.sequence
-
-    async def _feature_level(self) -> int:
-        if time.monotonic() >= self._level_read_at + _LEVEL_AGE_MAX:
-            request, response = pb.GetClusterStatusRequest(), pb.GetClusterStatusResponse
-            method = "AdminService/GetClusterStatus"
-            status = await self._cluster.call(Kind.READ_ANYWHERE, method, request, response, self._timeout)
-            self._level, self._level_read_at = status.feature_level, time.monotonic()
-        return self._level
 
     async def _finish(self, request: pb.FinishOrderRequest) -> int:
         return (await self._call(Kind.IDEMPOTENT, "FinishOrder", request, pb.FinishOrderResponse)).sequence

@@ -59,13 +59,6 @@ class PrefixSubscription(Subscription):
         request.prefix, request.interface = self.interface, ""
         return request
 
-    def _interpret_end(self, failure: Failure) -> Failure | None:
-        if failure.reason is not Reason.UNKNOWN_INTERFACE:
-            return failure
-        # A node before version 0.7 ignores the prefix, and looks for an interface with an empty name.
-        text = "a prefix needs feature level 8, but the leader is older than 0.7; upgrade, or subscribe by name"
-        return Failure.of_item(Reason.FEATURE_LEVEL.value, text)
-
 
 class OfferedSubscription(Subscription):
     """Follows an offer, and lasts until its destination is idle."""

@@ -27,13 +27,14 @@ def assignment(
     defer_state: Data = b"",
 ) -> Assignment:
     """Returns the argument for a stage's handler. Its idempotency key follows from interface, stage and sequence."""
+    interface_id = uuid5(NAMESPACE_URL, interface)
     wire = pb.WorkAssignment(
         payload=values.to_bytes("payload", payload),
         headers=values.to_headers(headers),
         key=values.to_key(key),
         message_id=values.to_id("message_id", message_id or uuid4()),
         interface=interface,
-        interface_id=uuid5(NAMESPACE_URL, interface).bytes,
+        interface_id=interface_id.bytes,
         incarnation=1,
         stage=stage,
         sequence=sequence,
@@ -42,6 +43,7 @@ def assignment(
         deferrals=deferrals,
         defer_state=values.to_bytes("defer_state", defer_state),
         lease_ms=30_000,
+        idempotency_key=uuid5(interface_id, f"1/{sequence}/{stage}/0").bytes,
     )
     return Assignment(wire, lambda _: None)
 
