@@ -11,7 +11,6 @@ import io.ordo.admin.MessageInfo;
 import io.ordo.admin.Ownerships;
 import io.ordo.admin.Problems;
 import io.ordo.admin.Redrive;
-import io.ordo.admin.StageConfig;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
@@ -58,18 +57,6 @@ import ordo.v1.StatusServiceGrpc;
 public final class Admin {
   private static final int PAGE_ITEMS = 1000;
   private static final int UPDATE_TRIES = 10;
-  private static final int POLICIES_LEVEL = 3;
-  private static final int MIGRATION_LEVEL = 4;
-  private static final int KEPT_HEADERS_LEVEL = 4;
-  private static final int CHAINS_LEVEL = 4;
-  private static final int ORIGINALS_LEVEL = 5;
-  private static final int MANAGED_LEVEL = 5;
-  private static final int PENDING_LEVEL = 5;
-  private static final int HOLD_REASONS_LEVEL = 5;
-  private static final int LIVE_LEVEL = 6;
-  private static final int KEPT_IDS_LEVEL = 7;
-  private static final int BREAKER_LEVEL = 8;
-  private static final int FINAL_REJECTIONS_LEVEL = 9;
 
   private final Caller caller;
 
@@ -102,13 +89,14 @@ public final class Admin {
 
   /** Like {@link #createInterface(String, InterfaceConfig)}, held or with a first sequence. */
   public InterfaceInfo createInterface(String name, InterfaceConfig config, CreateOptions options) {
-    var request = CreateInterfaceRequest.newBuilder().setName(name).setConfig(checked(config));
-    if (options.firstSequencePending()) {
-      requireLevel("firstSequencePending", PENDING_LEVEL);
-      request.setHeld(options.held()).setFirstSequencePending(true);
-    } else if (!options.equals(CreateOptions.defaults())) {
-      requireLevel(options.held() ? "held" : "firstSequence", MIGRATION_LEVEL);
-      request.setHeld(options.held()).setFirstSequence(options.firstSequence());
+    var request =
+        CreateInterfaceRequest.newBuilder()
+            .setName(name)
+            .setConfig(ConfigMapping.toWire(config))
+            .setHeld(options.held())
+            .setFirstSequencePending(options.firstSequencePending());
+    if (options.firstSequence() > 1) {
+      request.setFirstSequence(options.firstSequence());
     }
     var response = caller.change(AdminServiceGrpc.getCreateInterfaceMethod(), request.build());
     return AdminMapping.interfaceInfo(response.getInterface());
@@ -131,7 +119,7 @@ public final class Admin {
    * one is refused, its error is thrown, and others may have been created.
    */
   public void createInterfaces(Collection<String> names, InterfaceConfig config) {
-    var create = CreateInterfaceRequest.newBuilder().setConfig(checked(config));
+    var create = CreateInterfaceRequest.newBuilder().setConfig(ConfigMapping.toWire(config));
     List<String> all = List.copyOf(names);
     for (int from = 0; from < all.size(); from += PAGE_ITEMS) {
       var request = ChangeInterfacesRequest.newBuilder();
@@ -184,7 +172,8 @@ public final class Admin {
    * the program has not set keeps its value.
    */
   public InterfaceInfo updateInterface(String name, long configVersion, InterfaceConfig config) {
-    return write(update(name).setConfigVersion(configVersion).setConfig(checked(config)));
+    return write(
+        update(name).setConfigVersion(configVersion).setConfig(ConfigMapping.toWire(config)));
   }
 
   /**
@@ -198,11 +187,9 @@ public final class Admin {
   /**
    * Like {@link #updateInterface(String, UnaryOperator)}, but it may add, remove and reorder stages
    * while there are messages or dead letters. Those keep the stages under which they were accepted.
-   * Needs feature level 6.
    */
   public InterfaceInfo updateInterfaceLive(
       String name, UnaryOperator<InterfaceConfig.Builder> change) {
-    requireLevel("a live change of stages", LIVE_LEVEL);
     return modify(update(name).setLive(true), onWire(change));
   }
 
@@ -421,7 +408,7 @@ public final class Admin {
    * Puts an operator hold on a destination, or on all if {@code destination} is empty: nothing more
    * is sent until {@link #endDeliveryHold}. Deliveries that were already sent can still be
    * answered. The reason has at most 255 bytes. A destination has one hold for each reason, up to
-   * 8; below feature level 5 it has only the first.
+   * 8.
    */
   public InterfaceInfo holdDelivery(String name, String destination, String reason) {
     var request = HoldDeliveryRequest.newBuilder();
@@ -446,12 +433,10 @@ public final class Admin {
 
   /**
    * Like {@link #endDeliveryHold(String, String)}, but ends only the hold with exactly this reason.
-   * Needs feature level 5.
    */
   public InterfaceInfo endDeliveryHold(String name, String destination, String reason) {
     var request = EndDeliveryHoldRequest.newBuilder();
     request.setInterface(name).setDestination(destination).setReason(reason);
-    requireLevel("ending a hold by its reason", HOLD_REASONS_LEVEL);
     return endDeliveryHold(request);
   }
 
@@ -475,9 +460,10 @@ public final class Admin {
     return UpdateInterfaceRequest.newBuilder().setName(name);
   }
 
-  private UnaryOperator<ordo.v1.Admin.InterfaceConfig> onWire(
+  private static UnaryOperator<ordo.v1.Admin.InterfaceConfig> onWire(
       UnaryOperator<InterfaceConfig.Builder> change) {
-    return config -> checked(change.apply(ConfigMapping.fromWire(config).toBuilder()).build());
+    return config ->
+        ConfigMapping.toWire(change.apply(ConfigMapping.fromWire(config).toBuilder()).build());
   }
 
   private InterfaceInfo write(UpdateInterfaceRequest.Builder request) {
@@ -494,9 +480,9 @@ public final class Admin {
       if (ConfigMapping.fromWire(config).equals(ConfigMapping.fromWire(current.getConfig()))) {
         return AdminMapping.interfaceInfo(current);
       }
-      // A leader that ignores the mask takes the whole configuration.
+      // The mask also names the optional settings, so those that are absent need their values.
       var whole = ConfigMapping.completed(config, current.getConfig());
-      request.setConfig(whole).setUpdateMask(ConfigMapping.mask(whole, current.getConfig()));
+      request.setConfig(whole).setUpdateMask(ConfigMapping.KNOWN_SETTINGS);
       try {
         return write(request.setConfigVersion(current.getConfigVersion()));
       } catch (RefusedException e) {
@@ -504,48 +490,6 @@ public final class Admin {
           throw e;
         }
       }
-    }
-  }
-
-  private ordo.v1.Admin.InterfaceConfig checked(InterfaceConfig config) {
-    var converted = ConfigMapping.toWire(config);
-    if (ConfigMapping.hasFinalRejections(converted)) {
-      requireLevel("an onReject of FINAL", FINAL_REJECTIONS_LEVEL);
-    }
-    if (config.breakerFailures() > 0) {
-      requireLevel("breakerFailures, which safe() sets,", BREAKER_LEVEL);
-    }
-    ConfigMapping.settingOfLevel3(config).ifPresent(it -> requireLevel(it, POLICIES_LEVEL));
-    if (!config.keptHeaders().isEmpty()) {
-      requireLevel("keptHeaders", KEPT_HEADERS_LEVEL);
-    }
-    if (config.stages().stream().anyMatch(StageConfig::chained)) {
-      requireLevel("a stage's chained", CHAINS_LEVEL);
-    }
-    if (config.keepOriginal()) {
-      requireLevel("keepOriginal", ORIGINALS_LEVEL);
-    }
-    if (!config.managedBy().isEmpty()) {
-      requireLevel("managedBy", MANAGED_LEVEL);
-    }
-    if (ConfigMapping.keepsIdsLonger(converted)) {
-      requireLevel("keepIds above 24 hours", KEPT_IDS_LEVEL);
-    }
-    return converted;
-  }
-
-  /** Refuses a setting that the cluster lacks, because an older leader would ignore it. */
-  private void requireLevel(String setting, int level) {
-    // Finds the leader: a follower may not have applied the level yet.
-    caller.read(
-        AdminServiceGrpc.getListInterfacesMethod(),
-        ListInterfacesRequest.newBuilder().setLimit(1).build());
-    if (clusterStatus().featureLevel() < level) {
-      String text =
-          "%s needs feature level %d; upgrade all nodes, then run `ordo cluster level raise`"
-              .formatted(setting, level);
-      throw new RefusedException(
-          Refusal.ofItem(ordo.v1.Common.Reason.REASON_FEATURE_LEVEL_VALUE, text));
     }
   }
 

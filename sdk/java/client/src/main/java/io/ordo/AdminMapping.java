@@ -60,7 +60,7 @@ final class AdminMapping {
         time(it.getLastAcceptedMs()),
         time(it.getLastDeliveredMs()),
         Duration.ofMillis(it.getSilentForMs()),
-        Math.max(1, it.getFirstSequence()),
+        it.getFirstSequence(),
         it.getForwarding(),
         it.getFirstSequencePending());
   }

@@ -1,8 +1,5 @@
 package io.ordo;
 
-import com.google.protobuf.ByteString;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.time.Duration;
 import java.util.Map;
 import java.util.UUID;
@@ -86,21 +83,7 @@ public final class Assignment implements Contents {
    * the same across retries, redrives and restores.
    */
   public UUID idempotencyKey() {
-    if (!wire.getIdempotencyKey().isEmpty()) {
-      return Wire.uuid(wire.getIdempotencyKey());
-    }
-    // Nodes of version 0.1 leave it to the client: a UUID of version 5.
-    String name = incarnation() + "/" + origin() + "/" + stage() + "/" + edits();
-    try {
-      byte[] hash =
-          MessageDigest.getInstance("SHA-1")
-              .digest(wire.getInterfaceId().concat(ByteString.copyFromUtf8(name)).toByteArray());
-      hash[6] = (byte) ((hash[6] & 0x0F) | 0x50);
-      hash[8] = (byte) ((hash[8] & 0x3F) | 0x80);
-      return Wire.uuid(ByteString.copyFrom(hash, 0, 16));
-    } catch (NoSuchAlgorithmException e) {
-      throw new AssertionError("every Java platform has SHA-1", e);
-    }
+    return Wire.uuid(wire.getIdempotencyKey());
   }
 
   /** Returns the length of the lease, which the worker extends by itself. */

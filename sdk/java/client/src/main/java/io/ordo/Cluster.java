@@ -40,11 +40,6 @@ final class Cluster {
   /** The leader that a node has last named, and why the last try there got no response, or null. */
   record Hint(String leader, String failure) {}
 
-  record KnownLevel(int level, long readAt) {}
-
-  /** The feature level as last read for a traced order, or null. */
-  volatile KnownLevel knownLevel;
-
   private final boolean loopbackOnly;
   private final AtomicInteger incarnation;
   private final Pool background = new Pool("ordo-members", 1);

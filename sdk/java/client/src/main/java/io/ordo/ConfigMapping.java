@@ -11,7 +11,6 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
-import java.util.stream.Stream;
 import ordo.v1.Admin.FailureAction;
 
 /**
@@ -22,56 +21,23 @@ final class ConfigMapping {
   private static final Duration TIME_MAX = Duration.ofDays(366);
   private static final Duration SHORT_TIME_MAX = Duration.ofMillis(0xffff_ffffL);
 
-  private static final int KEEP_ID_HOURS_DEFAULT = 24;
-
   private static final String KNOWN_PATHS =
       """
       window backlog dedup_messages paused payload_bytes_max dead_letters_max
       dead_letter_bytes_max draining on_failure halt_after_failures hold_key keep_payload_hours
       keep_record_hours indexed_headers index_message_ids silence_ms kept_headers keep_original
-      managed_by stages.name stages.max_attempts stages.max_losses stages.lease_ms
-      stages.backoff_ms stages.backoff_ms_max stages.work_ms_max stages.deadline_ms
-      stages.pause_ms_max stages.chained destinations.name destinations.max_attempts
-      destinations.max_in_flight destinations.on_failure destinations.max_losses
-      destinations.halt_after_failures
+      managed_by keep_id_hours breaker_failures stages.name stages.max_attempts stages.max_losses
+      stages.lease_ms stages.backoff_ms stages.backoff_ms_max stages.work_ms_max stages.deadline_ms
+      stages.pause_ms_max stages.chained stages.on_reject destinations.name
+      destinations.max_attempts destinations.max_in_flight destinations.on_failure
+      destinations.max_losses destinations.halt_after_failures destinations.on_reject
       """;
 
-  private static final FieldMask KNOWN =
+  /** The settings that this client knows. An update with this mask leaves all others alone. */
+  static final FieldMask KNOWN_SETTINGS =
       FieldMask.newBuilder().addAllPaths(List.of(KNOWN_PATHS.strip().split("\\s+"))).build();
 
   private ConfigMapping() {}
-
-  /** The settings that this client knows. An update with this mask leaves all others alone. */
-  static FieldMask mask(
-      ordo.v1.Admin.InterfaceConfig config, ordo.v1.Admin.InterfaceConfig current) {
-    // An older leader refuses a path that it does not know.
-    var mask = KNOWN.toBuilder();
-    if (keepIdHours(config) != keepIdHours(current)) {
-      mask.addPaths("keep_id_hours");
-    }
-    if (config.getBreakerFailures() != current.getBreakerFailures()) {
-      mask.addPaths("breaker_failures");
-    }
-    if (hasFinalRejections(config) || hasFinalRejections(current)) {
-      mask.addPaths("stages.on_reject").addPaths("destinations.on_reject");
-    }
-    return mask.build();
-  }
-
-  static boolean hasFinalRejections(ordo.v1.Admin.InterfaceConfig config) {
-    return Stream.concat(
-            config.getStagesList().stream().map(ordo.v1.Admin.StageConfig::getOnReject),
-            config.getDestinationsList().stream().map(ordo.v1.Admin.DestinationConfig::getOnReject))
-        .anyMatch(ordo.v1.Admin.OnReject.ON_REJECT_FINAL::equals);
-  }
-
-  private static int keepIdHours(ordo.v1.Admin.InterfaceConfig config) {
-    return config.getKeepIdHours() == 0 ? KEEP_ID_HOURS_DEFAULT : config.getKeepIdHours();
-  }
-
-  static boolean keepsIdsLonger(ordo.v1.Admin.InterfaceConfig config) {
-    return config.getKeepIdHours() > KEEP_ID_HOURS_DEFAULT;
-  }
 
   /** Takes each {@link OptionalSetting} that {@code config} lacks from {@code current}. */
   static ordo.v1.Admin.InterfaceConfig completed(
@@ -284,23 +250,6 @@ final class ConfigMapping {
     return new FailurePolicy(
         AdminMapping.named(policy.getAction(), "FAILURE_ACTION_", FailurePolicy.Action.UNKNOWN),
         Duration.ofMillis(policy.getHoldMs()));
-  }
-
-  /** Names a setting of the configuration that needs feature level 3. */
-  static Optional<String> settingOfLevel3(InterfaceConfig config) {
-    if (!config.silenceAlarm().isZero()) {
-      return Optional.of("silenceAlarm");
-    }
-    for (DestinationConfig destination : config.destinations()) {
-      if (destination.onFailure().action() == FailurePolicy.Action.HOLD_KEY) {
-        return Optional.of("a destination's onFailure of holdKey");
-      } else if (destination.maxLosses() > 0) {
-        return Optional.of("a destination's maxLosses");
-      } else if (destination.haltAfterFailures() > 0) {
-        return Optional.of("a destination's haltAfterFailures");
-      }
-    }
-    return Optional.empty();
   }
 
   static long millis(String field, Duration time) {

@@ -87,7 +87,7 @@ public final class Consumer implements AutoCloseable {
       String prefix, String destination, java.util.function.Consumer<SubscribeTo> subscriber) {
     checkOpen();
     new Discovery(loop, admin, prefix, destination, requireNonNull(subscriber, "subscriber"))
-        .start(() -> false);
+        .startListing();
   }
 
   /**
@@ -99,8 +99,6 @@ public final class Consumer implements AutoCloseable {
    * position. That subscription ends after an idle minute. If it returns without subscribing, it
    * yields the destination to other consumers until the next reconnect. If it throws, it is called
    * again within 10 s. Failures show only in {@link #health}.
-   *
-   * <p>While the feature level is below 8, this works as {@link #subscribePrefix} does.
    */
   public PrefixSubscription ownPrefix(
       String prefix, String destination, java.util.function.Consumer<SubscribeTo> subscriber) {
@@ -150,8 +148,8 @@ public final class Consumer implements AutoCloseable {
         throw alreadySubscribed(claim);
       }
     }
-    PrefixSubscription subscription = new PrefixSubscription(this, admin, claim);
-    discovery.start(subscription::ensureClaimed);
+    PrefixSubscription subscription = new PrefixSubscription(this, claim);
+    discovery.startClaiming(subscription);
     return subscription;
   }
 

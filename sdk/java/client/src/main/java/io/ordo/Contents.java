@@ -34,16 +34,6 @@ public sealed interface Contents permits Assignment, Delivery, DeadLetterContent
   }
 
   /**
-   * Returns the payload decoded as UTF-8. Malformed bytes are replaced, and a warning is logged.
-   *
-   * @deprecated It corrupts text in other charsets. Use {@link #decode} or {@link #hl7Text}.
-   */
-  @Deprecated
-  default String text() {
-    return Payloads.decodeLeniently(payload());
-  }
-
-  /**
    * Returns the items of a message that was built as an {@link Order}; see {@link OrderItem#parse}.
    */
   default List<OrderItem> orderItems() {

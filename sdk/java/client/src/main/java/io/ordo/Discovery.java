@@ -4,14 +4,14 @@ import io.ordo.admin.InterfaceInfo;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.function.BooleanSupplier;
+import java.util.function.Supplier;
 
 /**
  * Keeps a consumer subscribed to one destination of all interfaces with a prefix, which it lists or
  * is offered.
  */
 final class Discovery {
-  private static final long LIST_EVERY = TimeUnit.SECONDS.toNanos(5);
+  private static final long REFRESH_EVERY = TimeUnit.SECONDS.toNanos(5);
 
   /** The payload bytes that the interfaces share, and the most for one of them. */
   private static final long BYTES_TOTAL = Runtime.getRuntime().maxMemory() / 16;
@@ -59,12 +59,21 @@ final class Discovery {
     return options(SubscribeTo.prefixOf(this), LISTED_FAILURE_REFRESHES);
   }
 
-  /**
-   * Lists the interfaces now and every 5 s, except when {@code getsOffers}, which may block,
-   * returns true.
-   */
-  void start(BooleanSupplier getsOffers) {
-    thread.execute(() -> refresh(getsOffers));
+  /** Lists the interfaces and subscribes to the new ones, now and every 5 s. */
+  void startListing() {
+    start(() -> admin.listInterfaces(prefix).stream().filter(this::isWanted).toList());
+  }
+
+  /** Claims the prefix now, and within 5 s after each failure. Its interfaces arrive as offers. */
+  void startClaiming(PrefixSubscription subscription) {
+    start(() -> {
+      subscription.ensureClaimed();
+      return List.of();
+    });
+  }
+
+  private void start(Supplier<List<InterfaceInfo>> find) {
+    thread.execute(() -> refresh(find));
   }
 
   /**
@@ -88,12 +97,9 @@ final class Discovery {
     });
   }
 
-  private void refresh(BooleanSupplier getsOffers) {
+  private void refresh(Supplier<List<InterfaceInfo>> find) {
     try {
-      List<InterfaceInfo> found =
-          getsOffers.getAsBoolean()
-              ? List.of()
-              : admin.listInterfaces(prefix).stream().filter(this::isWanted).toList();
+      List<InterfaceInfo> found = find.get();
       if (unhealthyRefreshes.getAndUpdate(left -> Math.max(left - 1, 0)) == 0) {
         loop.troubles.end(this);
       }
@@ -105,7 +111,7 @@ final class Discovery {
       loop.troubles.report(
           this, "cannot subscribe to the prefix " + prefix + ": " + e.getMessage());
     }
-    loop.post(() -> loop.after(LIST_EVERY, () -> start(getsOffers)));
+    loop.post(() -> loop.after(REFRESH_EVERY, () -> start(find)));
   }
 
   private void subscribe(SubscribeTo found, long shares, int failureRefreshes) {

@@ -54,7 +54,7 @@ public final class Message {
     return new Message(wire.toBuilder().setKey(ByteString.copyFrom(key)));
   }
 
-  /** Sets a header. Nodes before version 0.3 drop one with an empty value. */
+  /** Sets a header. */
   public Message withHeader(String name, String value) {
     return withHeaders(Collections.singletonMap(name, value));
   }

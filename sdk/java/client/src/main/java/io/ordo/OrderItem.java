@@ -75,16 +75,6 @@ public final class OrderItem {
     return Payloads.decodeHl7(payload());
   }
 
-  /**
-   * Returns the payload decoded as UTF-8. Malformed bytes are replaced, and a warning is logged.
-   *
-   * @deprecated It corrupts text in other charsets. Use {@link #decode} or {@link #hl7Text}.
-   */
-  @Deprecated
-  public String text() {
-    return Payloads.decodeLeniently(payload());
-  }
-
   ordo.v1.Orders.OrderItem toWire() {
     return ordo.v1.Orders.OrderItem.newBuilder().setKey(key).setPayload(payload).build();
   }

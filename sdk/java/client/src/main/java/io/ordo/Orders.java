@@ -27,11 +27,6 @@ import ordo.v1.Orders.ListOrdersResponse;
  * or see what has arrived with {@link Order#items}.
  */
 public final class Orders {
-  /** Below it, nodes refuse a repeated finish that has other trace headers. */
-  private static final int TRACE_LEVEL = 4;
-
-  private static final Duration LEVEL_AGE_MAX = Duration.ofMinutes(1);
-
   private final Caller caller;
   private final Calls.Kind kind;
 
@@ -112,11 +107,8 @@ public final class Orders {
             request.getOrderId(),
             request.getHeadersList());
     try {
-      FinishOrderRequest sent = request;
       var traced = observed.withTraceContext(request.getHeadersList());
-      if (traced.size() > request.getHeadersCount() && featureLevel() >= TRACE_LEVEL) {
-        sent = request.toBuilder().clearHeaders().addAllHeaders(traced).build();
-      }
+      var sent = request.toBuilder().clearHeaders().addAllHeaders(traced).build();
       long sequence = call(OrderServiceGrpc.getFinishOrderMethod(), sent).getSequence();
       observed.accepted(new Accepted(sequence, false));
       return sequence;
@@ -124,17 +116,6 @@ public final class Orders {
       observed.failed(e);
       throw e;
     }
-  }
-
-  private int featureLevel() {
-    Cluster.KnownLevel known = caller.cluster().knownLevel;
-    if (known == null || System.nanoTime() - known.readAt() > LEVEL_AGE_MAX.toNanos()) {
-      known =
-          new Cluster.KnownLevel(
-              new Admin(caller).clusterStatus().featureLevel(), System.nanoTime());
-      caller.cluster().knownLevel = known;
-    }
-    return known.level();
   }
 
   private ListOrdersResponse ordersAfter(String interfaceName, ByteString after) {

@@ -4,7 +4,6 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
 
-import com.google.common.base.Utf8;
 import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.CharacterCodingException;
@@ -16,8 +15,6 @@ import java.util.Arrays;
  * throws a {@link PayloadTextException} instead.
  */
 public final class Payloads {
-  private static final Log REPLACEMENTS = new Log();
-
   private Payloads() {}
 
   /** Decodes a payload that must be valid in this charset. */
@@ -76,17 +73,6 @@ public final class Payloads {
   /** Like {@link #encodeHl7(String)}, with the charset to use if MSH-18 names no known set. */
   public static byte[] encodeHl7(String text, Charset undeclared) {
     return encodeDeclared(text, Hl7Charset.of(text, requireNonNull(undeclared, "undeclared")));
-  }
-
-  static String decodeLeniently(byte[] payload) {
-    String text = new String(payload, UTF_8);
-    if (text.indexOf(0xFFFD) >= 0 && !Utf8.isWellFormed(payload)) {
-      REPLACEMENTS.warn(
-          "text() replaced bytes that are not UTF-8 in a payload of "
-              + payload.length
-              + " bytes; use decode(charset) or hl7Text()");
-    }
-    return text;
   }
 
   private static String decodeDeclared(byte[] payload, Charset charset) {

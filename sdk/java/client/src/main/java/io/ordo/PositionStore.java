@@ -4,9 +4,9 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * Reads the positions of a receiver that stores one with every message that it acknowledges. From
- * feature level 8 on, the cluster compares them with its own, and holds a destination whose
- * receiver has lost messages. Subscriptions with equal stores are read together.
+ * Reads the positions of a receiver that stores one with every message that it acknowledges. The
+ * cluster compares them with its own, and holds a destination whose receiver has lost messages.
+ * Subscriptions with equal stores are read together.
  */
 @FunctionalInterface
 public interface PositionStore {

@@ -5,25 +5,20 @@ package io.ordo;
  * Consumer#ownPrefix}, and lasts until the consumer closes.
  */
 public final class PrefixSubscription {
-  private static final int PREFIX_LEVEL = 8;
-
   private final Consumer consumer;
-  private final Admin admin;
   private final SubscribeTo to;
 
-  /** Null until the cluster is known to support prefixes. */
+  /** Null until the first call of {@link #ensureClaimed}. */
   private volatile Subscription claim;
 
-  PrefixSubscription(Consumer consumer, Admin admin, SubscribeTo to) {
+  PrefixSubscription(Consumer consumer, SubscribeTo to) {
     this.consumer = consumer;
-    this.admin = admin;
     this.to = to;
   }
 
   /**
-   * Returns true if the leader has made this consumer the owner. It is false for a standby, during
-   * a reconnect, and below feature level 8. It is for display: only a {@link Grant} allows writing
-   * to a receiver.
+   * Returns true if the leader has made this consumer the owner. It is false for a standby and
+   * during a reconnect. It is for display: only a {@link Grant} allows writing to a receiver.
    */
   public boolean isOwner() {
     return hasState(Subscription.State.GRANTED);
@@ -39,19 +34,11 @@ public final class PrefixSubscription {
     return current != null && current.state() == state;
   }
 
-  /**
-   * Subscribes to the prefix if it is not subscribed. Returns false if the feature level is too
-   * low.
-   */
-  boolean ensureClaimed() {
+  /** Subscribes to the prefix if it is not subscribed. */
+  void ensureClaimed() {
     if (claim == null || claim.failure().isPresent()) {
-      // An older leader would count the subscription as a denied request.
-      if (admin.clusterStatus().featureLevel() < PREFIX_LEVEL) {
-        return false;
-      }
       claim = consumer.subscribe(to);
     }
-    return true;
   }
 
   @Override

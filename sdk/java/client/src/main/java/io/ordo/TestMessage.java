@@ -3,6 +3,8 @@ package io.ordo;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.protobuf.ByteString;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
 import java.util.UUID;
 import ordo.v1.DeliveryOuterClass;
 import ordo.v1.DeliveryOuterClass.DeliveredMessage;
@@ -61,7 +63,23 @@ public final class TestMessage {
 
   /** Returns the argument for a stage's handler. Extending it does nothing. */
   public Assignment assignment(String stage) {
-    return new Assignment(wire.setStage(stage).build(), () -> {});
+    wire.setStage(stage).setIdempotencyKey(idempotencyKey(stage));
+    return new Assignment(wire.build(), () -> {});
+  }
+
+  /** The name-based UUID (SHA-1) that a node would send, in incarnation 1 and without edits. */
+  private ByteString idempotencyKey(String stage) {
+    ByteString name = ByteString.copyFromUtf8("1/" + wire.getOrigin() + "/" + stage + "/0");
+    try {
+      byte[] hash =
+          MessageDigest.getInstance("SHA-1")
+              .digest(wire.getInterfaceId().concat(name).toByteArray());
+      hash[6] = (byte) ((hash[6] & 0x0F) | 0x50);
+      hash[8] = (byte) ((hash[8] & 0x3F) | 0x80);
+      return ByteString.copyFrom(hash, 0, 16);
+    } catch (NoSuchAlgorithmException e) {
+      throw new AssertionError("every Java platform has SHA-1", e);
+    }
   }
 
   /**

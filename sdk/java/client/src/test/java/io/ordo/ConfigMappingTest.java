@@ -5,7 +5,6 @@ import static com.google.common.base.CaseFormat.UPPER_UNDERSCORE;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.ordo.admin.DestinationConfig;
-import io.ordo.admin.FailurePolicy;
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.admin.OnReject;
 import io.ordo.admin.StageConfig;
@@ -52,35 +51,6 @@ class ConfigMappingTest {
     assertThat(newerSettings(read)).allMatch(Setting::sent);
     assertThat(read).isEqualTo(plain.build()).hasSameHashCodeAs(plain.build());
     assertThat(read).isNotEqualTo(plain.managedBy("x").build());
-  }
-
-  @Test
-  void aReleasedConstructorSendsWhatItNames() {
-    Duration zero = Duration.ZERO;
-    var of02 = new StageConfig("a", 0, 0, zero, zero, zero, zero, zero, zero);
-    var of03 = new StageConfig("b", 0, 0, zero, zero, zero, zero, zero, zero, false);
-    var wire = ConfigMapping.toWire(plain.stages(List.of(of02, of03)).build());
-    assertThat(wire.getStagesList().stream().map(it -> it.hasChained()))
-        .containsExactly(false, true);
-    var read = ConfigMapping.fromWire(wire).stages().get(0).specified();
-    var of07 = new StageConfig("a", 0, 0, zero, zero, zero, zero, zero, zero, false, read);
-    var destination = new DestinationConfig("d", 0, 0, FailurePolicy.skip(), 0, 0);
-    wire =
-        ConfigMapping.toWire(
-            plain.stages(List.of(of07)).destinations(List.of(destination)).build());
-    assertThat(wire.getStages(0)).matches(it -> it.hasChained() && !it.hasOnReject());
-    assertThat(wire.getDestinations(0).hasOnReject()).isFalse();
-  }
-
-  @Test
-  void theMaskNamesKeepIdsOnlyForAClusterThatHasIt() {
-    var usual = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(24)).build());
-    var longer = ConfigMapping.toWire(plain.keepIds(Duration.ofHours(25)).build());
-    assertThat(ConfigMapping.mask(usual, usual).getPathsList()).doesNotContain("keep_id_hours");
-    assertThat(ConfigMapping.mask(usual, usual).getPathsList())
-        .doesNotContain("breaker_failures", "stages.on_reject", "destinations.on_reject");
-    assertThat(ConfigMapping.mask(longer, usual).getPathsList()).contains("keep_id_hours");
-    assertThat(ConfigMapping.mask(usual, longer).getPathsList()).contains("keep_id_hours");
   }
 
   private record Setting(String name, boolean sent) {}

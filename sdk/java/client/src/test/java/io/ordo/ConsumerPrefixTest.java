@@ -3,9 +3,7 @@ package io.ordo;
 import static io.ordo.FakeNode.take;
 import static org.assertj.core.api.Assertions.assertThat;
 
-import io.grpc.ServerServiceDefinition;
 import io.grpc.Status;
-import io.grpc.stub.ServerCalls;
 import java.io.IOException;
 import java.util.List;
 import java.util.Map;
@@ -15,8 +13,6 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
-import ordo.v1.Admin.GetClusterStatusResponse;
-import ordo.v1.AdminServiceGrpc;
 import ordo.v1.DeliveryOuterClass;
 import ordo.v1.DeliveryOuterClass.DeliverRequest;
 import ordo.v1.DeliveryOuterClass.DeliverResponse;
@@ -46,7 +42,7 @@ class ConsumerPrefixTest {
       StoredPosition.newBuilder().setIsUnknown(true).build();
 
   private final FakeNode<DeliverRequest, DeliverResponse> node =
-      new FakeNode<>(DeliveryServiceGrpc.getDeliverMethod(), statusAtLevel8());
+      new FakeNode<>(DeliveryServiceGrpc.getDeliverMethod());
   private final OrdoClient client = node.client(OrdoClient.builder());
   private final AtomicLong nanos = new AtomicLong();
   private final Consumer consumer = client.consumer().clocks(nanos::get, () -> 0).start();
@@ -271,16 +267,5 @@ class ConsumerPrefixTest {
               .setInterfaceId(Wire.bytes(SEVENTH.interfaceId())));
     }
     return frame;
-  }
-
-  private static ServerServiceDefinition statusAtLevel8() {
-    return ServerServiceDefinition.builder(AdminServiceGrpc.SERVICE_NAME)
-        .addMethod(
-            AdminServiceGrpc.getGetClusterStatusMethod(),
-            ServerCalls.asyncUnaryCall((request, response) -> {
-              response.onNext(GetClusterStatusResponse.newBuilder().setFeatureLevel(8).build());
-              response.onCompleted();
-            }))
-        .build();
   }
 }

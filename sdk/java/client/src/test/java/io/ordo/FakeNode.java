@@ -12,7 +12,6 @@ import io.grpc.Status;
 import io.grpc.netty.NettyServerBuilder;
 import java.io.IOException;
 import java.net.InetSocketAddress;
-import java.util.List;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
@@ -96,7 +95,7 @@ final class FakeNode<Q, A> implements AutoCloseable {
     }
   }
 
-  FakeNode(MethodDescriptor<Q, A> method, ServerServiceDefinition... others) throws IOException {
+  FakeNode(MethodDescriptor<Q, A> method) throws IOException {
     ServerServiceDefinition service =
         ServerServiceDefinition.builder(method.getServiceName())
             .addMethod(
@@ -111,7 +110,6 @@ final class FakeNode<Q, A> implements AutoCloseable {
         NettyServerBuilder.forAddress(
                 new InetSocketAddress(InetAddresses.forString("127.0.0.1"), 0))
             .addService(service)
-            .addServices(List.of(others))
             .build()
             .start();
   }

@@ -75,17 +75,6 @@ class PayloadsTest {
     }
   }
 
-  @Test
-  @SuppressWarnings("deprecation")
-  void theLenientMethodWarnsOnlyIfItReplaces() {
-    OrderItem valid = OrderItem.of("k", "M\uFFFDller");
-    OrderItem latin = OrderItem.of("k", "Müller".getBytes(ISO_8859_1));
-    assertThat(Logged.during(() -> assertThat(latin.text()).isEqualTo(valid.text())))
-        .containsExactly(
-            "text() replaced bytes that are not UTF-8 in a payload of 6 bytes; use decode(charset)"
-                + " or hl7Text()");
-  }
-
   private static String order(String msh18, String name) {
     return "MSH|^~\\&|HIS|%s|LIS|LAB|20260101||ORM^O01|1|P|2.5||||||%s\rPID|1||||%s\r"
         .formatted(name, msh18, name);

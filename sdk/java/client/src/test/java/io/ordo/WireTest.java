@@ -8,11 +8,9 @@ import java.nio.channels.ClosedChannelException;
 import java.security.cert.CertificateException;
 import java.sql.SQLException;
 import java.util.EnumSet;
-import java.util.UUID;
 import javax.net.ssl.SSLException;
 import ordo.v1.Common;
 import ordo.v1.DeliveryOuterClass;
-import ordo.v1.Work.WorkAssignment;
 import org.junit.jupiter.api.Test;
 
 class WireTest {
@@ -48,17 +46,10 @@ class WireTest {
 
   /** The expected key is the result of the formula in docs/reference/protocol.md. */
   @Test
-  void theIdempotencyKeyIsComputedForOlderNodes() {
-    WorkAssignment wire =
-        WorkAssignment.newBuilder()
-            .setInterfaceId(Wire.bytes(UUID.fromString("00112233-4455-6677-8899-aabbccddeeff")))
-            .setIncarnation(1)
-            .setOrigin(7)
-            .setStage("validate")
-            .setEdits(2)
-            .build();
-    assertThat(new Assignment(wire, () -> {}).idempotencyKey())
-        .hasToString("9ed0f91d-de1e-5423-9e1f-2ff421cb3552");
+  void aTestMessageHasTheIdempotencyKeyThatANodeWouldSend() {
+    Assignment work = TestMessage.of(Message.of("a")).sequence(7).assignment("validate");
+    assertThat(work.interfaceId()).hasToString("098f6bcd-4621-3373-8ade-4e832627b4f6");
+    assertThat(work.idempotencyKey()).hasToString("4079cbef-2a50-578e-ad35-b78352222ac1");
   }
 
   @Test

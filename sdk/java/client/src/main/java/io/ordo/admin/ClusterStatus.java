@@ -17,7 +17,7 @@ import java.util.UUID;
  * @param appliedIndex the last log index that it has applied
  * @param nodes the members
  * @param problems sentences about nodes that need attention
- * @param featureLevel the cluster's feature level; 0 from nodes of version 0.1
+ * @param featureLevel the cluster's feature level
  * @param incarnation 1 until the first restore, and higher after each one
  * @param heldInterfaces the number of interfaces that are held since a restore
  * @param caller the identity of this client; empty if it has none

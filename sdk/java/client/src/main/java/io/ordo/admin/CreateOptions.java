@@ -1,13 +1,12 @@
 package io.ordo.admin;
 
 /**
- * How a new interface starts. Anything but the defaults needs feature level 4.
+ * How a new interface starts.
  *
  * @param held whether every destination starts with an operator hold
  * @param firstSequence the sequence of the first message, from 1 to 10^14
  * @param firstSequencePending whether it accepts nothing until {@link
- *     io.ordo.Admin#setFirstSequence}; not together with a first sequence above 1; needs feature
- *     level 5
+ *     io.ordo.Admin#setFirstSequence}; not together with a first sequence above 1
  */
 public record CreateOptions(boolean held, long firstSequence, boolean firstSequencePending) {
   private static final long FIRST_SEQUENCE_MAX = 100_000_000_000_000L;

@@ -35,25 +35,6 @@ public record DestinationConfig(
     specified = specified == null ? Set.of() : Set.copyOf(specified);
   }
 
-  /** Creates settings that do not specify {@link #onReject}. */
-  public DestinationConfig(
-      String name,
-      int maxAttempts,
-      int maxInFlight,
-      FailurePolicy onFailure,
-      int maxLosses,
-      int haltAfterFailures) {
-    this(
-        name,
-        maxAttempts,
-        maxInFlight,
-        onFailure,
-        maxLosses,
-        haltAfterFailures,
-        OnReject.FAIL,
-        Set.of());
-  }
-
   /** Returns a builder for a destination with default settings. */
   public static Builder named(String name) {
     return new Builder(name);

@@ -44,83 +44,8 @@ public record DestinationState(
     long heldKeys,
     Optional<OperatorHold> operatorHold,
     List<OperatorHold> operatorHolds) {
-  /** Copies the list. If it is empty, as from a node before version 0.4, it gets the one hold. */
+  /** Copies the list. */
   public DestinationState {
-    operatorHolds =
-        operatorHolds.isEmpty() ? operatorHold.stream().toList() : List.copyOf(operatorHolds);
-  }
-
-  /** Describes a destination with at most one operator hold. */
-  public DestinationState(
-      String name,
-      long checkpoint,
-      long epoch,
-      String holder,
-      Duration suspendedFor,
-      boolean held,
-      boolean receiverAhead,
-      String reason,
-      int attempts,
-      int repeats,
-      int losses,
-      long delivered,
-      long skipped,
-      long inFlight,
-      long heldKeys,
-      Optional<OperatorHold> operatorHold) {
-    this(
-        name,
-        checkpoint,
-        epoch,
-        holder,
-        suspendedFor,
-        held,
-        receiverAhead,
-        reason,
-        attempts,
-        repeats,
-        losses,
-        delivered,
-        skipped,
-        inFlight,
-        heldKeys,
-        operatorHold,
-        List.of());
-  }
-
-  /** Describes a destination without an operator hold. */
-  public DestinationState(
-      String name,
-      long checkpoint,
-      long epoch,
-      String holder,
-      Duration suspendedFor,
-      boolean held,
-      boolean receiverAhead,
-      String reason,
-      int attempts,
-      int repeats,
-      int losses,
-      long delivered,
-      long skipped,
-      long inFlight,
-      long heldKeys) {
-    this(
-        name,
-        checkpoint,
-        epoch,
-        holder,
-        suspendedFor,
-        held,
-        receiverAhead,
-        reason,
-        attempts,
-        repeats,
-        losses,
-        delivered,
-        skipped,
-        inFlight,
-        heldKeys,
-        Optional.empty());
+    operatorHolds = List.copyOf(operatorHolds);
   }
 }

@@ -31,16 +31,16 @@ import java.util.Set;
  * @param indexMessageIds whether a message can be found by id for as long as its record is kept
  * @param silenceAlarm the time without a new message that raises an alarm; default none
  * @param keptHeaders up to 8 headers whose values are kept with messages' records, as columns of
- *     the message browser; needs feature level 4
+ *     the message browser
  * @param keepOriginal whether the payload as it was ingested is kept beside the one that the stages
- *     leave; needs feature level 5
+ *     leave
  * @param managedBy the program that needs this interface, or empty; {@code ordo apply --prune}
- *     leaves such an interface alone; at most 255 bytes; needs feature level 5
+ *     leaves such an interface alone; at most 255 bytes
  * @param specified the optional settings that an update sends even if they have their default
  * @param keepIds how long the id of a finished message is known, in whole hours up to {@code
- *     keepRecords}; default 24 hours; more needs feature level 7
+ *     keepRecords}; default 24 hours
  * @param breakerFailures the failing messages at which the circuit breaker opens, from 2 to 20;
- *     default off; needs feature level 8
+ *     default off
  */
 public record InterfaceConfig(
     List<StageConfig> stages,
@@ -76,199 +76,6 @@ public record InterfaceConfig(
     managedBy = Objects.requireNonNullElse(managedBy, "");
     specified = specified == null ? Set.of() : Set.copyOf(specified);
     keepIds = Objects.requireNonNullElse(keepIds, Duration.ZERO);
-  }
-
-  /** Creates a configuration without {@link #breakerFailures}. */
-  public InterfaceConfig(
-      List<StageConfig> stages,
-      List<DestinationConfig> destinations,
-      int window,
-      long backlog,
-      int dedupMessages,
-      boolean paused,
-      boolean draining,
-      int payloadBytesMax,
-      int deadLettersMax,
-      long deadLetterBytesMax,
-      FailurePolicy onFailure,
-      int haltAfterFailures,
-      boolean holdKey,
-      Duration keepPayload,
-      Duration keepRecords,
-      List<String> indexedHeaders,
-      boolean indexMessageIds,
-      Duration silenceAlarm,
-      List<String> keptHeaders,
-      boolean keepOriginal,
-      String managedBy,
-      Set<OptionalSetting> specified,
-      Duration keepIds) {
-    this(
-        stages,
-        destinations,
-        window,
-        backlog,
-        dedupMessages,
-        paused,
-        draining,
-        payloadBytesMax,
-        deadLettersMax,
-        deadLetterBytesMax,
-        onFailure,
-        haltAfterFailures,
-        holdKey,
-        keepPayload,
-        keepRecords,
-        indexedHeaders,
-        indexMessageIds,
-        silenceAlarm,
-        keptHeaders,
-        keepOriginal,
-        managedBy,
-        specified,
-        keepIds,
-        0);
-  }
-
-  /** Creates a configuration without {@link #keepIds}. */
-  public InterfaceConfig(
-      List<StageConfig> stages,
-      List<DestinationConfig> destinations,
-      int window,
-      long backlog,
-      int dedupMessages,
-      boolean paused,
-      boolean draining,
-      int payloadBytesMax,
-      int deadLettersMax,
-      long deadLetterBytesMax,
-      FailurePolicy onFailure,
-      int haltAfterFailures,
-      boolean holdKey,
-      Duration keepPayload,
-      Duration keepRecords,
-      List<String> indexedHeaders,
-      boolean indexMessageIds,
-      Duration silenceAlarm,
-      List<String> keptHeaders,
-      boolean keepOriginal,
-      String managedBy,
-      Set<OptionalSetting> specified) {
-    this(
-        stages,
-        destinations,
-        window,
-        backlog,
-        dedupMessages,
-        paused,
-        draining,
-        payloadBytesMax,
-        deadLettersMax,
-        deadLetterBytesMax,
-        onFailure,
-        haltAfterFailures,
-        holdKey,
-        keepPayload,
-        keepRecords,
-        indexedHeaders,
-        indexMessageIds,
-        silenceAlarm,
-        keptHeaders,
-        keepOriginal,
-        managedBy,
-        specified,
-        Duration.ZERO);
-  }
-
-  /** Creates a configuration whose only optional setting is {@link #keptHeaders}. */
-  public InterfaceConfig(
-      List<StageConfig> stages,
-      List<DestinationConfig> destinations,
-      int window,
-      long backlog,
-      int dedupMessages,
-      boolean paused,
-      boolean draining,
-      int payloadBytesMax,
-      int deadLettersMax,
-      long deadLetterBytesMax,
-      FailurePolicy onFailure,
-      int haltAfterFailures,
-      boolean holdKey,
-      Duration keepPayload,
-      Duration keepRecords,
-      List<String> indexedHeaders,
-      boolean indexMessageIds,
-      Duration silenceAlarm,
-      List<String> keptHeaders) {
-    this(
-        stages,
-        destinations,
-        window,
-        backlog,
-        dedupMessages,
-        paused,
-        draining,
-        payloadBytesMax,
-        deadLettersMax,
-        deadLetterBytesMax,
-        onFailure,
-        haltAfterFailures,
-        holdKey,
-        keepPayload,
-        keepRecords,
-        indexedHeaders,
-        indexMessageIds,
-        silenceAlarm,
-        keptHeaders,
-        false,
-        "",
-        Set.of(OptionalSetting.KEPT_HEADERS));
-  }
-
-  /** Creates a configuration without optional settings. */
-  public InterfaceConfig(
-      List<StageConfig> stages,
-      List<DestinationConfig> destinations,
-      int window,
-      long backlog,
-      int dedupMessages,
-      boolean paused,
-      boolean draining,
-      int payloadBytesMax,
-      int deadLettersMax,
-      long deadLetterBytesMax,
-      FailurePolicy onFailure,
-      int haltAfterFailures,
-      boolean holdKey,
-      Duration keepPayload,
-      Duration keepRecords,
-      List<String> indexedHeaders,
-      boolean indexMessageIds,
-      Duration silenceAlarm) {
-    this(
-        stages,
-        destinations,
-        window,
-        backlog,
-        dedupMessages,
-        paused,
-        draining,
-        payloadBytesMax,
-        deadLettersMax,
-        deadLetterBytesMax,
-        onFailure,
-        haltAfterFailures,
-        holdKey,
-        keepPayload,
-        keepRecords,
-        indexedHeaders,
-        indexMessageIds,
-        silenceAlarm,
-        List.of(),
-        false,
-        "",
-        Set.of());
   }
 
   /** Returns a configuration without stages and with one destination. */
@@ -396,7 +203,7 @@ public record InterfaceConfig(
      * Adds the settings of {@code ordo interface create --safe}: the circuit breaker, key holds in
      * stages and at every destination, and payloads and originals kept for seven days. Other calls
      * override it, in any order. It never shortens a retention, or replaces a policy that holds or
-     * halts. Needs feature level 8.
+     * halts.
      */
     public Builder safe() {
       safe = true;

@@ -5,8 +5,7 @@ public enum OnReject {
   /** The message fails, like a message that has run out of attempts. */
   FAIL,
   /**
-   * The message is skipped without a dead letter or a hold. This needs kept payloads and originals,
-   * and feature level 9.
+   * The message is skipped without a dead letter or a hold. This needs kept payloads and originals.
    */
   FINAL,
   /** A value that this client does not know, from a newer server. */

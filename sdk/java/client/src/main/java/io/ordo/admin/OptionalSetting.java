@@ -1,9 +1,8 @@
 package io.ordo.admin;
 
 /**
- * A setting that an update leaves as it is unless the program has set it. All settings that were
- * added after version 0.2 are of this kind, so that a program cannot clear one that it does not
- * know.
+ * A setting that an update leaves as it is unless the program has set it. Every new setting is of
+ * this kind, so that a program cannot clear one that it does not know.
  */
 public enum OptionalSetting {
   /** {@link StageConfig#chained()}. */

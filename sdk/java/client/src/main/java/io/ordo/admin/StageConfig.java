@@ -20,8 +20,7 @@ import java.util.Set;
  * @param deadline how long a message may be deferred; default and maximum 30 days
  * @param pauseMax the longest pause between probes of a suspended stage; default 5 minutes
  * @param chained whether a worker that also has the stage before may run this one at once, on a
- *     result that is not committed yet; not for the first stage or one with side effects; needs
- *     feature level 4
+ *     result that is not committed yet; not for the first stage or one with side effects
  * @param onReject what a worker's rejection leads to; default {@link OnReject#FAIL}
  * @param specified the optional settings that an update sends even if they have their default
  */
@@ -42,92 +41,6 @@ public record StageConfig(
   public StageConfig {
     onReject = Objects.requireNonNullElse(onReject, OnReject.FAIL);
     specified = specified == null ? Set.of() : Set.copyOf(specified);
-  }
-
-  /** Creates settings that do not specify {@link #onReject}. */
-  public StageConfig(
-      String name,
-      int maxAttempts,
-      int maxLosses,
-      Duration lease,
-      Duration backoff,
-      Duration backoffMax,
-      Duration workMax,
-      Duration deadline,
-      Duration pauseMax,
-      boolean chained,
-      Set<OptionalSetting> specified) {
-    this(
-        name,
-        maxAttempts,
-        maxLosses,
-        lease,
-        backoff,
-        backoffMax,
-        workMax,
-        deadline,
-        pauseMax,
-        chained,
-        OnReject.FAIL,
-        withoutOnReject(specified));
-  }
-
-  /** Creates settings that specify {@link #chained}. */
-  public StageConfig(
-      String name,
-      int maxAttempts,
-      int maxLosses,
-      Duration lease,
-      Duration backoff,
-      Duration backoffMax,
-      Duration workMax,
-      Duration deadline,
-      Duration pauseMax,
-      boolean chained) {
-    this(
-        name,
-        maxAttempts,
-        maxLosses,
-        lease,
-        backoff,
-        backoffMax,
-        workMax,
-        deadline,
-        pauseMax,
-        chained,
-        Set.of(OptionalSetting.CHAINED));
-  }
-
-  /** Creates settings that do not specify {@link #chained}. */
-  public StageConfig(
-      String name,
-      int maxAttempts,
-      int maxLosses,
-      Duration lease,
-      Duration backoff,
-      Duration backoffMax,
-      Duration workMax,
-      Duration deadline,
-      Duration pauseMax) {
-    this(
-        name,
-        maxAttempts,
-        maxLosses,
-        lease,
-        backoff,
-        backoffMax,
-        workMax,
-        deadline,
-        pauseMax,
-        false,
-        Set.of());
-  }
-
-  /** A caller may pass on the set of a stage that it has read, which must not reset the setting. */
-  private static Set<OptionalSetting> withoutOnReject(Set<OptionalSetting> specified) {
-    return specified != null && specified.contains(OptionalSetting.CHAINED)
-        ? Set.of(OptionalSetting.CHAINED)
-        : Set.of();
   }
 
   /** Returns a builder for a stage with default settings. */

@@ -26,9 +26,6 @@ final class InitCommand {
   /** Long enough for a cluster that is still starting, as it may be in a deployment script. */
   private static final Duration ORDO_TIMEOUT = Duration.ofMinutes(1);
 
-  /** The feature level that has the setting managed_by. */
-  private static final int MARK_LEVEL = 5;
-
   private final Config config;
   private final Admin admin;
   private final Broker broker;
@@ -75,9 +72,9 @@ final class InitCommand {
         out.println(route.name() + ": the lock interface " + name + " exists");
         return found.get();
       }
-      String mark = admin.clusterStatus().featureLevel() < MARK_LEVEL ? "" : Config.LOCK_MANAGER;
       InterfaceInfo lock =
-          admin.ensureInterface(name, InterfaceConfig.builder().managedBy(mark).build());
+          admin.ensureInterface(
+              name, InterfaceConfig.builder().managedBy(Config.LOCK_MANAGER).build());
       out.println(route.name() + ": created the lock interface " + name);
       return lock;
     } catch (OrdoException e) {
