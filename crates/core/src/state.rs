@@ -304,7 +304,7 @@ impl State {
             // While senders may resend after a restore, the messages that deduplication knows keep their records
             // regardless of age.
             through = through.min(Sequence(interface.known_from().0.saturating_sub(1)));
-            if interface.config.stores_ids(self.level) {
+            if self.level >= FeatureLevel::STORED_IDS && interface.config.stores_ids() {
                 through = through.min(interface.forgotten_through);
             }
         }

@@ -8,7 +8,6 @@
 use crate::config::InterfaceConfig;
 use crate::ids::{ClusterTime, Digest, MessageId, Sequence};
 use crate::interface::Interface;
-use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_DEFAULT;
 
 /// The key under which a message is stored for deduplication: the id and a hash of the contents. An id that is reused
@@ -63,8 +62,8 @@ impl InterfaceConfig {
     /// Returns true if this interface stores message ids on disk and looks them up. A `dedup_messages` below the
     /// default turns this off, because such a setting asks for ids to be forgotten soon.
     #[must_use]
-    pub fn stores_ids(&self, level: FeatureLevel) -> bool {
-        level >= FeatureLevel::STORED_IDS && self.dedup_messages >= DEDUP_MESSAGES_DEFAULT
+    pub const fn stores_ids(&self) -> bool {
+        self.dedup_messages >= DEDUP_MESSAGES_DEFAULT
     }
 }
 

@@ -35,7 +35,6 @@ struct CheckResults {
     /// Why this node would not start again with its configuration on disk; `None` if it would.
     startup_problem: Option<String>,
     configured_peers: Option<Vec<u64>>,
-    log_ahead_ms: Option<u64>,
     provider_error: Option<String>,
     /// The deadline by which dropped message contents must be erased from disk, and a text that says what the erasure
     /// is waiting for.
@@ -77,12 +76,6 @@ impl NodeHealthChecks {
             None => tracing::info!("this node would start with its configuration again"),
         }
         (state.settings, state.startup_problem) = (settings, startup);
-    }
-
-    /// Stores how far the log's time is ahead of this leader's wall clock, which gives new entries timestamps in the
-    /// future. This is checked only below feature level 4. `None` if there is no significant difference.
-    pub(crate) fn set_log_ahead(&self, ahead_ms: Option<u64>) {
-        self.lock().log_ahead_ms = ahead_ms;
     }
 
     /// Stores the deadline of the next erasure, and a text that says what the erasure is waiting for. `None` if there
@@ -154,15 +147,12 @@ impl NodeHealthChecks {
         self.lock().startup_problem.is_some()
     }
 
-    /// Returns the largest difference between this node's wall clock and another node's clock or the log's time.
-    /// Differences that network delay could explain are not counted.
+    /// Returns the largest difference between this node's wall clock and another node's clock. Differences that
+    /// network delay could explain are not counted.
     pub(crate) fn clock_difference_ms(&self) -> u64 {
         let state = self.lock();
         let offsets = state.others.values().filter_map(|other| other.offset);
-        let all = offsets
-            .map(|offset| offset.certain_ms)
-            .chain(state.log_ahead_ms);
-        all.max().unwrap_or(0)
+        offsets.map(|offset| offset.certain_ms).max().unwrap_or(0)
     }
 
     /// Returns the status problems about settings, erasure, the identity provider, the configuration on disk and
@@ -181,7 +171,6 @@ impl NodeHealthChecks {
         problems.extend(startup.map(|text| Kind::ConfigurationFile.problem(text)));
         let others = state.others.iter();
         let clocks = others.filter_map(|(id, other)| other.offset?.sentence(self.node_id, *id));
-        let clocks = clocks.chain(state.log_ahead_ms.map(clocks::log_is_ahead));
         problems.extend(clocks.map(|text| Kind::ClocksDiffer.problem(text)));
         problems
     }

@@ -340,10 +340,9 @@ impl Proposer {
         if self.run().is_none() {
             return (WallTime(self.wall_ms()), WallTimes::default());
         }
-        let follows_back = self.shared.level.get() >= FeatureLevel::CLOCK_SET_BACK;
         let mut steps = self.shared.wall_steps();
         let now = WallTime(steps.read(&*self.shared.wall));
-        (now, steps.times(follows_back))
+        (now, steps.times())
     }
 }
 

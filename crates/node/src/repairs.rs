@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::queries::StateReader;
 use futures_util::{StreamExt, stream};
-use ordo_core::{FeatureLevel, Interface, InterfaceId};
+use ordo_core::{Interface, InterfaceId};
 use ordo_repair::{RepairReader, RepairSnapshot, SentDeliveries};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
@@ -24,10 +24,8 @@ impl RepairReader for StateReader {
         &self,
         name: &str,
         stale_ok: bool,
-    ) -> impl Future<Output = Result<(RepairSnapshot, FeatureLevel), Failure>> + Send {
-        self.read_interface(name, stale_ok, |interface, view| {
-            (snapshot_of(interface, view), view.state.level())
-        })
+    ) -> impl Future<Output = Result<RepairSnapshot, Failure>> + Send {
+        self.read_interface(name, stale_ok, snapshot_of)
     }
 
     fn read_again<T: Send + 'static>(

@@ -1,19 +1,18 @@
 //! The traits through which a repair reads from the leader node and proposes commands.
 
 use crate::RepairSnapshot;
-use ordo_core::{Command, FeatureLevel, Interface, InterfaceId, Reply};
+use ordo_core::{Command, Interface, InterfaceId, Reply};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 
 /// Read access to the leader's in-memory state and to the state store.
 pub trait RepairReader: Sync {
-    /// Returns a snapshot of an interface, and the cluster's feature level. Unless `stale_ok` is set, the snapshot
-    /// reflects every acknowledged change.
+    /// Returns a snapshot of an interface. Unless `stale_ok` is set, the snapshot reflects every acknowledged change.
     fn snapshot(
         &self,
         name: &str,
         stale_ok: bool,
-    ) -> impl Future<Output = Result<(RepairSnapshot, FeatureLevel), Failure>> + Send;
+    ) -> impl Future<Output = Result<RepairSnapshot, Failure>> + Send;
 
     /// Runs `question` on the current state of the interface `id`, of which a snapshot was taken earlier. `name` is
     /// only for the error if the interface has since been deleted.

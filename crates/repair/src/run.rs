@@ -5,10 +5,10 @@ use crate::originals::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, edit_of_original};
 use crate::plan::{InterfaceRepairPlan, OriginPlan};
 use crate::{RepairProposer, RepairReader, missing, orders, request};
 use ordo_core::{
-    BodyId, Command, DestinationNumber, Edit, FeatureLevel, ManageRepair, MessageKey, Refusal,
-    RepairChange, RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
+    BodyId, Command, DestinationNumber, Edit, ManageRepair, MessageKey, Refusal, RepairChange,
+    RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
 };
-use ordo_wire::request::{check_level, edit_of};
+use ordo_wire::request::edit_of;
 use ordo_wire::status::{Failure, unexpected};
 use ordo_wire::v1::{self, Reason, RepairKind};
 use std::time::Duration;
@@ -35,7 +35,7 @@ struct RepairCall<'a, S, P> {
     progress: RepairProgress,
     /// The destination, if any, whose receiver has lost messages that the current plan resends in full.
     mends: Option<DestinationNumber>,
-    /// True if the repair spans several interfaces, and the feature level supports storing such repairs in advance.
+    /// True if the repair spans several interfaces, and so is stored in advance.
     is_stored_part: bool,
 }
 
@@ -50,17 +50,7 @@ pub async fn run(
     mut request: v1::RepairMessagesRequest,
 ) -> Result<v1::RepairMessagesResponse, Failure> {
     let has_contents = request::has_contents(&request) && !request.finish;
-    let (snapshot, level) = reader.snapshot(&request.interface, false).await?;
-    if !request.dry_run {
-        check_level(level, FeatureLevel::REPAIRS, "a repair with an id")?;
-        if request.store
-            || request.has_contents
-            || !request.key.is_empty()
-            || request.kind() == RepairKind::Redrive
-        {
-            check_level(level, FeatureLevel::CHECKED_REPAIRS, "this kind of repair")?;
-        }
-    }
+    let snapshot = reader.snapshot(&request.interface, false).await?;
     if snapshot.repairs.open.abandoned.as_ref() == Some(&request.id) {
         return Err(Failure::from(&Refusal::RepairAbandoned));
     }
@@ -106,7 +96,7 @@ pub async fn run(
     let mut repair = RepairCall {
         reader,
         operator,
-        is_stored_part: level >= FeatureLevel::CHECKED_REPAIRS && request.interfaces > 1,
+        is_stored_part: request.interfaces > 1,
         request,
         edit,
         snapshot,
@@ -258,7 +248,7 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
     }
 
     async fn refresh(&mut self) -> Result<(), Failure> {
-        let (snapshot, _) = self.reader.snapshot(&self.snapshot.name, true).await?;
+        let snapshot = self.reader.snapshot(&self.snapshot.name, true).await?;
         if snapshot.id != self.snapshot.id {
             return Err(Failure::from(&Refusal::UnknownInterface(self.snapshot.id)));
         }

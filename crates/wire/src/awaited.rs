@@ -3,8 +3,8 @@
 
 use crate::v1;
 use ordo_core::{
-    AwaitedReplies, DependencyId, FeatureLevel, ReplyChanges, ReplyChangesExtension, ReplyHabits,
-    ReplyKey, Sequence,
+    AwaitedReplies, DependencyId, ReplyChanges, ReplyChangesExtension, ReplyHabits, ReplyKey,
+    Sequence,
 };
 
 /// Converts the reply that message `sequence` awaits to the form used in commands: (sequence, key that identifies the
@@ -37,18 +37,14 @@ pub fn awaited_to_proto(key: ReplyKey, due_after_ms: u32) -> v1::AwaitedReply {
 
 /// Converts the stored habits of a destination's receiver, which describe how it replies, to protobuf.
 #[must_use]
-pub fn habits_to_proto(
-    awaited: Option<&AwaitedReplies>,
-    level: FeatureLevel,
-) -> v1::ReceiverHabits {
+pub fn habits_to_proto(awaited: Option<&AwaitedReplies>) -> v1::ReceiverHabits {
     let none = AwaitedReplies::default();
     let awaited = awaited.unwrap_or(&none);
     let habits = awaited.extension.habits;
     v1::ReceiverHabits {
         answers_unasked: awaited.answers_unasked.then_some(true),
         replies_later: awaited.replies_later.then_some(true),
-        receiver_hash: (level >= FeatureLevel::RECEIVER_HABITS)
-            .then_some(awaited.extension.receiver_hash),
+        receiver_hash: Some(awaited.extension.receiver_hash),
         is_answering_set: habits.is_answering_set.then_some(true),
         is_replying_set: habits.is_replying_set.then_some(true),
         replies_at_listener: habits.replies_at_listener.then_some(true),
@@ -113,19 +109,15 @@ pub fn habits_need_reporting(
             habits.answers_responses(),
         ]
     };
-    match stored.receiver_hash {
-        // Feature level 7 stores no receiver hash, and only the first two habits (flags that say how the receiver
-        // replies).
-        None => values(known)[..2] != values(stored)[..2],
-        Some(0) if !awaits && !values(known).contains(&true) => values(known) != values(stored),
-        Some(hash) => hash != known.receiver_hash() || values(known) != values(stored),
+    match stored.receiver_hash() {
+        0 if !awaits && !values(known).contains(&true) => values(known) != values(stored),
+        hash => hash != known.receiver_hash() || values(known) != values(stored),
     }
 }
 
-/// Converts changes to a destination's awaited replies from protobuf, dropping the fields that `level` does not
-/// support.
+/// Converts changes to a destination's awaited replies from protobuf.
 #[must_use]
-pub fn changes_from_proto(changes: v1::ReplyChanges, level: FeatureLevel) -> ReplyChanges {
+pub fn changes_from_proto(changes: v1::ReplyChanges) -> ReplyChanges {
     let habits = changes.habits.unwrap_or_default();
     let extension = ReplyChangesExtension {
         receiver_hash: habits.receiver_hash,
@@ -145,11 +137,7 @@ pub fn changes_from_proto(changes: v1::ReplyChanges, level: FeatureLevel) -> Rep
         answers_unasked: habits.answers_unasked,
         replies_later: habits.replies_later,
         abandoned_through: Sequence(changes.abandoned_through),
-        extension: if level >= FeatureLevel::RECEIVER_HABITS {
-            extension
-        } else {
-            ReplyChangesExtension::default()
-        },
+        extension,
     }
 }
 

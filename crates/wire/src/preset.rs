@@ -7,7 +7,7 @@ const KEEP_HOURS: u32 = 7 * 24;
 
 impl InterfaceConfig {
     /// Adds the settings of `ordo interface create --safe`: the circuit breaker, key holds in stages and at every
-    /// destination, and payloads and originals kept for seven days. These settings need feature level 8.
+    /// destination, and payloads and originals kept for seven days.
     ///
     /// Longer retentions, policies that hold or halt, and optional fields that are set stay as they are. Set the
     /// destinations and `on_failure` before this call, and override other fields after it.

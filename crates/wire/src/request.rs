@@ -10,9 +10,9 @@ use ordo_core::limits::{
     PAYLOAD_BYTES_MAX, POSTPONE_MS_MAX, REASON_BYTES_MAX, STAGES_MAX,
 };
 use ordo_core::{
-    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, FeatureLevel,
-    Incarnation, Ingest, InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome,
-    ProducerSession, Refusal, Report, ReportSource, Sequence, StageNumber, Turn,
+    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest,
+    InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Refusal, Report,
+    ReportSource, Sequence, StageNumber, Turn,
 };
 use std::mem::take;
 use std::num::NonZeroU64;
@@ -171,7 +171,6 @@ fn check_payload(config: &InterfaceConfig, payload: &[u8]) -> Result<(), Failure
 /// # Errors
 /// If the message's id, digest or numbering is invalid. Such a message cannot use up a producer sequence number either.
 pub fn ingest_of(
-    level: ordo_core::FeatureLevel,
     interface: InterfaceId,
     config: &InterfaceConfig,
     producer: &str,
@@ -196,16 +195,9 @@ pub fn ingest_of(
     let ingest = Ingest {
         interface,
         message_id,
-        digest: match (
-            supplied,
-            level >= ordo_core::FeatureLevel::UNORDERED_HEADER_DIGESTS,
-        ) {
-            (Some(digest), true) => {
-                ordo_core::supplied_in_any_order(digest, &message.payload, &headers)
-            }
-            (Some(digest), false) => digest,
-            (None, true) => ordo_core::digest_in_any_order(&message.payload, &headers),
-            (None, false) => digest(&message.payload, &headers),
+        digest: match supplied {
+            Some(digest) => ordo_core::supplied_in_any_order(digest, &message.payload, &headers),
+            None => ordo_core::digest_in_any_order(&message.payload, &headers),
         },
         payload: take(&mut message.payload),
         headers,
@@ -611,25 +603,5 @@ pub fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> {
             Err(Failure::field(field, text))
         }
         given => Ok(Sequence(given)),
-    }
-}
-
-/// Checks that the cluster's feature level allows `feature`.
-///
-/// # Errors
-/// If `level` is below `needed`.
-pub fn check_level(
-    level: FeatureLevel,
-    needed: FeatureLevel,
-    feature: &str,
-) -> Result<(), Failure> {
-    if level >= needed {
-        Ok(())
-    } else {
-        Err(Failure::from(&Refusal::FeatureLevel {
-            feature: feature.to_owned(),
-            needed,
-            level,
-        }))
     }
 }

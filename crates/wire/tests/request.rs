@@ -70,14 +70,7 @@ fn ingest(message: v1::IngestMessage) -> Result<CheckedIngest, Failure> {
     };
     let interface = InterfaceId(Uuid::from_u128(1));
     let config = InterfaceConfig::default();
-    ingest_of(
-        ordo_core::FeatureLevel::LATEST,
-        interface,
-        &config,
-        "",
-        (0, 0),
-        message,
-    )
+    ingest_of(interface, &config, "", (0, 0), message)
 }
 
 #[test]

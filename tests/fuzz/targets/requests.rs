@@ -142,7 +142,6 @@ impl Node {
             for mut message in batch.messages {
                 let given = message.clone();
                 let result = ingest_of(
-                    ordo_core::FeatureLevel::LATEST,
                     INTERFACE,
                     &self.config,
                     &batch.producer,

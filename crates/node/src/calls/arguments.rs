@@ -1,7 +1,7 @@
 //! Parses and validates the fields that many requests share.
 
 use ordo_core::{MessageId, Sequence, Turn};
-pub(crate) use ordo_wire::request::{check_level, sequence_of};
+pub(crate) use ordo_wire::request::sequence_of;
 use ordo_wire::request::{quoted, uuid_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;

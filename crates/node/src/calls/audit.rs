@@ -53,8 +53,7 @@ impl Actor {
         }
     }
 
-    /// Builds a command that writes an audit row and changes nothing else. A non-empty `interface` needs feature level
-    /// 3.
+    /// Builds a command that writes an audit row and changes nothing else.
     pub(crate) fn audit_command(&self, action: &str, interface: &str, detail: String) -> Command {
         Command::RecordAction(RecordAction {
             actor: self.actor.clone(),

@@ -45,16 +45,6 @@ impl ClockOffset {
     }
 }
 
-/// Describes the problem that the log's time is ahead of the leader's clock, which happens when that clock was set
-/// back.
-pub(super) fn log_is_ahead(ahead_ms: u64) -> String {
-    format!(
-        "the log's time is {} ahead of the leader's clock, so new messages get wrong times and problems are reported \
-         late; `ordo cluster level raise` corrects this for later messages",
-        rounded(ahead_ms)
-    )
-}
-
 fn rounded(ms: u64) -> String {
     let (unit_ms, unit) = match ms / 1_000 {
         0..150 => (1_000, "s"),

@@ -14,8 +14,8 @@ use super::relays::RelayExchange;
 use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
-    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, GapPhase,
-    Incarnation, Interface, Sequence, Slot, Turn, WallTime,
+    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, GapPhase, Incarnation,
+    Interface, Sequence, Slot, Turn, WallTime,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::lease::SILENCE_MAX;
@@ -114,7 +114,7 @@ pub(super) struct EpochProgress {
     pub(super) epoch: Epoch,
     /// The highest sequence that was sent, or passed over because it is for other destinations.
     pub(super) sent: Sequence,
-    /// The last message, not counting skip markers, that was sent under this epoch. Always zero below feature level 7.
+    /// The last message, not counting skip markers, that was sent under this epoch.
     last_message: Sequence,
     /// The unacknowledged sequences in order, each with its payload size in bytes.
     unacknowledged: VecDeque<(Sequence, u32)>,
@@ -351,12 +351,7 @@ impl DeliveryQueue {
 
     /// Sends released messages to the active subscriber, as far as its credits and the destination's `max_in_flight`
     /// allow.
-    pub(super) fn pump(
-        &mut self,
-        level: FeatureLevel,
-        interface: &Interface,
-        destination: &Destination,
-    ) {
+    pub(super) fn pump(&mut self, interface: &Interface, destination: &Destination) {
         let Some(active) = &mut self.active else {
             return;
         };
@@ -413,7 +408,7 @@ impl DeliveryQueue {
                 delivery.repeats = delivery.repeats.max(1);
             }
             deliveries.push(delivery);
-            if level >= FeatureLevel::RECEIVER_BEHIND && slot.is_message_for(number) {
+            if slot.is_message_for(number) {
                 active.last_message = sequence;
             }
             if deliveries.len() == PUSH_MAX {

@@ -53,7 +53,7 @@ pub(crate) struct PendingLoss {
     pub(crate) excused: bool,
     /// True if the assignment had a chain.
     pub(crate) chain: bool,
-    /// The length of the worker's interface prefix in bytes. Always 0 below feature level 8.
+    /// The length of the worker's interface prefix in bytes, or 0 if it does not fit.
     pub(crate) prefix_bytes: u8,
 }
 

@@ -5,7 +5,7 @@ use super::now::Now;
 use super::releaser::{RETRY_DELAY, Releaser, find};
 use crate::ids::DestinationKey;
 use crate::proposer::ProposalTag;
-use ordo_core::{Command, Destination, FeatureLevel, Grant, GrantEnd, GrantHolder, State};
+use ordo_core::{Command, Destination, Grant, GrantEnd, GrantHolder, State};
 use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::v1::Reason;
 
@@ -38,7 +38,7 @@ impl Releaser {
         let before = queue.active_subscriber().map(|holder| holder.key);
         let is_new_epoch = !queue.has_same_grant(interface, destination);
         queue.sync_grant(interface, destination);
-        queue.update_relay(state.level(), interface, destination, now.cluster);
+        queue.update_relay(interface, destination, now.cluster);
         queue.mark_changed(&mut self.changed);
         if queue.active_subscriber().map(|holder| holder.key) != before {
             self.check_new_holder(state, key, now);
@@ -54,7 +54,7 @@ impl Releaser {
             .or_else(|| self.prefixes.owner_of(interface, key.destination));
         if let Some(queue) = self.queues.get_mut(&key) {
             self.proposals
-                .extend(queue.grant_next(state.level(), destination, entitled));
+                .extend(queue.grant_next(destination, entitled));
             if let Some(holder) = entitled {
                 queue.tell_waiting(holder);
             }
@@ -142,7 +142,7 @@ impl Releaser {
                 .is_some_and(|stream| stream.is_excused());
         let end = GrantEnd {
             lost: is_lost.then_some(head),
-            excused: is_lost && is_excused && state.level() >= FeatureLevel::EXCUSED_LOSSES,
+            excused: is_lost && is_excused,
             interface: key.interface,
             destination: key.destination,
             epoch: destination.epoch,
@@ -158,7 +158,6 @@ impl DeliveryQueue {
     /// consumer gets the grant.
     fn grant_next(
         &mut self,
-        level: FeatureLevel,
         destination: &Destination,
         entitled: Option<&GrantHolder>,
     ) -> Option<(Vec<Command>, ProposalTag)> {
@@ -178,11 +177,7 @@ impl DeliveryQueue {
             consumer: subscriber.consumer,
             name: subscriber.name.clone(),
             position: subscriber.position,
-            receiver: if level >= FeatureLevel::CIRCUIT_BREAKER {
-                subscriber.receiver.clone()
-            } else {
-                String::new()
-            },
+            receiver: subscriber.receiver.clone(),
             stores_positions: subscriber.stores_positions,
         };
         Some((

@@ -466,7 +466,7 @@ impl Observer for Loops {
             }
             (Event::WorkerLeft { session, excused }, Some(leading)) => {
                 if excused {
-                    leading.dispatcher.excuse(state, session);
+                    leading.dispatcher.excuse(session);
                 }
                 leading.dispatcher.leave(state, session, now);
                 self.waits.mark_all_due();

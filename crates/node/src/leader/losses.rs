@@ -16,7 +16,7 @@ use super::now::Now;
 use super::workers::{AssignmentRecord, Worker};
 use crate::ids::{MessageRef, SessionId};
 use crate::log_throttle::LogThrottle;
-use ordo_core::{ClusterTime, FeatureLevel, StageNumber, State, Turn};
+use ordo_core::{ClusterTime, StageNumber, State, Turn};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long the leader waits for a worker to reconnect before recording a loss that would fail the message.
@@ -100,15 +100,14 @@ impl Dispatcher {
         }
         let worker = self.workers.get(&held.session)?;
         let is_in_doubt = held.extensions == 0 && !worker.excused;
-        let can_excuse = state.level() >= FeatureLevel::EXCUSED_LOSSES;
         let is_last = is_last_loss(state, message);
         let mut excused = worker.excused;
         let mut is_charged = !excused && !held.chain;
-        if is_charged && can_excuse && is_in_doubt && now.cluster < worker.bad_link_until {
+        if is_charged && is_in_doubt && now.cluster < worker.bad_link_until {
             reason += "; not counted, because assignments do not reach this worker";
             excused = true;
             is_charged = false;
-        } else if is_charged && can_excuse && self.recent_losses.take_refund(message, held) {
+        } else if is_charged && self.recent_losses.take_refund(message, held) {
             reason += "; not counted, in place of an earlier assignment that never arrived";
             excused = true;
         } else if is_charged && is_in_doubt && is_last {
@@ -129,7 +128,7 @@ impl Dispatcher {
             timed_out,
             excused,
             chain: held.chain,
-            prefix_bytes: measure_prefix(state, worker),
+            prefix_bytes: u8::try_from(worker.prefix.len()).unwrap_or(0),
         });
         None
     }
@@ -193,14 +192,4 @@ fn schedule_last_loss(held: &mut AssignmentRecord, timed_out: bool, now: Now) ->
     }
     let until = now.cluster.after_ms(wait_ms);
     *held.loss_waits_until.get_or_insert(until)
-}
-
-/// Returns the length of the interface name prefix that the worker serves, as recorded with a loss. The length is zero
-/// if it does not fit in a byte, or if the cluster's feature level has no circuit breaker.
-fn measure_prefix(state: &State, worker: &Worker) -> u8 {
-    if state.level() >= FeatureLevel::CIRCUIT_BREAKER {
-        u8::try_from(worker.prefix.len()).unwrap_or(0)
-    } else {
-        0
-    }
 }

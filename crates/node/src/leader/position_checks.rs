@@ -18,8 +18,8 @@ use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
 use crate::proposer::ProposalTag;
 use bytes::Bytes;
 use ordo_core::{
-    ClusterTime, Command, Destination, Epoch, FeatureLevel, Incarnation, PrefixKey,
-    PresentPosition, Sequence, State,
+    ClusterTime, Command, Destination, Epoch, Incarnation, PrefixKey, PresentPosition, Sequence,
+    State,
 };
 use ordo_wire::v1::PositionQuery;
 use std::collections::{BTreeMap, BTreeSet};
@@ -439,8 +439,7 @@ pub(super) fn earlier_position(
     now: Now,
 ) -> Option<Command> {
     let (interface, destination) = find(state, key)?;
-    let is_news = state.level() >= FeatureLevel::POSITION_CHECKS
-        && incarnation < interface.incarnation
+    let is_news = incarnation < interface.incarnation
         && interface.is_newly_restored(now.cluster)
         && sequence > interface.shared_through(incarnation, destination.checkpoint);
     is_news.then_some(Command::PresentPosition(PresentPosition {

@@ -504,6 +504,6 @@ fn habits_under(state: &State, claim: &PrefixClaim) -> ReceiverHabits {
         });
     destinations
         .filter_map(|destination| destination.awaited())
-        .map(|awaited| learned_habits(habits_to_proto(Some(awaited), state.level()), receiver))
+        .map(|awaited| learned_habits(habits_to_proto(Some(awaited)), receiver))
         .fold(ReceiverHabits::default(), merged_habits)
 }

@@ -5,7 +5,7 @@
 
 use super::delivery_queue::DeliveryQueue;
 use super::frames::DeliverPush;
-use ordo_core::{ClusterTime, Destination, FeatureLevel, Interface, Status};
+use ordo_core::{ClusterTime, Destination, Interface, Status};
 use ordo_wire::awaited::habits_to_proto;
 use ordo_wire::v1::{HoldConfirmation, RelayReport, RelayUpdate};
 
@@ -20,7 +20,6 @@ impl DeliveryQueue {
     /// Sends the holder a `RelayUpdate`, if the holder is a relay and the contents differ from the last update.
     pub(super) fn update_relay(
         &mut self,
-        level: FeatureLevel,
         interface: &Interface,
         destination: &Destination,
         now: ClusterTime,
@@ -50,8 +49,7 @@ impl DeliveryQueue {
             withdrawn_sequence: relay
                 .update
                 .map_or_else(withdrawn, |first| first.withdrawn_sequence),
-            habits: (level >= FeatureLevel::AWAITED_REPLIES)
-                .then(|| habits_to_proto(awaited, level)),
+            habits: Some(habits_to_proto(awaited)),
             owes_replies: waits_until.is_some(),
             replies_due_at_ms: waits_until.unwrap_or_default().0,
             sent_at_ms: 0,

@@ -219,7 +219,7 @@ impl Releaser {
             // being watched, so `reconcile` is not needed.
             Some((interface, destination)) if queue.has_same_grant(interface, destination) => {
                 queue.count_acknowledged(destination, &mut self.acknowledged, now.instant);
-                queue.update_relay(state.level(), interface, destination, now.cluster);
+                queue.update_relay(interface, destination, now.cluster);
                 if queue.acknowledge(interface, destination) {
                     queue.mark_changed(&mut self.changed);
                 }
@@ -513,7 +513,7 @@ impl Releaser {
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
-                    queue.pump(state.level(), interface, destination);
+                    queue.pump(interface, destination);
                 }
             }
         }

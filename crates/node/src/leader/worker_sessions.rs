@@ -10,7 +10,7 @@ use super::leases::Leases;
 use super::now::Now;
 use super::workers::{AssignmentRecord, Worker};
 use crate::ids::{MessageRef, SessionId};
-use ordo_core::{ClusterTime, FeatureLevel, Interface, Slot, StageConfig, State, Status};
+use ordo_core::{ClusterTime, Interface, Slot, StageConfig, State, Status};
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, RECONNECT_GRACE_MS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -110,9 +110,7 @@ impl Dispatcher {
         let mut held = AssignmentRecord::new(session, worker.id, slot, stage, now);
         // An earlier leader may have assigned a chain, unless the message had a loss during a chain and now runs stage
         // by stage.
-        held.chain = hold.running.is_some()
-            && state.level() >= FeatureLevel::CHAINED_STAGES
-            && !slot.is_unchained();
+        held.chain = hold.running.is_some() && !slot.is_unchained();
         if let Some(before) = before.filter(|before| before.turn == slot.turn) {
             held = AssignmentRecord {
                 session,
@@ -284,10 +282,10 @@ impl Dispatcher {
     }
 
     /// Records that a worker's stream is ending because the worker's access has ended, so that the resulting losses are
-    /// not counted. Has no effect below feature level 3, where the log cannot express an excused loss.
-    pub(crate) fn excuse(&mut self, state: &State, session: SessionId) {
+    /// not counted.
+    pub(crate) fn excuse(&mut self, session: SessionId) {
         if let Some(worker) = self.workers.get_mut(&session) {
-            worker.excused = state.level() >= FeatureLevel::EXCUSED_LOSSES;
+            worker.excused = true;
         }
     }
 

@@ -395,8 +395,8 @@ impl InterfaceExamination<'_> {
             })
     }
 
-    /// Reports a JMS bridge as down if its lock has had no holder for `LOCK_VACANT_MS`. Below feature level 5, and
-    /// after a restore, the start of the vacancy is unknown, so the bridge is reported at once.
+    /// Reports a JMS bridge as down if its lock has had no holder for `LOCK_VACANT_MS`. If the vacancy began below
+    /// feature level 5 or with a restore, its start is unknown, so the bridge is reported at once.
     fn vacant_lock(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
         let lock = interface

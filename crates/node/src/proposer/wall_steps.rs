@@ -38,9 +38,6 @@ pub(crate) struct WallTimes {
     stretches: Vec<(ClockStretch, i64)>,
     /// When this node became the leader, in milliseconds on the present wall clock.
     began_ms: u64,
-    /// True if apply records the leader's time even after the clock steps back. Otherwise recorded times never
-    /// decrease, so a recorded time that lies in the future may belong to a recent event.
-    follows_back: bool,
 }
 
 impl WallSteps {
@@ -68,7 +65,7 @@ impl WallSteps {
     }
 
     /// Builds the translation of recorded times to the wall clock as of the last reading.
-    pub(super) fn times(&self, follows_back: bool) -> WallTimes {
+    pub(super) fn times(&self) -> WallTimes {
         let (Some(began), Some(now)) = (self.began, self.stretches.last()) else {
             return WallTimes::default();
         };
@@ -78,7 +75,6 @@ impl WallSteps {
         WallTimes {
             stretches: self.stretches.iter().map(shifted).collect(),
             began_ms: now.last_ms.saturating_sub(led_ms),
-            follows_back,
         }
     }
 }
@@ -107,7 +103,7 @@ impl WallTimes {
         let has = |stretch: &ClockStretch| {
             (stretch.first_ms..=stretch.last_ms + CLOCK_TOLERANCE_MS).contains(&at_ms)
         };
-        let translated_ms = match self.stretches.iter().rfind(|(stretch, _)| has(stretch)) {
+        match self.stretches.iter().rfind(|(stretch, _)| has(stretch)) {
             Some((_, shift_ms)) => at_ms.saturating_add_signed(*shift_ms),
             // The recorded time comes from an earlier leader, whose clock probably matched this leader's clock either
             // before its first jump or at present.
@@ -116,11 +112,6 @@ impl WallTimes {
                 .filter(|ms| *ms <= self.began_ms + CLOCK_TOLERANCE_MS)
                 .max()
                 .unwrap_or(self.began_ms),
-        };
-        if self.follows_back {
-            translated_ms
-        } else {
-            translated_ms.max(at_ms)
         }
     }
 }
@@ -154,8 +145,8 @@ mod tests {
             WallTime(self.steps.read(|| self.wall_ms))
         }
 
-        fn age(&self, at: WallTime, follows_back: bool) -> u64 {
-            let at_ms = self.steps.times(follows_back).translate(at);
+        fn age(&self, at: WallTime) -> u64 {
+            let at_ms = self.steps.times().translate(at);
             self.wall_ms.saturating_sub(at_ms) / 1_000
         }
     }
@@ -170,11 +161,11 @@ mod tests {
             let mut leader = Leader::new(0);
             let before = leader.record(0, 10).await;
             let during = leader.record(step, 20).await;
-            let ages = [at(-5), before, during].map(|it| leader.age(it, true));
+            let ages = [at(-5), before, during].map(|it| leader.age(it));
             assert_eq!(ages, [35, 20, 0], "{step}");
             let after = leader.record(-step, 4).await;
             leader.record(0, 100).await;
-            let ages = [at(-5), before, during, after].map(|it| leader.age(it, true));
+            let ages = [at(-5), before, during, after].map(|it| leader.age(it));
             assert_eq!(ages, [139, 124, 104, 100], "{step}");
         }
     }
@@ -184,7 +175,7 @@ mod tests {
         for offset in [DAY, -DAY] {
             let mut leader = Leader::new(offset);
             leader.record(-offset, 10).await;
-            assert_eq!(leader.age(at(-50), true), 60, "{offset}");
+            assert_eq!(leader.age(at(-50)), 60, "{offset}");
         }
     }
 
@@ -192,8 +183,7 @@ mod tests {
     async fn a_time_in_the_future_is_at_least_as_old_as_the_leadership() {
         let mut leader = Leader::new(0);
         leader.record(0, 70).await;
-        assert_eq!(leader.age(at(DAY), true), 70);
-        assert_eq!(leader.age(at(DAY), false), 0);
-        assert_eq!(leader.steps.times(true).translate(WallTime(0)), 0);
+        assert_eq!(leader.age(at(DAY)), 70);
+        assert_eq!(leader.steps.times().translate(WallTime(0)), 0);
     }
 }

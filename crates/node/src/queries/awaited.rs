@@ -140,10 +140,7 @@ pub(super) fn describe_awaited_replies(
             listed.join(", ")
         ));
     }
-    let habits = learned_habits(
-        habits_to_proto(Some(awaited), view.state.level()),
-        destination.dependency.0,
-    );
+    let habits = learned_habits(habits_to_proto(Some(awaited)), destination.dependency.0);
     for (is_learned, habit, setting) in [
         (
             habits.answers_unasked(),

@@ -3,11 +3,10 @@
 
 use super::StateReader;
 use crate::access::Caller;
-use crate::calls::arguments::check_level;
 use crate::calls::ids::bytes_of;
 use crate::calls::leadership::stopped;
 use crate::leader::LeaderView;
-use ordo_core::{FeatureLevel, InterfaceId, MessageId, StoredId};
+use ordo_core::{InterfaceId, MessageId, StoredId};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::migration::{OwnershipQuery, ownership_queries_of};
 use ordo_wire::status::Failure;
@@ -24,9 +23,8 @@ impl StateReader {
             caller.check(&query.interface)?;
         }
         let mut queries = queries.into_iter();
-        let look = |view: LeaderView<'_>| (view.state.level(), view.state.incarnation());
-        let (level, incarnation) = self.read(false, look).await?;
-        check_level(level, FeatureLevel::MIGRATION, "reading ownership")?;
+        let look = |view: LeaderView<'_>| view.state.incarnation();
+        let incarnation = self.read(false, look).await?;
         let context = &self.context;
         let interfaces = context.in_slices(Vec::new(), move |done, view, slice| {
             for query in queries.by_ref() {
@@ -37,7 +35,7 @@ impl StateReader {
                     query.any_contents || !ownership.accepting && !query.digests.is_empty();
                 let interface = view.state.interface_named(&query.interface);
                 let interface =
-                    interface.filter(|interface| asks_store && interface.config.stores_ids(level));
+                    interface.filter(|interface| asks_store && interface.config.stores_ids());
                 done.push((ownership, interface.map(|interface| (interface.id, query))));
                 if slice.is_over() {
                     return false;

@@ -14,7 +14,7 @@ use crate::overview::{
     dependency_name, problems_of, totals_of,
 };
 use ordo_core::limits::NAME_BYTES_MAX;
-use ordo_core::{DeadLetterKey, FeatureLevel, InterfaceId};
+use ordo_core::{DeadLetterKey, InterfaceId};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
@@ -161,8 +161,7 @@ fn locate(listed: ProblemDraft, view: &LeaderView<'_>) -> LocatedProblem {
     let mut problem = listed.problem;
     let id = listed.interface;
     problem.can_be_repaired = match problem.kind() {
-        v1::ProblemKind::RejectedLate => view.state.level() >= FeatureLevel::REPAIRS,
-        v1::ProblemKind::DeadLetters => view.state.level() >= FeatureLevel::CHECKED_REPAIRS,
+        v1::ProblemKind::RejectedLate | v1::ProblemKind::DeadLetters => true,
         v1::ProblemKind::ReceiverBehind => view.state.interface(id).is_some_and(|interface| {
             let number = interface.config.destination_number(&problem.destination);
             let missing = number.and_then(|number| interface.destination(number)?.missing());
@@ -200,9 +199,8 @@ fn locate(listed: ProblemDraft, view: &LeaderView<'_>) -> LocatedProblem {
 /// their originals.
 fn can_restart(problem: &v1::Problem, id: InterfaceId, view: &LeaderView<'_>) -> bool {
     let interface = view.state.interface(id);
-    view.state.level() >= FeatureLevel::CHECKED_REPAIRS
-        && interface.is_some_and(|interface| {
-            let mut later = interface.config.stages.iter().skip(1);
-            interface.config.keep_original && later.any(|stage| stage.name == problem.stage)
-        })
+    interface.is_some_and(|interface| {
+        let mut later = interface.config.stages.iter().skip(1);
+        interface.config.keep_original && later.any(|stage| stage.name == problem.stage)
+    })
 }

@@ -6,9 +6,7 @@ use crate::log_throttle::LogThrottle;
 use crate::recovery::Request;
 use crate::services::first_admins;
 use futures_util::future::join3;
-use ordo_core::{
-    AccessChange, ChangeAccess, Command, FeatureLevel, Operate, RecordAction, WallTime,
-};
+use ordo_core::{AccessChange, ChangeAccess, Command, Operate, RecordAction, WallTime};
 use ordo_storage::WorkDriver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,11 +151,6 @@ async fn recover(context: &Context) -> Result<(), String> {
     else {
         return Ok(());
     };
-    if context.peers.levels.cluster.get() < FeatureLevel::ACCESS_CONTROL {
-        return Err(
-            "tokens need feature level 3; until then the configured admin is valid".to_owned(),
-        );
-    }
     // Remove the request file only once this node has applied the token, so that the operator can use the token on this
     // node immediately.
     if gate.access().token_with(&request.hash).is_some() {

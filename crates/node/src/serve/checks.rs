@@ -6,10 +6,6 @@ use crate::checks::startup::{RestartCheck, RestartCheckResult};
 use crate::config::Config;
 use crate::context::Context;
 use crate::identity::IDENTITY;
-use crate::leader::LeaderView;
-use futures_util::future::join;
-use ordo_core::FeatureLevel;
-use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_storage::Member;
 use ordo_wire::internal::v1::SharedSetting;
 use std::collections::BTreeMap;
@@ -42,11 +38,9 @@ struct LastRestartCheck {
     checked: RestartCheckResult,
 }
 
-/// Periodically checks this node's settings, its ability to restart, and the state's wall time, until `stop` is
-/// canceled.
+/// Periodically checks this node's settings and its ability to restart, until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
-    let both = join(watch_files(&context), watch_log_time(&context));
-    stop.run_until_cancelled(both).await;
+    stop.run_until_cancelled(watch_files(&context)).await;
 }
 
 async fn watch_files(context: &Arc<Context>) {
@@ -75,22 +69,6 @@ async fn watch_files(context: &Arc<Context>) {
         }
         sleep(POLL_EVERY).await;
     }
-}
-
-/// Reports when the state's wall time is ahead of this leader's clock. Needed only below feature level 4, where apply
-/// keeps the latest time that any leader's clock has shown, even if that clock was wrong.
-async fn watch_log_time(context: &Context) {
-    while context.peers.levels.cluster.get() < FeatureLevel::CLOCK_SET_BACK {
-        let ahead = |view: LeaderView<'_>| view.state.wall_time().0.checked_sub(view.wall_time.0);
-        let ahead_ms = match context.proposer.run() {
-            Some(_) => context.ask(ahead).await.flatten(),
-            None => None,
-        };
-        let ahead_ms = ahead_ms.filter(|ms| *ms > CLOCK_TOLERANCE_MS);
-        context.peers.checks.set_log_ahead(ahead_ms);
-        sleep(POLL_EVERY).await;
-    }
-    context.peers.checks.set_log_ahead(None);
 }
 
 impl LastRestartCheck {

@@ -7,7 +7,7 @@ use crate::divergence::HashActivity;
 use crate::log_throttle::LogThrottle;
 use futures_util::future::{join, join3};
 use openraft::async_runtime::WatchReceiver;
-use ordo_core::{Command, FeatureLevel, HashState};
+use ordo_core::{Command, HashState};
 use ordo_storage::{RequestedHash, StateHash};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -66,9 +66,7 @@ async fn request_hashes(context: &Context, interval: Duration) {
 fn may_request(context: &Context) -> bool {
     let metrics = context.raft.metrics();
     let members = metrics.borrow_watched().membership_config.nodes().count();
-    members > 1
-        && context.proposer.run().is_some()
-        && context.peers.levels.cluster.get() >= FeatureLevel::REPLICA_COMPARISON
+    members > 1 && context.proposer.run().is_some()
 }
 
 /// Proposes two `HashState` commands: an announcement, on which the members flush their state, and then the actual

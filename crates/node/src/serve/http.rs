@@ -232,8 +232,7 @@ async fn show_metrics(State(pages): State<Arc<HttpEndpoints>>) -> impl IntoRespo
     ([(CONTENT_TYPE, OPENMETRICS)], pages.metrics().await)
 }
 
-/// Serves `/readyz`. With `?voter`, the node must also be a voter. That option is a query parameter rather than a path,
-/// so that the same probe works with older versions, which ignore the parameter.
+/// Serves `/readyz`. With `?voter`, the node must also be a voter.
 async fn show_ready(
     State(pages): State<Arc<HttpEndpoints>>,
     RawQuery(query): RawQuery,

@@ -14,9 +14,7 @@ use crate::queries::StateReader;
 use crate::services::unary::methods;
 use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};
-use ordo_core::{
-    AccessChange, ChangeAccess, Command, FeatureLevel, Interface, Reply, WallTime, validate_name,
-};
+use ordo_core::{AccessChange, ChangeAccess, Command, Interface, Reply, WallTime, validate_name};
 use ordo_tls::Serial;
 use ordo_wire::access::{grant_of, grant_to_proto, identity_of, token_identity, token_to_proto};
 use ordo_wire::status::Failure;
@@ -56,16 +54,10 @@ impl AccessControl {
         read.await
     }
 
-    /// Prepares an access change by the caller of `request`: checks the feature level, and stores the bootstrap admins
-    /// if the state has no admin yet.
+    /// Prepares an access change by the caller of `request`: stores the bootstrap admins if the state has no admin
+    /// yet.
     async fn prepare_change<T>(&self, request: &Request<T>) -> Result<OperatorActions, Failure> {
         let admin = OperatorActions::of(&self.reader, request)?;
-        admin
-            .require_level(
-                FeatureLevel::ACCESS_CONTROL,
-                "changing tokens, roles or the audit retention",
-            )
-            .await?;
         // Store the configured admins first. They count only while the state has no admin, so granting admin to someone
         // else would otherwise lock them out.
         let context = &self.reader.context;

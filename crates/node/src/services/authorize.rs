@@ -13,7 +13,7 @@ use crate::transport::net::RemoteInfo;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
-use ordo_core::{AccessChange, ChangeAccess, Command, FeatureLevel, Operate};
+use ordo_core::{AccessChange, ChangeAccess, Command, Operate};
 use ordo_wire::status::{Failure, UNREACHABLE_LEADER};
 use ordo_wire::v1::Reason;
 use rechecked::RecheckingBody;
@@ -231,12 +231,10 @@ fn stale_access_failure(context: &Context) -> Failure {
 }
 
 /// Returns the command that stores the configuration's bootstrap admins in the replicated state. `None` if none are
-/// configured, the state already has an admin, or the feature level is below 3.
+/// configured, or the state already has an admin.
 pub(crate) fn first_admins(context: &Context) -> Option<Command> {
     let gate = &context.gate;
-    let is_due = !gate.first_admins.is_empty()
-        && !gate.access().has_admin()
-        && context.peers.levels.cluster.get() >= FeatureLevel::ACCESS_CONTROL;
+    let is_due = !gate.first_admins.is_empty() && !gate.access().has_admin();
     is_due.then(|| {
         Command::Operate(Operate {
             actor: "system:configuration".to_owned(),

@@ -255,10 +255,8 @@ impl DeliveryStreamTask {
             self.subscribe(subscribe).await?;
         }
         if !frame.answers.is_empty() {
-            let level = context.peers.levels.cluster.get();
             let (answers, commands) = PendingAnswers::check(
                 context.rules,
-                level,
                 context.proposer.applied_index(),
                 frame.answers,
                 &mut self.subscriptions,

@@ -169,7 +169,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 awaited: c
                     .awaited
                     .map(|awaited| awaited_from_proto(Sequence(c.awaited_sequence), awaited)),
-                changes: changes_from_proto(c.changes.unwrap_or_default(), FeatureLevel::LATEST),
+                changes: changes_from_proto(c.changes.unwrap_or_default()),
             })),
             From::DismissOverdue(c) => Command::DismissOverdue(DismissOverdue {
                 interface: interface(&c.interface_id)?,

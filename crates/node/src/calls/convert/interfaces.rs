@@ -165,9 +165,7 @@ pub(crate) fn destination_to_proto(
         owed_replies: awaited.map_or(0, |awaited| awaited.owed()),
         overdue_replies: awaited
             .map_or(0, |awaited| awaited.overdue(view.reply_clock(destination))),
-        habits: awaited
-            .is_some()
-            .then(|| habits_to_proto(awaited, view.state.level())),
+        habits: awaited.is_some().then(|| habits_to_proto(awaited)),
         hold_confirmation: view.hold_confirmation(key, destination).into(),
     }
 }

@@ -7,7 +7,7 @@ use super::INTERFACES_PER_QUERY;
 use crate::leader::events::Event;
 use crate::proposer::{ProposeError, Proposer};
 use ordo_core::limits::IDS_FORGOTTEN_AT_ONCE;
-use ordo_core::{Command, FeatureLevel, ForgetIds, InterfaceId, MessageId, Sequence, StoredId};
+use ordo_core::{Command, ForgetIds, InterfaceId, MessageId, Sequence, StoredId};
 use ordo_storage::{MachineHandle, StateStore, StoreError, WorkDriver};
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -48,20 +48,18 @@ impl IdSweeper {
             let chunk = machine.query(move |view| {
                 let mut passes = Vec::new();
                 let mut last = None;
-                if view.state.level() >= FeatureLevel::STORED_IDS {
-                    for interface in view
-                        .state
-                        .interfaces_by_name(&name)
-                        .take(INTERFACES_PER_QUERY)
-                    {
-                        last = Some(&interface.name);
-                        if interface.quarantined().is_none() {
-                            passes.push(IdScan {
-                                interface: interface.id,
-                                expired_through: interface.ids_expired_through(now),
-                                from: StoredId::first_of(MessageId(Uuid::nil())),
-                            });
-                        }
+                for interface in view
+                    .state
+                    .interfaces_by_name(&name)
+                    .take(INTERFACES_PER_QUERY)
+                {
+                    last = Some(&interface.name);
+                    if interface.quarantined().is_none() {
+                        passes.push(IdScan {
+                            interface: interface.id,
+                            expired_through: interface.ids_expired_through(now),
+                            from: StoredId::first_of(MessageId(Uuid::nil())),
+                        });
                     }
                 }
                 (passes, last.map(ToString::to_string))

@@ -15,7 +15,7 @@ fn world(config: InterfaceConfig) -> World {
 }
 
 fn revoke_worker(world: &mut World, worker: &TestWorker) {
-    world.dispatcher.excuse(&world.state, worker.session);
+    world.dispatcher.excuse(worker.session);
     world.leave(worker);
 }
 
@@ -61,25 +61,6 @@ fn a_worker_that_comes_back_keeps_its_message_and_is_no_longer_excused() {
     world.leave(&back);
     world.pass(RECONNECT_GRACE_MS);
     assert_eq!(world.losses(1, Sequence(1)), 1);
-}
-
-#[test]
-fn nothing_is_excused_below_level_3() {
-    let mut world = World::new(&[stages(&["parse"]), InterfaceConfig::default()]);
-    world.ingest(1, 10);
-    world.ingest(2, 10);
-    let worker = world.join(1, &["parse"], 1);
-    let consumer = world.subscribe("b", 1, 0);
-    revoke_worker(&mut world, &worker);
-    consumer.last_seen.excuse();
-    world.disconnect(&consumer);
-    world.now.instant = consumer.last_seen.at() + SILENCE_MAX;
-    world.now.cluster = world.now.cluster.after_ms(SILENCE_MS);
-    world.dispatcher.tick(&world.state, world.now);
-    world.releaser.tick(&world.state, world.now);
-    assert!(matches!(&world.dispatcher.take_losses()[..], [lost] if !lost.excused));
-    let (commands, _) = world.releaser.take_proposals().remove(0);
-    assert!(matches!(&commands[..], [Command::GrantEnd(end)] if !end.excused));
 }
 
 #[tokio::test(start_paused = true)]

@@ -230,7 +230,7 @@ fn after_a_lost_chain_a_message_runs_stage_by_stage_and_its_losses_count() {
         let mut world = world(chained());
         let first = join(&mut world, 1, &STAGES, Vec::new());
         if is_excused {
-            world.dispatcher.excuse(&world.state, first.session);
+            world.dispatcher.excuse(first.session);
         }
         world.leave(&first);
         world.pass(RECONNECT_GRACE_MS);

@@ -22,13 +22,12 @@ mod resend;
 mod update;
 
 use crate::access::Caller;
-use crate::calls::arguments::check_level;
 use crate::calls::audit::Actor;
 use crate::calls::change::propose;
 use crate::ids::DestinationKey;
 use crate::leader::LeaderView;
 use crate::queries::StateReader;
-use ordo_core::{Command, DestinationNumber, FeatureLevel, InterfaceId, Reply, Sequence};
+use ordo_core::{Command, DestinationNumber, InterfaceId, Reply, Sequence};
 use ordo_wire::instance::{self, Instance};
 use ordo_wire::status::Failure;
 use tonic::Request;
@@ -78,10 +77,7 @@ impl OperatorActions {
             interface,
             destination,
         };
-        let is_in_flight = move |view: LeaderView<'_>| {
-            view.state.level() >= FeatureLevel::WITHDRAWN_WRITES
-                && view.is_with_relay(key, sequence)
-        };
+        let is_in_flight = move |view: LeaderView<'_>| view.is_with_relay(key, sequence);
         self.reader.read(true, is_in_flight).await
     }
 
@@ -100,17 +96,6 @@ impl OperatorActions {
         let incarnation = incarnation.await?.0;
         let mut ids = ids.into_iter().filter(|id| !id.0.is_nil());
         ids.try_for_each(|id| expected.check(&Instance::new(id.0, incarnation)))
-    }
-
-    /// Refuses `feature` while the cluster is below the level `needed`. This must happen before a command is proposed,
-    /// because an older node would apply the command without the fields that it does not know.
-    pub(crate) async fn require_level(
-        &self,
-        needed: FeatureLevel,
-        feature: &str,
-    ) -> Result<(), Failure> {
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(level, needed, feature)
     }
 
     /// Commits an audit row for a change to the cluster. Call this before making the change, so that no change goes

@@ -10,8 +10,8 @@ use crate::calls::audit::{Actor, LIST, READ, SEARCH};
 use crate::calls::change::propose;
 use crate::calls::scope::InterfaceScope;
 use crate::queries::StateReader;
+use ordo_core::MessageId;
 use ordo_core::access::Role;
-use ordo_core::{FeatureLevel, MessageId};
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -320,17 +320,12 @@ impl Disclosure {
     pub(super) async fn record(
         &self,
         action: &str,
-        mut interface: &str,
+        interface: &str,
         mut detail: String,
     ) -> Result<(), Failure> {
         let (Some(actor), context) = (&self.actor, &self.reader.context) else {
             return Ok(());
         };
-        if context.peers.levels.cluster.get() < FeatureLevel::AUDIT_INTERFACES
-            && !interface.is_empty()
-        {
-            (detail, interface) = (format!("interface {interface}: {detail}"), "");
-        }
         if detail.len() > DETAIL_BYTES_MAX {
             let mark = "...";
             detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX - mark.len()));

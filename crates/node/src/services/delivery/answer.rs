@@ -3,8 +3,8 @@
 use crate::context::Context;
 use ordo_core::limits::{HOLD_MS, NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX};
 use ordo_core::{
-    AnswerKind, Command, DestinationNumber, Epoch, FeatureLevel, InterfaceId, NoteDelivery,
-    Refusal, Reply, Rules, Sequence, TrackReplies,
+    AnswerKind, Command, DestinationNumber, Epoch, InterfaceId, NoteDelivery, Refusal, Reply,
+    Rules, Sequence, TrackReplies,
 };
 use ordo_wire::awaited::{awaited_from_proto, changes_from_proto};
 use ordo_wire::request::{answer_of, check_bytes, reply_of};
@@ -54,7 +54,6 @@ impl PendingAnswers {
     /// not affect the ack.
     pub(super) fn check(
         rules: &dyn Rules,
-        level: FeatureLevel,
         applied_index: u64,
         answers: Vec<v1::Answer>,
         subscriptions: &mut BTreeMap<u32, Option<SubscriptionGrant>>,
@@ -66,17 +65,14 @@ impl PendingAnswers {
         for answer in answers {
             let number = answer.subscription;
             let granted = subscriptions.get_mut(&number).and_then(Option::as_mut);
-            let (mut command, name) =
-                match command_of(rules, level, applied_index, granted, answer, &mut notes) {
+            let (command, name) =
+                match command_of(rules, applied_index, granted, answer, &mut notes) {
                     Ok(converted) => converted,
                     Err(failure) => {
                         plan.push((number, AnswerHandling::Refused(failure.into())));
                         continue;
                     }
                 };
-            if level < FeatureLevel::SETTLEMENTS {
-                command.reply = None;
-            }
             let is_ack = matches!(command.kind, AnswerKind::Ack) && command.reply.is_none();
             if let Some(at) = acks.get(&number).copied()
                 && is_ack
@@ -138,7 +134,6 @@ impl PendingAnswers {
 
 fn command_of(
     rules: &dyn Rules,
-    level: FeatureLevel,
     applied_index: u64,
     granted: Option<&mut SubscriptionGrant>,
     mut answer: v1::Answer,
@@ -166,24 +161,16 @@ fn command_of(
         );
         return Err(Failure::new(Reason::NotReleased, text));
     }
-    let began_index = if level >= FeatureLevel::CIRCUIT_BREAKER {
-        granted.began_index
-    } else {
-        0
-    };
+    let began_index = granted.began_index;
     let interface = granted.interface;
     let destination = granted.destination;
-    let is_rejection = level >= FeatureLevel::LATE_REJECTIONS
-        && answer
-            .reply
-            .as_ref()
-            .is_some_and(|reply| reply.is_rejection);
+    let is_rejection = answer
+        .reply
+        .as_ref()
+        .is_some_and(|reply| reply.is_rejection);
     let awaited = answer.reply.as_ref().and_then(|reply| reply.awaited);
     let habits = answer.reply.as_ref().and_then(|reply| reply.habits);
     let is_missing = answer.reply.as_ref().is_some_and(|reply| reply.is_missing);
-    if let Some(reply) = &mut answer.reply {
-        reply.is_implied &= level >= FeatureLevel::RECEIVER_HABITS;
-    }
     let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
         check_reply(ack)?;
@@ -202,23 +189,17 @@ fn command_of(
                 origin: None,
             }));
         }
-        if sequence > granted.checkpoint
-            && level >= FeatureLevel::AWAITED_REPLIES
-            && (awaited.is_some() || habits.is_some() || is_missing)
-        {
+        if sequence > granted.checkpoint && (awaited.is_some() || habits.is_some() || is_missing) {
             notes.push(Command::TrackReplies(Box::new(TrackReplies {
                 interface,
                 destination,
                 epoch: given,
                 awaited: awaited.map(|awaited| awaited_from_proto(sequence, awaited)),
-                changes: changes_from_proto(
-                    v1::ReplyChanges {
-                        habits,
-                        missing: if is_missing { sequence.0 } else { 0 },
-                        ..Default::default()
-                    },
-                    level,
-                ),
+                changes: changes_from_proto(v1::ReplyChanges {
+                    habits,
+                    missing: if is_missing { sequence.0 } else { 0 },
+                    ..Default::default()
+                }),
             })));
         }
         granted.checkpoint = granted.checkpoint.max(sequence);
@@ -227,11 +208,6 @@ fn command_of(
         } else {
             0
         };
-    }
-    if level < FeatureLevel::RECEIVER_BEHIND
-        && let Some(v1::answer::Answer::Unavailable(unavailable)) = &mut answer.answer
-    {
-        unavailable.stored = None;
     }
     let kind = answer_of(answer.answer)?;
     let name = match kind {

@@ -2,11 +2,10 @@
 
 use super::DeliveryStreamTask;
 use crate::access::Caller;
-use crate::calls::arguments::check_level;
 use crate::leader::{ClaimEvent, Event, SubscribeEvent, SubscriptionKey};
 use ordo_core::access::{Role, RoleGrant};
 use ordo_core::limits::{INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX};
-use ordo_core::{ConsumerId, FeatureLevel, PrefixKey, validate_name};
+use ordo_core::{ConsumerId, PrefixKey, validate_name};
 use ordo_wire::request::subscription_of;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, subscription_state};
@@ -65,11 +64,7 @@ impl DeliveryStreamTask {
             self.open(number)?;
             return Ok(Event::Subscribe(event));
         };
-        check_claim(
-            &event,
-            &prefix,
-            self.stream.context.peers.levels.cluster.get(),
-        )?;
+        check_claim(&event, &prefix)?;
         let requested = PrefixKey::new(&event.destination, &prefix);
         let mut keys = permitted_prefixes(&self.stream.caller, &requested);
         if keys.is_empty() {
@@ -117,8 +112,7 @@ impl DeliveryStreamTask {
             is_relay,
             idle_after: (idle_ms > 0).then(|| Duration::from_millis(idle_ms.into())),
             position: wanted.position,
-            stores_positions: stores_positions
-                && self.stream.context.peers.levels.cluster.get() >= FeatureLevel::POSITION_CHECKS,
+            stores_positions,
             last_seen: Arc::clone(&self.last_seen),
             push: self.push.clone(),
         })
@@ -153,12 +147,7 @@ impl DeliveryStreamTask {
     }
 }
 
-fn check_claim(event: &SubscribeEvent, prefix: &str, level: FeatureLevel) -> Result<(), Failure> {
-    check_level(
-        level,
-        FeatureLevel::PREFIX_SUBSCRIPTIONS,
-        "subscribing to a prefix",
-    )?;
+fn check_claim(event: &SubscribeEvent, prefix: &str) -> Result<(), Failure> {
     if !event.interface.is_empty() || event.position.is_some() {
         return Err(Failure::field(
             "prefix",

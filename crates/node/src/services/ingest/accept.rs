@@ -294,10 +294,9 @@ impl IngestAcceptor {
             return Ok(None);
         };
         let config = view.config();
-        let level = self.context.peers.levels.cluster.get();
         let first_place = accepted.plan.len();
         let earlier_candidates = accepted.candidates.len();
-        check_all(level, &view, &config, batch, accepted);
+        check_all(&view, &config, batch, accepted);
         Ok(Some(CheckedBatch {
             view,
             config,
@@ -504,7 +503,6 @@ fn size_of(ingest: &Ingest) -> usize {
 
 /// Validates a batch's messages. Refuses those that can never be accepted, and adds the others to the candidates.
 fn check_all(
-    level: ordo_core::FeatureLevel,
     view: &InterfaceView,
     config: &InterfaceConfig,
     batch: &mut v1::IngestBatch,
@@ -513,7 +511,7 @@ fn check_all(
     let wrong = |failure: Failure| Box::new(permanent(failure.reason, failure.text));
     let session = (batch.session, batch.heard_sequence);
     for message in &mut batch.messages {
-        let checked = match ingest_of(level, view.id, config, &batch.producer, session, message) {
+        let checked = match ingest_of(view.id, config, &batch.producer, session, message) {
             Ok(checked) => checked,
             Err(failure) => {
                 accepted.plan.push(MessageHandling::Refused(wrong(failure)));
@@ -530,7 +528,7 @@ fn check_all(
             ingest: checked.ingest,
             refused: checked.too_large.map(|failure| wrong(*failure)),
             impossible: checked.exceeds_hard_limit,
-            stores_id: !message.random_id && config.stores_ids(level),
+            stores_id: !message.random_id && config.stores_ids(),
             at,
         });
     }

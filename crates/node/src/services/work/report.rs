@@ -11,8 +11,8 @@ use crate::resources::admission::InterfaceView;
 use ordo_core::access::Role;
 use ordo_core::limits::STAGES_MAX;
 use ordo_core::{
-    Command, FeatureLevel, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report,
-    ReportSource, Sequence, Turn,
+    Command, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report, ReportSource, Sequence,
+    Turn,
 };
 use ordo_wire::push_with;
 use ordo_wire::request::{report_of, uuid_of};
@@ -55,7 +55,6 @@ impl PendingReports {
         prefix_bytes: u8,
     ) -> Result<(Self, Vec<Command>), Failure> {
         let context = &stream.context;
-        let has_sources = context.peers.levels.cluster.get() >= FeatureLevel::CIRCUIT_BREAKER;
         let mut plan = Vec::with_capacity(reports.len());
         let mut commands = Vec::with_capacity(reports.len());
         let mut last: Option<(Arc<InterfaceConfig>, Arc<InterfaceView>)> = None;
@@ -96,12 +95,10 @@ impl PendingReports {
             truncate_to_permitted_stages(&stream.caller, view, &mut report.chain);
             match command_of(context, view, config, report) {
                 Ok(mut command) => {
-                    if has_sources {
-                        command.source = ReportSource {
-                            began_index: began_indexes[at],
-                            prefix_bytes,
-                        };
-                    }
+                    command.source = ReportSource {
+                        began_index: began_indexes[at],
+                        prefix_bytes,
+                    };
                     let last = command.chain.last().map(|last| &last.outcome);
                     plan.push(ReportHandling::Proposed {
                         freed,

@@ -2,13 +2,13 @@
 
 use super::OperatorActions;
 use super::update::{CurrentInterfaceConfig, PreparedInterfaceUpdate};
-use crate::calls::arguments::{check_level, unknown_destination, unknown_interface};
+use crate::calls::arguments::{unknown_destination, unknown_interface};
 use crate::leader::LeaderView;
 use futures_util::future::join_all;
 use ordo_core::access::Role;
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, DestinationNumber, EndDeliveryHold, FeatureLevel,
-    HoldDelivery, InterfaceId, Refusal, Reply,
+    Command, CreateInterface, DeleteInterface, DestinationNumber, EndDeliveryHold, HoldDelivery,
+    InterfaceId, Refusal, Reply,
 };
 use ordo_wire::instance::Instance;
 use ordo_wire::limits::INTERFACE_CHANGES_MAX;
@@ -39,8 +39,8 @@ impl OperatorActions {
     ) -> Result<v1::ChangeInterfacesResponse, Failure> {
         let changes = self.admit(request.changes)?;
         let instances = instances_of(&request.instances, changes.len())?;
-        let look = |view: LeaderView<'_>| (view.state.level(), view.state.incarnation());
-        let (level, incarnation) = self.reader.read(false, look).await?;
+        let look = |view: LeaderView<'_>| view.state.incarnation();
+        let incarnation = self.reader.read(false, look).await?;
         let mut currents = Vec::with_capacity(changes.len());
         for some in changes.chunks(EXAMINED_AT_ONCE) {
             let names: Vec<String> = some
@@ -61,7 +61,7 @@ impl OperatorActions {
                 if let (Some(expected), Some(current)) = (expected, &current) {
                     expected.check(&Instance::new(current.id.0, incarnation.0))?;
                 }
-                self.prepare(change, current, level)
+                self.prepare(change, current)
             })
             .collect();
         let results = if request.dry_run {
@@ -120,15 +120,13 @@ impl OperatorActions {
         &self,
         change: Change,
         current: Option<CurrentInterfaceConfig>,
-        level: FeatureLevel,
     ) -> Result<PreparedInterfaceChange, Failure> {
         match (change, current) {
             (Change::Create(request), _) => self
-                .prepare_create(request, level)
+                .prepare_create(request)
                 .map(PreparedInterfaceChange::Create),
             (Change::Update(request), Some(current)) => {
-                PreparedInterfaceUpdate::of(request, &current, level)
-                    .map(PreparedInterfaceChange::Update)
+                PreparedInterfaceUpdate::of(request, &current).map(PreparedInterfaceChange::Update)
             }
             (Change::Delete(request), Some(current)) => {
                 Ok(PreparedInterfaceChange::Delete(DeleteInterface {
@@ -143,7 +141,6 @@ impl OperatorActions {
                         &request.interface,
                         &request.destination,
                         &current,
-                        level,
                     )?,
                     reason: hold_reason_of(request.reason)?,
                 }))
@@ -155,16 +152,12 @@ impl OperatorActions {
                         &request.interface,
                         &request.destination,
                         &current,
-                        level,
                     )?,
                     turn: hold_turn_of(&request)?,
                     reason: request.reason.map(hold_reason_of).transpose()?,
                 }))
             }
-            (Change::Resume(request), Some(_)) => {
-                check_level(level, FeatureLevel::BATCHED_HOLDS, "resuming in batches")?;
-                Ok(PreparedInterfaceChange::Resume(request))
-            }
+            (Change::Resume(request), Some(_)) => Ok(PreparedInterfaceChange::Resume(request)),
             (change, None) => Err(unknown_interface(name_of(&change))),
         }
     }
@@ -254,9 +247,7 @@ fn held_destination(
     interface: &str,
     name: &str,
     current: &CurrentInterfaceConfig,
-    level: FeatureLevel,
 ) -> Result<Option<DestinationNumber>, Failure> {
-    check_level(level, FeatureLevel::BATCHED_HOLDS, "a batch of holds")?;
     match current.config.destination_number(name) {
         None if !name.is_empty() => Err(unknown_destination(interface, name)),
         number => Ok(number),

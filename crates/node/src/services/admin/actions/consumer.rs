@@ -1,14 +1,13 @@
 //! The unary calls of consumers, which record a receiver's replies to messages that were already delivered.
 
-use super::check_level;
 use crate::calls::arguments::sequence_of;
 use crate::calls::change::propose;
 use crate::calls::convert::results::is_rejection_code;
 use crate::queries::StateReader;
 use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX, REPLIES_AT_ONCE};
 use ordo_core::{
-    Command, CountUnmatched, DestinationNumber, Epoch, EventKind, FeatureLevel, InterfaceId,
-    NoteDelivery, TrackReplies, note_text,
+    Command, CountUnmatched, DestinationNumber, Epoch, EventKind, InterfaceId, NoteDelivery,
+    TrackReplies, note_text,
 };
 use ordo_storage::StateStore;
 use ordo_wire::awaited::changes_from_proto;
@@ -52,11 +51,7 @@ impl ConsumerActions {
             return self.count_unmatched(&request).await;
         }
         let sequence = sequence_of("sequence", request.sequence)?;
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        let has_settlements = level >= FeatureLevel::SETTLEMENTS;
-        let reply = request
-            .reply
-            .filter(|reply| has_settlements && !reply.body.is_empty());
+        let reply = request.reply.filter(|reply| !reply.body.is_empty());
         let code = request.code.clone();
         let reply = reply
             .map(|reply| reply_of(v1::ReceiverReply { code, ..reply }))
@@ -85,10 +80,9 @@ impl ConsumerActions {
             );
             return Err(Failure::new(Reason::CapReached, text));
         }
-        let is_rejection = has_settlements
-            && !request.is_withdrawn
-            && (request.is_rejection || is_rejection_code(&request.code));
-        let origin = if is_rejection && level >= FeatureLevel::KEPT_LATE_REJECTIONS {
+        let is_rejection =
+            !request.is_withdrawn && (request.is_rejection || is_rejection_code(&request.code));
+        let origin = if is_rejection {
             let read = move |store: &StateStore| store.record(interface, sequence);
             let record = self.reader.read_store(read).await?;
             record.map(|record| record.body_of(sequence).origin())
@@ -126,8 +120,6 @@ impl ConsumerActions {
                 return Err(Failure::field(field, text));
             }
         }
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(level, FeatureLevel::AWAITED_REPLIES, "tracking replies")?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self
             .find_destination(&request.interface, &request.interface_id, name)
@@ -137,7 +129,7 @@ impl ConsumerActions {
             destination,
             epoch: Epoch(request.epoch),
             awaited: None,
-            changes: changes_from_proto(changes, level),
+            changes: changes_from_proto(changes),
         }));
         propose(&self.reader.context, None, command, Vec::new()).await?;
         Ok(v1::TrackRepliesResponse {})
@@ -170,12 +162,6 @@ impl ConsumerActions {
             );
             return Err(Failure::field("sequence", text));
         }
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        check_level(
-            level,
-            FeatureLevel::UNMATCHED_REJECTIONS,
-            "counting unmatched rejections",
-        )?;
         let (interface, destination) = self
             .reader
             .resolve_destination(&request.interface, &request.destination)

@@ -11,8 +11,8 @@ use crate::queries::overtaken::{ReenteringMessage, overtaken_within};
 use crate::search::dead_letters::{Convert, DeadLetterSelection};
 use crate::services::admin::disclosure::Disclosure;
 use ordo_core::{
-    Command, DeadLetter, DeadLetterKey, DiscardDeadLetter, DiscardDeadLetters, FeatureLevel,
-    Interface, InterfaceId, RedriveDeadLetter, RedriveDeadLetters, Reply, Sequence,
+    Command, DeadLetter, DeadLetterKey, DiscardDeadLetter, DiscardDeadLetters, Interface,
+    InterfaceId, RedriveDeadLetter, RedriveDeadLetters, Reply, Sequence,
 };
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -112,30 +112,18 @@ impl OperatorActions {
             disclosure.record_search(parameters).await?;
         }
         let mut found = selected.found;
-        let mut by_origin = self
-            .reader
-            .read(true, |view| {
-                view.state.level() >= FeatureLevel::REDRIVES_BY_ORIGIN
-            })
-            .await?;
         let mut applied = None;
         if !request.dry_run && !found.is_empty() {
             let keys = found.iter().map(|found| found.at).collect();
             let redrive = RedriveDeadLetters { interface, keys };
             let reply = self.change(Command::RedriveDeadLetters(redrive)).await?;
             let Reply::RedrivenAll {
-                watermark,
-                first,
-                by_origin: sorted,
-                ..
+                watermark, first, ..
             } = reply
             else {
                 return Err(unexpected(&reply));
             };
-            (applied, by_origin) = (Some((watermark, first)), sorted);
-        }
-        if !by_origin {
-            found.sort_by_key(|found| found.at);
+            applied = Some((watermark, first));
         }
         if let Some((watermark, first)) = applied {
             assign_new_sequences(&mut found, watermark, first);

@@ -8,7 +8,7 @@ use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
     Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventRow, FailCause,
-    FeatureLevel, Interface, MessageKey, Reply, Resolve, ResolveKey,
+    Interface, MessageKey, Reply, Resolve, ResolveKey,
 };
 use ordo_repair::orders::check_edit;
 use ordo_wire::request::{edit_of, message_key_of};
@@ -39,24 +39,6 @@ impl OperatorActions {
             decision: decision.await?,
             is_in_flight: self.is_in_flight(interface, destination, sequence).await?,
         };
-        if destination.is_none() && matches!(resolve.decision, Decision::Retry) {
-            let is_delayed = move |interface: &Interface, view: &LeaderView<'_>| {
-                interface
-                    .slot(sequence)
-                    .is_some_and(|slot| interface.is_delayed(slot, view.cluster_time()))
-            };
-            if self
-                .reader
-                .read_interface(&request.interface, true, is_delayed)
-                .await?
-            {
-                self.require_level(
-                    FeatureLevel::RETRY_DELAYED,
-                    "retrying a delayed message now",
-                )
-                .await?;
-            }
-        }
         let with_hint = |mut failure: Failure| {
             if matches!(failure.reason, Reason::Released | Reason::NotHead) {
                 failure.text.push_str(
@@ -98,13 +80,6 @@ impl OperatorActions {
             .reader
             .resolve_names(&request.interface, &request.destination)
             .await?;
-        if destination.is_some() {
-            self.require_level(
-                FeatureLevel::DESTINATION_POLICIES,
-                "holding a key for a destination",
-            )
-            .await?;
-        }
         let key = match key {
             Some(key) => key,
             None => {
@@ -190,11 +165,7 @@ impl OperatorActions {
         match v1::Decision::try_from(decision) {
             Ok(v1::Decision::Retry) => Ok(Decision::Retry),
             Ok(v1::Decision::Skip) => Ok(Decision::Skip),
-            Ok(v1::Decision::BypassBreaker) => {
-                self.require_level(FeatureLevel::CIRCUIT_BREAKER, "bypassing a circuit breaker")
-                    .await?;
-                Ok(Decision::BypassBreaker)
-            }
+            Ok(v1::Decision::BypassBreaker) => Ok(Decision::BypassBreaker),
             Ok(v1::Decision::Edit) => {
                 let missing = || {
                     Failure::field(

@@ -8,8 +8,8 @@ use crate::leader::LeaderView;
 use crate::overview::missing_text;
 use ordo_core::access::Role;
 use ordo_core::{
-    Command, DestinationNumber, FeatureLevel, Interface, MarkReceived, Reply, ResumeDelivery,
-    Sequence, SkipDelivery, Turn,
+    Command, DestinationNumber, Interface, MarkReceived, Reply, ResumeDelivery, Sequence,
+    SkipDelivery, Turn,
 };
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
@@ -64,8 +64,7 @@ impl OperatorActions {
     }
 
     /// Refuses to resume a destination that is held because its receiver is ahead or behind, unless an operator sets
-    /// `even_if_ahead`. Consumers also resume destinations automatically, and a consumer of version 0.1 may intend to
-    /// end a hold from before the restore.
+    /// `even_if_ahead`. Consumers also resume destinations automatically, and must not end these holds.
     async fn check_position_hold(
         &self,
         request: &v1::ResumeDeliveryRequest,
@@ -74,9 +73,7 @@ impl OperatorActions {
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
             let destination = interface.destination(number)?;
             if let Some(ahead) = ahead_text(destination) {
-                return Some(format!(
-                    "the destination is held since a restore: {ahead}, of version 0.2 or later"
-                ));
+                return Some(format!("the destination is held since a restore: {ahead}"));
             }
             let missing = missing_text(interface, destination)?;
             Some(format!(
@@ -105,8 +102,6 @@ impl OperatorActions {
         let (interface, destination) = self
             .reader
             .resolve_destination(name, &request.destination)
-            .await?;
-        self.require_level(FeatureLevel::MARK_RECEIVED, "marking messages as received")
             .await?;
         let may_skip = move |interface: &Interface, _: &LeaderView<'_>| {
             interface.destination(destination).is_some_and(|state| {

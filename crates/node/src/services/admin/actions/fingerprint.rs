@@ -82,7 +82,7 @@ impl OrderCall {
     }
 }
 
-/// Returns the headers without the trace headers, which may differ in a repeated call at feature level 4 or higher.
+/// Returns the headers without the trace headers, which may differ in a repeated call.
 pub(super) fn without_trace(headers: &[Header]) -> Vec<Header> {
     let is_compared = |header: &&Header| !TRACE_HEADERS.contains(&header.name.as_str());
     headers.iter().filter(is_compared).cloned().collect()

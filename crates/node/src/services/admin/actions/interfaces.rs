@@ -1,11 +1,10 @@
 //! Creates, deletes and repairs an interface, and sets the last sequence of a producer that does its own numbering.
 
 use super::OperatorActions;
-use crate::calls::arguments::check_level;
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, FeatureLevel, InterfaceId, LiftQuarantine,
-    SetProducerSequence, validate_interface_name,
+    Command, CreateInterface, DeleteInterface, InterfaceId, LiftQuarantine, SetProducerSequence,
+    validate_interface_name,
 };
 use ordo_wire::convert::interface_config_from_proto;
 use ordo_wire::migration::start_of;
@@ -19,29 +18,21 @@ impl OperatorActions {
         request: v1::CreateInterfaceRequest,
     ) -> Result<v1::CreateInterfaceResponse, Failure> {
         let name = request.name.clone();
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        let create = self.prepare_create(request, level)?;
+        let create = self.prepare_create(request)?;
         self.change(Command::CreateInterface(Box::new(create)))
             .await?;
         let interface = Some(self.reader.get(&name, true).await?);
         Ok(v1::CreateInterfaceResponse { interface })
     }
 
-    /// Validates a request to create an interface in a cluster at feature level `level`, and builds the command.
+    /// Validates a request to create an interface, and builds the command.
     pub(super) fn prepare_create(
         &self,
         request: v1::CreateInterfaceRequest,
-        level: FeatureLevel,
     ) -> Result<CreateInterface, Failure> {
         validate_interface_name(&request.name)?;
-        let mut start = start_of(&request)?;
-        if level < FeatureLevel::COPIED_OPERATOR_HOLDS {
-            start.held_like = None;
-        }
+        let start = start_of(&request)?;
         let config = interface_config_from_proto(request.config.unwrap_or_default())?;
-        for (needed, setting) in start.needed_levels().chain(config.needed_levels()) {
-            check_level(level, needed, setting)?;
-        }
         Ok(CreateInterface {
             interface: InterfaceId(self.reader.context.draw_uuid()),
             name: request.name,

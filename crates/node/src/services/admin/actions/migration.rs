@@ -3,9 +3,7 @@
 
 use super::OperatorActions;
 use crate::calls::change::unexpected;
-use ordo_core::{
-    Command, EndDeliveryHold, FeatureLevel, HoldDelivery, Reply, SetFirstSequence, SetForwarding,
-};
+use ordo_core::{Command, EndDeliveryHold, HoldDelivery, Reply, SetFirstSequence, SetForwarding};
 use ordo_wire::migration::{first_sequence_of, hold_reason_of, hold_turn_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -44,10 +42,6 @@ impl OperatorActions {
             .resolve_names(name, &request.destination)
             .await?;
         let reason = request.reason.clone().map(hold_reason_of).transpose()?;
-        if reason.is_some() {
-            self.require_level(FeatureLevel::HOLD_REASONS, "ending a hold by its reason")
-                .await?;
-        }
         let end = EndDeliveryHold {
             reason,
             interface,
@@ -78,8 +72,6 @@ impl OperatorActions {
             interface,
             first_sequence,
         });
-        self.require_level(FeatureLevel::MIGRATION, "first_sequence")
-            .await?;
         self.change(set).await?;
         let interface = Some(self.reader.get(&request.interface, true).await?);
         Ok(v1::SetFirstSequenceResponse { interface })
@@ -94,8 +86,6 @@ impl OperatorActions {
             interface,
             forwarding: request.forwarding,
         });
-        let feature = "switching an interface back or over";
-        self.require_level(FeatureLevel::MIGRATION, feature).await?;
         match self.change(set).await? {
             Reply::Changed { changed } => Ok(v1::SetForwardingResponse {
                 interface: Some(self.reader.get(&request.interface, true).await?),
@@ -111,8 +101,6 @@ impl OperatorActions {
         &self,
         command: Command,
     ) -> Result<(Vec<String>, Vec<(String, String)>), Failure> {
-        self.require_level(FeatureLevel::OPERATOR_HOLDS, "an operator hold")
-            .await?;
         match self.change(command).await? {
             Reply::OperatorHolds {
                 destinations,

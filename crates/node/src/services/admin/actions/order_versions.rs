@@ -2,14 +2,14 @@
 //!
 //! An order id has several versions after a correction, or after the id was reused. Suppose that version 1 has the
 //! items soup and tea, and version 2 has fish and wine. In a new order for soup and wine, each call repeats one of the
-//! versions, although the whole order repeats neither. From feature level 7 on, `begin` therefore reopens such an
-//! order, and `finish` compares the order as a whole.
+//! versions, although the whole order repeats neither. `begin` therefore reopens such an order, and `finish` compares
+//! the order as a whole.
 
 use super::fingerprint::OrderCall;
 use crate::leader::LeaderView;
 use crate::queries::StateReader;
 use bytes::Bytes;
-use ordo_core::{FeatureLevel, Interface, Lookup, MessageId, Refusal, Sequence};
+use ordo_core::{Interface, Lookup, MessageId, Refusal, Sequence};
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
@@ -18,7 +18,6 @@ use std::collections::BTreeSet;
 /// The finished versions of one multipart order id that are still known, in memory or in the store.
 pub(super) struct OrderVersions {
     order: MessageId,
-    pub(super) level: FeatureLevel,
     stores_ids: bool,
     /// True if different contents under this id would be accepted as a new message, instead of being refused as a
     /// conflict.
@@ -36,17 +35,15 @@ impl OrderVersions {
         name: &str,
         order: MessageId,
     ) -> Result<Self, Failure> {
-        let look = move |interface: &Interface, view: &LeaderView<'_>| {
-            let level = view.state.level();
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
             (
                 interface.id,
                 interface.all_of(order),
-                level,
-                interface.config.stores_ids(level),
+                interface.config.stores_ids(),
                 interface.may_be_corrected(order),
             )
         };
-        let (interface, in_memory, level, stores_ids, may_be_corrected) =
+        let (interface, in_memory, stores_ids, may_be_corrected) =
             reader.read_interface(name, true, look).await?;
         let read = move |store: &StateStore| {
             let mut sequences = if stores_ids {
@@ -65,7 +62,6 @@ impl OrderVersions {
             }
             Ok(Self {
                 order,
-                level,
                 stores_ids,
                 is_reusable: may_be_corrected || in_memory.is_empty(),
                 in_memory,
@@ -77,7 +73,7 @@ impl OrderVersions {
     }
 
     pub(super) fn are_compared_as_a_whole(&self) -> bool {
-        self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON && self.fingerprints.len() > 1
+        self.fingerprints.len() > 1
     }
 
     /// Returns the sequence of the multipart order's finished version that `call` repeats, when the order is not open.
@@ -87,19 +83,11 @@ impl OrderVersions {
         let Some((Sequence(newest), fingerprint)) = self.fingerprints.first() else {
             return Err(Failure::from(&Refusal::UnknownOrder(order)));
         };
-        if self.level < FeatureLevel::ORDER_CORRECTIONS {
-            // Below feature level 3 no fingerprint of a finished multipart order is stored, so any call counts as a
-            // repeat of that order.
-            return Ok(*newest);
-        }
         // A `finish` call without a digest gives only the item count. That cannot distinguish a repeat from a new
         // multipart order whose items differ, and were abandoned or lost in a restore.
         let names_no_contents =
             matches!(call, OrderCall::Finish { sha256, .. } if sha256.is_empty());
-        if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON
-            && self.is_reusable
-            && names_no_contents
-        {
+        if self.is_reusable && names_no_contents {
             let text = format!(
                 "order {order} is not open, and this call may or may not repeat sequence {newest}; begin it again"
             );
@@ -124,11 +112,9 @@ impl OrderVersions {
     /// digest cannot be used for this, because it depends on the arrival order of the items.
     pub(super) fn look_up(&self, calls: &[OrderCall]) -> Lookup {
         match self.find(calls) {
-            Some(sequence) if self.level >= FeatureLevel::WHOLE_ORDER_COMPARISON => {
-                Lookup::Found(sequence)
-            }
+            Some(sequence) => Lookup::Found(sequence),
             None if self.stores_ids => Lookup::Absent,
-            _ => Lookup::Skipped,
+            None => Lookup::Skipped,
         }
     }
 

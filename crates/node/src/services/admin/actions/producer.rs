@@ -15,8 +15,8 @@ use crate::services::views::view_named;
 use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{
-    AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, InterfaceConfig,
-    MessageId, NewItem, Refusal, Reply, Sequence,
+    AbandonOrder, AddItems, BeginOrder, Command, FinishOrder, InterfaceConfig, MessageId, NewItem,
+    Refusal, Reply, Sequence,
 };
 use ordo_wire::convert::{digest, header_from_proto};
 use ordo_wire::request::{check_headers, item_key_of, message_key_of};
@@ -296,15 +296,10 @@ impl ProducerActions {
         let payload = Bytes::from(message.encode_to_vec());
         let headers: Vec<_> = request.headers.into_iter().map(header_from_proto).collect();
         let mut compared = fingerprint::without_trace(&headers);
+        compared.sort_by(|a, b| a.name.cmp(&b.name));
         let claims = &self.reader.context.admission.id_claims;
         let claim = claims.claim(vec![(interface, order)]).await;
         let versions = self.versions(view, order).await?;
-        let level = versions.level;
-        if level < FeatureLevel::ORDER_TRACE_HEADERS {
-            compared.clone_from(&headers);
-        } else if level >= FeatureLevel::UNORDERED_HEADER_DIGESTS {
-            compared.sort_by(|a, b| a.name.cmp(&b.name));
-        }
         let bytes = payload.len() as u64;
         let digests = in_order.iter().map(|(key, item)| (*key, item.digest));
         let calls = [
@@ -324,9 +319,7 @@ impl ProducerActions {
         let fingerprint = fingerprint::of(&sha256, &compared, open.row.key.as_ref(), digests);
         // The usual digest does not cover the multipart order's key, so a correction of only the key would be mistaken
         // for a duplicate. In that case, hash the order's fingerprint, which covers the key.
-        let digest = if level >= FeatureLevel::WHOLE_ORDER_COMPARISON
-            && versions.find(&calls[1..]).is_some()
-        {
+        let digest = if versions.find(&calls[1..]).is_some() {
             digest(&fingerprint, &[])
         } else {
             digest(&payload, &compared)

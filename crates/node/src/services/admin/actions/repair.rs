@@ -1,10 +1,9 @@
 //! The RPCs `RepairMessages` and `EndRepair`. The crate `ordo-repair` plans and runs the repairs.
 
 use super::OperatorActions;
-use crate::calls::arguments::check_level;
 use crate::calls::change::unexpected;
 use ordo_core::access::Role;
-use ordo_core::{Command, FeatureLevel, RepairStep, Reply};
+use ordo_core::{Command, RepairStep, Reply};
 use ordo_repair::{RepairProposer, manage};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -42,17 +41,7 @@ impl OperatorActions {
                 ));
             }
         };
-        let read = self
-            .reader
-            .read_interface(&request.interface, false, |interface, view| {
-                (interface.id, view.state.level())
-            });
-        let (id, level) = read.await?;
-        check_level(
-            level,
-            FeatureLevel::CHECKED_REPAIRS,
-            "abandoning or accepting a repair",
-        )?;
+        let (id, _) = self.reader.resolve_names(&request.interface, "").await?;
         match self.change(manage(id, step)).await? {
             Reply::Changed { changed } => Ok(v1::EndRepairResponse { changed }),
             other => Err(unexpected(&other)),

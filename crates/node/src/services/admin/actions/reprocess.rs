@@ -9,8 +9,8 @@ use crate::queries::body::no_original;
 use crate::queries::overtaken::{ReenteringMessage, earliest_origins};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
-    Command, DeadLetterKey, DestinationSet, Edit, FeatureLevel, Interface, InterfaceId, Refusal,
-    Reply, Reprocess, ResendMessage, Sequence,
+    Command, DeadLetterKey, DestinationSet, Edit, Interface, InterfaceId, Refusal, Reply,
+    Reprocess, ResendMessage, Sequence,
 };
 use ordo_repair::originals::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, bytes_of, edit_of_original};
 use ordo_storage::{StateStore, StoreError};
@@ -41,8 +41,6 @@ impl OperatorActions {
         &self,
         request: v1::ReprocessMessagesRequest,
     ) -> Result<v1::ReprocessMessagesResponse, Failure> {
-        self.require_level(FeatureLevel::ORIGINALS, "reprocessing")
-            .await?;
         let name = &request.interface;
         let count = request.destinations.len();
         if !(1..=DESTINATIONS_MAX).contains(&count) {
@@ -331,8 +329,6 @@ impl OperatorActions {
         name: &str,
         at: DeadLetterKey,
     ) -> Result<Edit, Failure> {
-        self.require_level(FeatureLevel::ORIGINALS, "redriving from the original")
-            .await?;
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
             (
                 interface.id,

@@ -8,8 +8,8 @@ use crate::leader::LeaderView;
 use crate::queries::overtaken::{ReenteringMessage, earliest_origins};
 use ordo_core::{
     Command, Destination, DestinationNumber, DestinationSet, DismissFinalRejections,
-    DismissRejections, EventKind, EventRow, FeatureLevel, Interface, InterfaceId, Refusal, Reply,
-    Resend, ResendMessage, Sequence, Status,
+    DismissRejections, EventKind, EventRow, Interface, InterfaceId, Refusal, Reply, Resend,
+    ResendMessage, Sequence, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
@@ -130,8 +130,6 @@ impl OperatorActions {
         &self,
         request: v1::DismissRejectionsRequest,
     ) -> Result<v1::DismissRejectionsResponse, Failure> {
-        self.require_level(FeatureLevel::LATE_REJECTIONS, "dismissing late rejections")
-            .await?;
         let command = if request.final_rejections {
             self.dismissal_of_final_rejections(&request).await?
         } else {
@@ -154,9 +152,6 @@ impl OperatorActions {
             return Err(Failure::field("final_rejections", text));
         }
         let sequences = sequences_of(&request.sequences, 1)?;
-        let level = self.reader.read(false, |view| view.state.level()).await?;
-        let needed = FeatureLevel::FINAL_REJECTIONS;
-        super::check_level(level, needed, "dismissing final rejections")?;
         let (interface, destination) = self
             .reader
             .resolve_names(&request.interface, &request.destination)
@@ -184,8 +179,6 @@ impl OperatorActions {
                     "with overdue, give neither unmatched nor sequences",
                 ));
             }
-            self.require_level(FeatureLevel::AWAITED_REPLIES, "dismissing overdue replies")
-                .await?;
             Command::DismissOverdue(ordo_core::DismissOverdue {
                 interface,
                 destination,
@@ -197,11 +190,6 @@ impl OperatorActions {
                 sequences,
             })
         } else if sequences.is_empty() {
-            self.require_level(
-                FeatureLevel::UNMATCHED_REJECTIONS,
-                "dismissing unmatched rejections",
-            )
-            .await?;
             Command::DismissUnmatched(ordo_core::DismissUnmatched {
                 interface,
                 destination,

@@ -2,7 +2,6 @@
 //! that an older client does not know keep their values.
 
 use super::OperatorActions;
-use crate::calls::arguments::check_level;
 use ordo_core::{
     Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
 };
@@ -35,8 +34,8 @@ pub(super) struct PreparedInterfaceUpdate {
     pub(super) command: UpdateInterface,
     removes_destinations: bool,
     changes_stages: bool,
-    /// True if the update gives the destinations new numbers, although the feature level supports keeping their
-    /// numbers. This only selects a hint for the error message.
+    /// True if the update gives the destinations new numbers instead of leaving placeholders. This only
+    /// selects a hint for the error message.
     renumbers: bool,
 }
 
@@ -44,7 +43,6 @@ impl PreparedInterfaceUpdate {
     pub(super) fn of(
         request: v1::UpdateInterfaceRequest,
         current: &CurrentInterfaceConfig,
-        level: FeatureLevel,
     ) -> Result<Self, Failure> {
         // Apply refuses a request for an older configuration version, but a newer version could have become current by
         // then. If a request for version 8 were merged into version 7 here, it would undo the update that created
@@ -64,12 +62,6 @@ impl PreparedInterfaceUpdate {
             config = given;
         }
         let config = interface_config_from_proto(config)?;
-        let live = request
-            .live
-            .then_some((FeatureLevel::LIVE_STAGE_CHANGES, "a live change of stages"));
-        for (needed, setting) in config.needed_levels().chain(live) {
-            check_level(level, needed, setting)?;
-        }
         let [before, after] =
             [&*current.config, &config].map(|config| config.stages.iter().map(|stage| &stage.name));
         let changes_stages = before.ne(after);
@@ -77,15 +69,10 @@ impl PreparedInterfaceUpdate {
         let removes_destinations =
             destinations.any(|destination| config.destination_number(&destination.name).is_none());
         let discard = request.discard && removes_destinations;
-        if discard {
-            check_level(
-                level,
-                FeatureLevel::DESTINATION_REMOVAL,
-                "removing a destination with its backlog",
-            )?;
-        }
-        let renumbers = level >= FeatureLevel::DESTINATION_PLACEHOLDERS
-            && current.config.with_placeholders(&config, level).is_none();
+        let renumbers = current
+            .config
+            .with_placeholders(&config, FeatureLevel::FLOOR)
+            .is_none();
         let command = UpdateInterface {
             interface: current.id,
             config_version: request.config_version,
@@ -136,13 +123,13 @@ impl OperatorActions {
         request: v1::UpdateInterfaceRequest,
     ) -> Result<v1::UpdateInterfaceResponse, Failure> {
         let name = request.name.clone();
-        let (current, level) = self
+        let current = self
             .reader
-            .read_interface(&name, false, |interface, view| {
-                (CurrentInterfaceConfig::of(interface), view.state.level())
+            .read_interface(&name, false, |interface, _| {
+                CurrentInterfaceConfig::of(interface)
             })
             .await?;
-        self.propose_update(PreparedInterfaceUpdate::of(request, &current, level)?)
+        self.propose_update(PreparedInterfaceUpdate::of(request, &current)?)
             .await?;
         let interface = Some(self.reader.get(&name, true).await?);
         Ok(v1::UpdateInterfaceResponse { interface })
@@ -302,7 +289,7 @@ mod tests {
                 .get_or_insert_default()
                 .paths
                 .push("hold_key".to_owned());
-            let update = PreparedInterfaceUpdate::of(request, &read, FeatureLevel::LATEST);
+            let update = PreparedInterfaceUpdate::of(request, &read);
             assert_eq!(update.as_ref().err().map(|failure| failure.reason), refused);
             if let Ok(update) = update {
                 let overtaken = update.with_hint(Failure::new(Reason::ConfigVersion, "version 8"));
@@ -341,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn the_safe_preset_needs_level_8_and_survives_an_older_client() {
+    fn the_safe_preset_survives_an_older_client() {
         let safe = current().safe();
         let before = CurrentInterfaceConfig {
             config_version: 0,
@@ -356,9 +343,7 @@ mod tests {
             }),
             ..v1::UpdateInterfaceRequest::default()
         };
-        let refusal = PreparedInterfaceUpdate::of(request.clone(), &before, FeatureLevel::V7).err();
-        assert!(refusal.is_some_and(|it| it.text.contains("breaker_failures")));
-        let update = PreparedInterfaceUpdate::of(request, &before, FeatureLevel::V8);
+        let update = PreparedInterfaceUpdate::of(request, &before);
         assert!(update.is_ok_and(|it| it.command.config == *before.config));
     }
 
@@ -406,22 +391,6 @@ mod tests {
     }
 
     #[test]
-    fn kept_headers_are_refused_below_level_4() {
-        let before = CurrentInterfaceConfig {
-            config_version: 0,
-            id: InterfaceId(uuid::Uuid::nil()),
-            config: Arc::default(),
-        };
-        let request = v1::UpdateInterfaceRequest {
-            config: Some(current()),
-            ..v1::UpdateInterfaceRequest::default()
-        };
-        let refusal = PreparedInterfaceUpdate::of(request.clone(), &before, FeatureLevel::V3).err();
-        assert!(refusal.is_some_and(|it| it.text.contains("kept_headers")));
-        assert!(PreparedInterfaceUpdate::of(request, &before, FeatureLevel::V4).is_ok());
-    }
-
-    #[test]
     fn a_stage_stays_chained_unless_it_is_switched_off_or_becomes_the_first() {
         let request = |stages: &[(&str, Option<bool>)]| {
             let stages = stages.iter().map(|(name, chained)| v1::StageConfig {
@@ -454,14 +423,10 @@ mod tests {
             (&[("a", None), ("b", Some(false))][..], [false, false]),
             (&[("b", None), ("a", None)][..], [false, false]),
         ] {
-            let update =
-                PreparedInterfaceUpdate::of(request(stages), &before, FeatureLevel::V4).ok();
+            let update = PreparedInterfaceUpdate::of(request(stages), &before).ok();
             let stages = update.into_iter().flat_map(|it| it.command.config.stages);
             assert_eq!(stages.map(|it| it.chained).collect::<Vec<_>>(), expected);
         }
-        let given = request(&[("a", None), ("b", Some(true))]);
-        let refusal = PreparedInterfaceUpdate::of(given, &before, FeatureLevel::V3).err();
-        assert!(refusal.is_some_and(|it| it.text.contains("chained")));
     }
 
     #[test]
