@@ -182,7 +182,7 @@ impl LeaderView<'_> {
         let line = self.loops?.1.prefixes.queue_for(interface, number)?;
         if line.blocker.is_some() {
             Some(
-                "its gateway stands by until the gateways from before version 0.7 under its prefix are stopped",
+                "its gateway stands by until an earlier gateway's grants under its prefix have ended",
             )
         } else {
             line.serving.and(Some(

@@ -29,7 +29,7 @@ const CLAIM_QUEUES_MAX: usize = 10_000;
 /// owner can cost a pass over the prefix's interfaces.
 const CLAIM_QUEUES_AT_ONCE: usize = 4;
 /// Shown to waiting consumers in place of the owner's name, while existing grants keep a prefix from getting an owner.
-const OLDER_RELAY: &str = "an earlier or older gateway, which subscribes to each interface";
+const EARLIER_RELAY: &str = "an earlier gateway, which still holds a grant under the prefix";
 
 /// All prefix subscriptions (claims), and the queues in which they wait for ownership.
 #[derive(Debug, Default)]
@@ -389,9 +389,11 @@ impl Prefixes {
             let was_announced = std::mem::replace(&mut claim.is_announced, owns);
             if !owns {
                 claim.wants_habits = claim.subscriber.is_relay;
-                claim
-                    .subscriber
-                    .tell_waiting(line.owner.as_ref().map_or(OLDER_RELAY, |owner| &owner.name));
+                claim.subscriber.tell_waiting(
+                    line.owner
+                        .as_ref()
+                        .map_or(EARLIER_RELAY, |owner| &owner.name),
+                );
             } else if !was_announced {
                 claim.subscriber.announced_holder = None;
                 // A send error can be ignored: a stream that has ended notifies the releaser itself.

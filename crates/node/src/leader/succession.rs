@@ -12,13 +12,11 @@ use std::collections::BTreeMap;
 /// How a destination under a claimed prefix is being used by the claiming relay's *peers*, the consumers with the same
 /// name.
 enum PeerUsage {
-    /// The grant's holder is a gateway from before version 0.7, or is not connected. Nobody can own the prefix yet.
+    /// The grant's holder is not connected. Nobody can own the prefix yet.
     Blocked,
     /// This consumer of the same name holds the grant, and has subscribed to the prefix or will do so. That happens
     /// just after the feature level was raised.
     HeldBy(ConsumerId),
-    /// A gateway of the same name, from before version 0.7, is subscribed and about to get the grant.
-    Awaited,
 }
 
 impl Releaser {
@@ -35,7 +33,6 @@ impl Releaser {
     ) -> Result<&Subscriber, DestinationKey> {
         let first = &self.prefixes.claims[&line.claims[0]];
         let mut holders = BTreeMap::new();
-        let mut awaited = None;
         if first.subscriber.is_relay {
             for destination in line.blocker.into_iter().chain(self.queues.keys().copied()) {
                 match self.peer_usage(state, destination, key, &first.subscriber.name) {
@@ -43,7 +40,6 @@ impl Releaser {
                     Some(PeerUsage::HeldBy(consumer)) => {
                         holders.insert(consumer, destination);
                     }
-                    Some(PeerUsage::Awaited) => awaited = Some(destination),
                     None => {}
                 }
             }
@@ -57,7 +53,7 @@ impl Releaser {
                 ))
             })
             .unwrap_or(first);
-        match holders.values().next().copied().or(awaited) {
+        match holders.values().next().copied() {
             Some(blocker) if !holders.contains_key(&chosen.subscriber.consumer) => Err(blocker),
             _ => Ok(&chosen.subscriber),
         }
@@ -76,21 +72,7 @@ impl Releaser {
         if !interface.name.starts_with(prefix) || interface.quarantined().is_some() {
             return None;
         }
-        // Gateways from before version 0.7 are recognized by their subscriptions, which limit credits, name no receiver
-        // and have no idle timeout.
-        let is_older = |peer: &Subscriber| {
-            peer.name == relay
-                && peer.credits > 0
-                && peer.receiver.is_empty()
-                && peer.idle_after.is_none()
-        };
-        let Some(holder) = &destination.holder else {
-            return queue
-                .subscribers
-                .iter()
-                .any(is_older)
-                .then_some(PeerUsage::Awaited);
-        };
+        let holder = destination.holder.as_ref()?;
         if holder.name != relay
             || self
                 .prefixes
@@ -102,10 +84,8 @@ impl Releaser {
             .index_of_consumer(holder.consumer)
             .map(|at| &queue.subscribers[at])
         {
-            Some(peer) if !is_older(peer) => {
-                peer.idle_after.and(Some(PeerUsage::HeldBy(peer.consumer)))
-            }
-            _ => Some(PeerUsage::Blocked),
+            Some(peer) => peer.idle_after.and(Some(PeerUsage::HeldBy(peer.consumer))),
+            None => Some(PeerUsage::Blocked),
         }
     }
 }

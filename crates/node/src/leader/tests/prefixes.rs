@@ -24,7 +24,7 @@ impl Site {
         }
     }
 
-    /// Subscribes a gateway: to a prefix with `a*`, after an offer with `+a`, and otherwise as an older one does.
+    /// Subscribes a gateway: to a prefix with `a*`, after an offer with `+a`, and otherwise to one interface.
     fn subscribe(&mut self, consumer: u128, to: &str) {
         let (event, subscription) = subscription(to.trim_matches(['+', '*']), "default", consumer);
         let event = SubscribeEvent {
@@ -234,18 +234,17 @@ async fn no_prefix_covers_the_lock_of_a_bridge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_stands_by_until_all_older_ones_have_left() {
+async fn a_gateway_stands_by_until_the_grant_of_an_absent_one_has_ended() {
     let mut site = Site::new();
-    site.subscribe(1, "a");
-    site.subscribe(2, "a");
-    site.subscribe(3, "*");
-    site.world.ingest(2, 10);
-    assert_eq!(site.told(), "0:granted 1:waits 2:waits");
-    for (place, told) in [(0, "0:ended 1:granted"), (1, "1:ended 2:owns 2:b")] {
-        site.give_back(place);
-        site.pass(1).await;
-        assert_eq!(site.told(), told);
-    }
+    site.subscribe(1, "+a");
+    assert_eq!(site.told(), "0:granted");
+    let absent = site.subscriptions.remove(0);
+    site.world.disconnect(&absent);
+    site.subscribe(2, "*");
+    site.pass(5).await;
+    assert_eq!(site.told(), "0:waits");
+    site.pass(3).await;
+    assert_eq!(site.told(), "0:owns");
 }
 
 #[tokio::test(start_paused = true)]

@@ -58,7 +58,7 @@ impl PreparedInterfaceUpdate {
         if let Some(mask) = &request.update_mask {
             mask::apply(mask, &given, &mut config)?;
         } else {
-            keep_unknown_settings(&mut given, config);
+            keep_unknown_settings(&mut given, &config);
             config = given;
         }
         let config = interface_config_from_proto(config)?;
@@ -155,9 +155,8 @@ impl OperatorActions {
 
 /// Copies into `given` the current values of the settings that an older client does not know, so that its update does
 /// not reset them.
-fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
-    let is_of_format_1 = is_of_format_1(given);
-    given.fill_absent(&current);
+fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: &v1::InterfaceConfig) {
+    given.fill_absent(current);
     given.kept_headers = given
         .kept_headers
         .take()
@@ -165,9 +164,6 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
     for destination in &mut given.destinations {
         if let Some(existing) = same_name(&current.destinations, destination) {
             destination.fill_absent(existing);
-            if is_of_format_1 {
-                destination.on_failure = existing.on_failure;
-            }
         }
     }
     for (index, stage) in given.stages.iter_mut().enumerate() {
@@ -181,63 +177,6 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
             }
         }
     }
-    if !is_of_format_1 {
-        return;
-    }
-    for stage in &mut given.stages {
-        if let Some(existing) = same_name(&current.stages, stage) {
-            stage.deadline_ms = existing.deadline_ms;
-            stage.pause_ms_max = existing.pause_ms_max;
-            stage.work_ms_max = existing.work_ms_max;
-        }
-    }
-    *given = v1::InterfaceConfig {
-        stages: std::mem::take(&mut given.stages),
-        destinations: std::mem::take(&mut given.destinations),
-        window: given.window,
-        backlog: given.backlog,
-        dedup_messages: given.dedup_messages,
-        paused: given.paused,
-        payload_bytes_max: given.payload_bytes_max,
-        dead_letters_max: given.dead_letters_max,
-        dead_letter_bytes_max: given.dead_letter_bytes_max,
-        ..current
-    };
-}
-
-/// Returns true if a client of Ordo's first release read this configuration and sent it back. Nodes fill in every
-/// default when they send a configuration, so such a client returns values for all the settings that it knows and for
-/// none of the newer ones, not even `keep_record_hours`.
-fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
-    let was_read = given.window > 0
-        && given.backlog > 0
-        && given.dedup_messages > 0
-        && given.payload_bytes_max > 0
-        && given.dead_letters_max > 0
-        && given.dead_letter_bytes_max > 0;
-    let mut stages = given.stages.iter();
-    was_read
-        && (
-            given.keep_record_hours,
-            given.keep_payload_hours,
-            given.halt_after_failures,
-        ) == (0, 0, 0)
-        && !(given.draining || given.hold_key || given.index_message_ids)
-        && given.on_failure.is_none()
-        && given.silence_ms.is_none()
-        && given.kept_headers.is_none()
-        && given.keep_original.is_none()
-        && given.managed_by.is_none()
-        && given.keep_id_hours.is_none()
-        && given.breaker_failures.is_none()
-        && given.stages.iter().all(|stage| stage.chained.is_none())
-        && given.indexed_headers.is_empty()
-        && stages
-            .all(|stage| (stage.deadline_ms, stage.pause_ms_max, stage.work_ms_max) == (0, 0, 0))
-        && given
-            .destinations
-            .iter()
-            .all(|destination| destination.on_failure.is_none())
 }
 
 #[cfg(test)]
@@ -267,7 +206,7 @@ mod tests {
     }
 
     fn updated(mut given: v1::InterfaceConfig) -> v1::InterfaceConfig {
-        keep_unknown_settings(&mut given, current());
+        keep_unknown_settings(&mut given, &current());
         given
     }
 
@@ -308,12 +247,6 @@ mod tests {
         given.destinations[0].max_losses = None;
         given.destinations[0].halt_after_failures = None;
         (given.silence_ms, given.kept_headers) = (None, None);
-        assert_eq!(updated(given.clone()), expected);
-
-        given.destinations[0].on_failure = None;
-        (given.stages[0].deadline_ms, given.stages[0].pause_ms_max) = (0, 0);
-        (given.on_failure, given.hold_key) = (None, false);
-        (given.keep_payload_hours, given.keep_record_hours) = (0, 0);
         assert_eq!(updated(given), expected);
     }
 
@@ -323,7 +256,7 @@ mod tests {
         expected.stages[0].set_on_reject(v1::OnReject::Final);
         expected.destinations[0].set_on_reject(v1::OnReject::Final);
         let mut given = current();
-        keep_unknown_settings(&mut given, expected.clone());
+        keep_unknown_settings(&mut given, &expected);
         assert_eq!(given, expected);
     }
 
