@@ -4,8 +4,8 @@ mod access;
 mod breaker;
 mod chains;
 mod dispatch;
+mod follow_ups;
 mod holds;
-mod level_3;
 mod losses;
 mod outages;
 mod prefixes;
@@ -186,18 +186,13 @@ impl World {
             releaser,
             has_quorum: true,
         };
+        let level = FeatureLevel::FLOOR;
+        world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
         for (n, config) in (1u8..).zip(configs) {
             let name = char::from(b'a' + n - 1).to_string();
             world.apply(vec![create(interface_id(n), &name, config.clone())]);
         }
         world.pass(200);
-        world
-    }
-
-    fn at_level_3(config: InterfaceConfig) -> Self {
-        let mut world = Self::new(&[config]);
-        let level = FeatureLevel::V3;
-        world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
         world
     }
 
@@ -361,7 +356,8 @@ impl World {
         for _ in 0..count {
             self.ingest(interface, 10);
         }
-        let mut victim = self.join_with(1_000, &["parse"], count, name, &[]);
+        let id = 1_000 + u128::from(self.index);
+        let mut victim = self.join_with(id, &["parse"], count, name, &[]);
         assert_eq!(victim.given().len(), count as usize);
         self.leave(&victim);
         self.pass(1_000);

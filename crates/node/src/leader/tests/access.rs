@@ -7,9 +7,9 @@ use ordo_wire::limits::RECONNECT_GRACE_MS;
 
 const SILENCE_MS: u64 = SILENCE_MAX.as_millis() as u64;
 
-/// One message in an interface at feature level 3.
+/// One message in an interface.
 fn world(config: InterfaceConfig) -> World {
-    let mut world = World::at_level_3(config);
+    let mut world = World::new(&[config]);
     world.ingest(1, 10);
     world
 }

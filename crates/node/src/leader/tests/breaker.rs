@@ -14,8 +14,6 @@ fn guarded(names: &[&str]) -> InterfaceConfig {
 
 fn site(interfaces: u8, config: &InterfaceConfig) -> World {
     let mut world = World::new(&vec![stages(&[]); interfaces.into()]);
-    let level = FeatureLevel::V8;
-    world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
     for interface in 1..=interfaces {
         world.update(interface, 1, config);
     }

@@ -15,12 +15,9 @@ fn chained() -> InterfaceConfig {
     config
 }
 
-/// One message in an interface at feature level 4.
+/// One message in an interface.
 fn world(config: InterfaceConfig) -> World {
-    let mut world = World::new(&[]);
-    let level = FeatureLevel::V4;
-    world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
-    world.apply(vec![create(interface_id(1), "a", config)]);
+    let mut world = World::new(&[config]);
     world.ingest(1, 10);
     world
 }

@@ -7,7 +7,7 @@ fn world(lease_ms: u32, max_losses: u32) -> World {
     let mut config = stages(&["parse"]);
     config.stages[0].lease_ms = lease_ms;
     config.stages[0].max_losses = max_losses;
-    let mut world = World::at_level_3(config);
+    let mut world = World::new(&[config]);
     world.ingest(1, 10);
     world
 }

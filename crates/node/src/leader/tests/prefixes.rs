@@ -14,8 +14,6 @@ struct Site {
 impl Site {
     fn new() -> Self {
         let mut world = World::new(&[stages(&[]), stages(&[])]);
-        let level = FeatureLevel::V8;
-        world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
         world.now.instant = Instant::now();
         Self {
             world,

@@ -81,8 +81,6 @@ fn only_progress_resets_the_time_of_a_delivery_and_a_hold_stops_it() {
     let mut world = World::new(&[stages(&[])]);
     let sample = &mut None;
     let mut consumer = world.subscribe("a", 1, 0);
-    let level = ordo_core::FeatureLevel::LATEST;
-    world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
     let sequence = world.ingest(1, 10);
     world.ingest(1, 10);
     assert_eq!(consumer.sequences(), [1, 2]);

@@ -11,7 +11,6 @@ const DEFAULT: DestinationNumber = DestinationNumber(0);
 
 /// Restores the state, and gives it a new leader whose grace is over.
 pub(super) fn restore(world: &mut World) {
-    let level = world.state.level().max(FeatureLevel::V3);
     let restore = Restore {
         incarnation: Incarnation(2),
         previous_cluster: Uuid::nil(),
@@ -22,9 +21,8 @@ pub(super) fn restore(world: &mut World) {
         actor: String::new(),
         why: String::new(),
     };
-    let raise = Command::RaiseLevel(RaiseLevel { level });
-    let replies = world.apply(vec![raise, Command::Restore(restore)]);
-    assert_eq!(replies, [Reply::Done, Reply::Done]);
+    let replies = world.apply(vec![Command::Restore(restore)]);
+    assert_eq!(replies, [Reply::Done]);
     world.change_leader();
     world.pass(200);
 }

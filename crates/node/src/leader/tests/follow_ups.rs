@@ -1,4 +1,4 @@
-//! What the leader adds to feature level 3: it continues long work, reports lost consumers, and ends delays.
+//! What the leader does by itself: it continues long work, reports lost consumers, and ends delays.
 
 use super::*;
 use ordo_core::limits::{PASSED_AT_ONCE, STEPS_PER_ENTRY};
@@ -25,10 +25,10 @@ fn reject() -> AnswerKind {
 
 #[test]
 fn a_destination_passes_a_long_run_of_messages_for_others_also_under_a_new_leader() {
-    let mut world = World::at_level_3(InterfaceConfig {
+    let mut world = World::new(&[InterfaceConfig {
         destinations: ["default", "other"].map(DestinationConfig::named).into(),
         ..stages(&["route"])
-    });
+    }]);
     let last = STEPS_PER_ENTRY + 2 * PASSED_AT_ONCE;
     let route = |sequence| {
         let is_own = sequence == 1 || sequence == last;
@@ -76,7 +76,7 @@ fn nothing_is_sent_beyond_what_could_not_be_parked() {
         ..InterfaceConfig::default()
     };
     config.destinations[0].on_failure = OnFailure::HoldKey;
-    let mut world = World::at_level_3(config);
+    let mut world = World::new(&[config]);
     world.apply(
         (1..)
             .zip(["k", "k", "other", "k", "other"])
@@ -91,7 +91,7 @@ fn nothing_is_sent_beyond_what_could_not_be_parked() {
 
 #[test]
 fn only_a_consumer_that_vanishes_with_a_message_in_flight_counts_as_a_repeat() {
-    let mut world = World::at_level_3(InterfaceConfig::default());
+    let mut world = World::new(&[InterfaceConfig::default()]);
     let vanish = |world: &mut World, consumer: &TestConsumer| {
         world.disconnect(consumer);
         world.pass(u64::try_from(SILENCE_MAX.as_millis()).unwrap() + 60_000);
@@ -123,7 +123,7 @@ fn only_a_consumer_that_vanishes_with_a_message_in_flight_counts_as_a_repeat() {
 
 #[test]
 fn a_retry_has_a_deferred_message_assigned_now() {
-    let mut world = World::at_level_3(stages(&["book"]));
+    let mut world = World::new(&[stages(&["book"])]);
     let sequence = world.ingest(1, 10);
     let mut worker = world.join(1, &["book"], 4);
     let assignment = worker.given().remove(0);
