@@ -24,7 +24,8 @@ const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of the log tail that is cached in memory. It is small, so that entries are also read back from disk.
 const TAIL_BYTES: usize = 16 << 10;
 
-/// A cluster id in the format that version 0.1.0 generated. A cluster with such an id begins at feature level 2.
+/// A cluster id in the format that version 0.1.0 generated. A cluster with such an id begins at feature level 2, and
+/// its first leader raises it to the floor.
 const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-000000000002");
 
 /// The scenario's settings for one boot of a node.

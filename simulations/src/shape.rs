@@ -16,7 +16,8 @@ const OUTAGES_UNTIL: Duration = Duration::from_secs(40);
 pub struct Shape {
     /// Names and configurations of the interfaces.
     pub interfaces: Vec<(String, InterfaceConfig)>,
-    /// If set, the cluster begins at feature level 2, and an operator raises the level after this time.
+    /// If set, the cluster begins at feature level 2, and its first leader raises it to the floor. An operator raises it
+    /// to the latest level after this time.
     pub level_raised_after: Option<Duration>,
     /// Reduced work budgets, as (steps per entry, steps per command), or `None` for the production budgets.
     pub steps: Option<(u64, u64)>,
@@ -68,9 +69,8 @@ impl Shape {
         let level_raised_after = rng
             .random_bool(0.2)
             .then(|| Duration::from_millis(rng.random_range(2_000..45_000)));
-        let is_latest = level_raised_after.is_none();
         let interfaces = (0..interfaces.unwrap_or(drawn))
-            .map(|at| (format!("lane/{at}"), interface(rng, lease, rush, is_latest)))
+            .map(|at| (format!("lane/{at}"), interface(rng, lease, rush)))
             .collect();
         Self {
             interfaces,
@@ -116,7 +116,7 @@ impl Shape {
     /// In two seeds out of five, chains about three quarters of the stages that can be chained. This draws nothing from
     /// the run's random generator, so the runs of the other seeds are unaffected.
     pub fn chain_stages(&mut self, seed: u64) {
-        self.chains = matches!(seed % 5, 0 | 4) && self.level_raised_after.is_none();
+        self.chains = matches!(seed % 5, 0 | 4);
         if !self.chains {
             return;
         }
@@ -129,9 +129,8 @@ impl Shape {
     }
 }
 
-/// Draws an interface's configuration. Settings of the latest feature level are used only if `is_latest` says that the
-/// cluster begins at that level.
-fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> InterfaceConfig {
+/// Draws an interface's configuration.
+fn interface(rng: &mut StdRng, lease: Duration, rush: bool) -> InterfaceConfig {
     let lease_ms = u32::try_from(lease.as_millis()).expect("a few seconds");
     let stages = (0..rng.random_range(0..=3)).map(|at| StageConfig {
         on_reject: None,
@@ -155,7 +154,7 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
         chained: None,
     });
     let stages = stages.collect();
-    let destinations = (0..rng.random_range(1..=2)).map(|at| destination(rng, at, is_latest));
+    let destinations = (0..rng.random_range(1..=2)).map(|at| destination(rng, at));
     let destinations = destinations.collect();
     let hold_key = rng.random_range(0..3) == 0;
     InterfaceConfig {
@@ -186,13 +185,13 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
             0 => 24,
             _ => 0,
         },
-        keep_original: is_latest.then_some(true),
+        keep_original: Some(true),
         ..InterfaceConfig::default()
     }
 }
 
-fn destination(rng: &mut StdRng, at: u32, is_latest: bool) -> DestinationConfig {
-    let mut sometimes = |one_in| is_latest && rng.random_ratio(1, one_in);
+fn destination(rng: &mut StdRng, at: u32) -> DestinationConfig {
+    let mut sometimes = |one_in| rng.random_ratio(1, one_in);
     let holds_keys = sometimes(3);
     let counts_losses = sometimes(4);
     let halts = sometimes(5);

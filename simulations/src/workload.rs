@@ -103,7 +103,7 @@ struct SharedClientContext {
 impl SharedClientContext {
     /// Returns true if consumers may subscribe to interface name prefixes in this run.
     fn has_prefixes(&self) -> bool {
-        self.shape.level_raised_after.is_none() && sub_seed(self.seed, "prefixes").is_multiple_of(3)
+        sub_seed(self.seed, "prefixes").is_multiple_of(3)
     }
 
     /// Returns the admin token if the run requires roles.
@@ -208,7 +208,6 @@ impl Workload {
                 );
                 let raised = tokio::spawn(raise_level(
                     cluster.clone(),
-                    common.recorder.event_log("upgrader"),
                     common.shape.level_raised_after,
                 ));
                 let shapes = declare(&common, &cluster).await;
@@ -428,18 +427,15 @@ async fn declare(common: &SharedClientContext, cluster: &Cluster) -> Vec<Interfa
     stream::iter(declared).buffered(AT_ONCE).collect().await
 }
 
-/// If `after` is set, waits that long and then raises the feature level from 2, retrying until all members are
-/// reachable.
-async fn raise_level(cluster: Cluster, event_log: ordo_oracle::EventLog, after: Option<Duration>) {
+/// If `after` is set, waits that long and then raises the feature level, retrying until all members are reachable.
+async fn raise_level(cluster: Cluster, after: Option<Duration>) {
     let Some(after) = after else {
         return;
     };
-    event_log.record(EventBody::Level { is_latest: false });
     tokio::time::sleep(after).await;
     while cluster.admin().raise_feature_level().await.is_err() {
         tokio::time::sleep(AGAIN).await;
     }
-    event_log.record(EventBody::Level { is_latest: true });
 }
 
 /// Sends fresh messages through every interface, and reads the final state of everything.

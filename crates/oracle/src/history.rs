@@ -46,13 +46,6 @@ pub enum EventBody {
     /// and before any actor uses the interface.
     Interface(InterfaceShape),
 
-    /// Says whether the cluster has reached the latest feature level. A history without this event is at the latest
-    /// level throughout.
-    Level {
-        /// True if the cluster is at the latest feature level from now on; false if it is below that level.
-        is_latest: bool,
-    },
-
     /// A producer is about to send a message. Any retries and replays by the client library are part of this one call.
     Send {
         /// Unique call number, which the `Sent` event repeats.

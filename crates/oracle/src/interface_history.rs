@@ -27,8 +27,6 @@ pub struct InterfaceHistory<'h> {
     pub shape: &'h InterfaceShape,
     /// All events of the history, including those of other interfaces.
     events: &'h [Event],
-    /// The event index from which the cluster is certainly at the latest feature level.
-    latest_level_from: usize,
     /// The interface's calls, responses, assignments, grants and deliveries in history order. Each step refers to an
     /// element of one of the lists below.
     pub steps: Vec<InterfaceStep>,
@@ -347,12 +345,6 @@ impl OperatorCall<'_> {
 }
 
 impl InterfaceHistory<'_> {
-    /// Returns true if the cluster was certainly at the latest feature level at event index `at`.
-    #[must_use]
-    pub fn is_at_latest_level(&self, at: usize) -> bool {
-        at >= self.latest_level_from
-    }
-
     /// Returns true if the assignment is for a chained stage. The worker may then have run the stage although the
     /// replicated state never reached it.
     #[must_use]
@@ -445,7 +437,6 @@ impl<'h> InterfaceHistory<'h> {
         Self {
             shape,
             events,
-            latest_level_from: 0,
             steps: Vec::new(),
             sends: Vec::new(),
             sends_of: BTreeMap::new(),

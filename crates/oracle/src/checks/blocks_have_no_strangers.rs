@@ -54,8 +54,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
 }
 
 fn bulk_redrives_are_in_order(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
-    let operates = history.operator_calls.iter();
-    for operate in operates.filter(|operate| history.is_at_latest_level(operate.at)) {
+    for operate in &history.operator_calls {
         let Some((at, OperateResult::RedrivenAll { dead_letters })) = operate.operated else {
             continue;
         };

@@ -100,7 +100,7 @@ fn call_that_reported_no_overtaking(
         }
     }
     let (made, operate, overtaken) = last?;
-    let is_certain = history.origin(made).is_some() && history.is_at_latest_level(operate.at);
+    let is_certain = history.origin(made).is_some();
     // The response to a reprocess request has no count of overtaken messages.
     let has_count = !matches!(operate.action, OperatorAction::Reprocess { .. });
     (is_certain && has_count && overtaken == 0).then_some((operate.at, operate.confirmed_at()?))

@@ -27,7 +27,6 @@ pub(crate) fn index(
         interfaces: BTreeMap::new(),
         calls: BTreeMap::new(),
         audit: None,
-        latest_level_from: 0,
     };
     for (at, event) in history.events.iter().enumerate() {
         index
@@ -35,7 +34,6 @@ pub(crate) fn index(
             .map_err(|text| MalformedHistory { at, text })?;
     }
     for history in index.interfaces.values_mut() {
-        history.latest_level_from = index.latest_level_from;
         history.derive();
     }
     if let Some((at, trail)) = index.audit {
@@ -51,9 +49,6 @@ struct HistoryIndexer<'h> {
     calls: BTreeMap<u64, (Name, IndexedCall)>,
     /// The event index and content of the final audit trail, if the history has one.
     audit: Option<(usize, &'h AuditTrail)>,
-    /// The event index from which the cluster is certainly at the latest feature level; see
-    /// [`InterfaceHistory::is_at_latest_level`].
-    latest_level_from: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,8 +98,6 @@ impl<'h> HistoryIndexer<'h> {
                 }
             }
             EventBody::Fault { .. } => {}
-            EventBody::Level { is_latest: true } => self.latest_level_from = at,
-            EventBody::Level { is_latest: false } => self.latest_level_from = usize::MAX,
             EventBody::FinalAudit(trail) => self.audit = Some((at, trail)),
             EventBody::Send { .. }
             | EventBody::Report { .. }

@@ -63,8 +63,6 @@ fn a_redrive_that_does_not_report_overtaking_is_found() {
     let why = "no answer".to_owned();
     overtaken(REDRIVE, OperateResult::Unknown { why }).passes();
     overtaken(REDRIVE, redriven(0)).breaks("overtaking_is_reported");
-    let older = EventBody::Level { is_latest: false };
-    overtaken(REDRIVE, redriven(0)).tell("o", older).passes();
 }
 
 #[test]
