@@ -46,10 +46,8 @@ pub async fn restore(site: &Site, reported: Restorable) -> Result<()> {
 pub async fn restart(site: &mut Site, traffic: &Traffic, place: usize) -> Result<()> {
     let id = site.nodes.nodes[place].id;
     let restarted = async {
-        if has_can_stop(site).await? {
-            let line = format!("cluster can-stop {id}");
-            until(&line, async || site.ordo(&line).await?.ok()).await?;
-        }
+        let line = format!("cluster can-stop {id}");
+        until(&line, async || site.ordo(&line).await?.ok()).await?;
         traffic.fault(format!("node {id} is restarted"));
         site.stop_node(place).await?;
         messages_flow(traffic).await?;
@@ -66,17 +64,10 @@ pub async fn restart(site: &mut Site, traffic: &Traffic, place: usize) -> Result
 
 /// While the node at `down` is away, `ordo cluster can-stop` refuses the others.
 pub async fn no_other_can_stop(site: &Site, down: usize) -> Result<()> {
-    if has_can_stop(site).await? {
-        let id = site.nodes.nodes[(down + 1) % 3].id;
-        let ran = site.ordo(&format!("cluster can-stop {id}")).await?;
-        ensure!(!ran.is_ok(), "stopping it would end the quorum, but {ran}");
-    }
+    let id = site.nodes.nodes[(down + 1) % 3].id;
+    let ran = site.ordo(&format!("cluster can-stop {id}")).await?;
+    ensure!(!ran.is_ok(), "stopping it would end the quorum, but {ran}");
     Ok(())
-}
-
-/// Version 0.2 lacks the command.
-async fn has_can_stop(site: &Site) -> Result<bool> {
-    Ok(site.ordo("cluster can-stop --help").await?.is_ok())
 }
 
 pub async fn messages_flow(traffic: &Traffic) -> Result<()> {

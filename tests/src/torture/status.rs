@@ -73,13 +73,8 @@ impl Status {
 
     fn restorable(&self) -> Option<Restorable> {
         let backup = &self.0["cluster"]["backup"];
-        // Version 0.2 only says how far it has archived.
-        let Some(index) = backup.get("restorable_through_index") else {
-            let index = backup["archived_index"].as_u64()?;
-            return (backup["last_backup"].is_object()).then_some(Restorable { index, time_ms: 0 });
-        };
         Some(Restorable {
-            index: index.as_u64()?,
+            index: backup["restorable_through_index"].as_u64()?,
             time_ms: backup["restorable_through_ms"].as_u64()?,
         })
     }
