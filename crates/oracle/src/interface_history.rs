@@ -71,9 +71,8 @@ pub struct InterfaceHistory<'h> {
     pub account: Option<FinalAccount<'h>>,
     /// The audit rows for this interface; `None` if the audit trail was not read.
     pub audit: Option<InterfaceAudit<'h>>,
-    /// The reported late rejections, keyed by (destination, sequence): the event index of the first report, and whether
-    /// the cluster confirmed any report.
-    pub rejected_late: BTreeMap<(&'h Name, u64), (usize, bool)>,
+    /// The reported late rejections, keyed by (destination, sequence): whether the cluster confirmed any report.
+    pub rejected_late: BTreeMap<(&'h Name, u64), bool>,
     /// The violations that actors detected themselves, as (event index, guarantee number, description).
     pub unlawful: Vec<(usize, u8, &'h str)>,
     /// Every observed pairing of a sequence with a message id, in history order.

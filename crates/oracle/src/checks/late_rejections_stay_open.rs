@@ -32,7 +32,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
             let count = |kind| events.clone().filter(|it| *it == kind).count();
             let is_rejected = count(EventKind::RejectedLate) > 0;
             let reported = history.rejected_late.get(&(destination, sequence));
-            let is_due = reported.is_some_and(|(_, is_recorded)| *is_recorded);
+            let is_due = reported == Some(&true);
             ensure!(
                 if is_rejected {
                     reported.is_some()

@@ -416,7 +416,7 @@ impl<'h> HistoryIndexer<'h> {
                 is_recorded,
             } => {
                 let all = &mut self.history(interface)?.rejected_late;
-                all.entry((destination, *sequence)).or_insert((at, false)).1 |= is_recorded;
+                *all.entry((destination, *sequence)).or_default() |= is_recorded;
             }
             EventBody::Keyed {
                 interface,
