@@ -92,9 +92,6 @@ pub enum Reply {
         first: Sequence,
         /// The number of redrives that were appended at the tail.
         messages: u64,
-        /// True if the redrives were appended in order of origin. Below feature level 3, they are appended in order of
-        /// sequence.
-        by_origin: bool,
     },
     /// The reply to an `UpdateInterface` that removes destinations and has discarded only some of their dead letters so
     /// far. The configuration stays unchanged until repeats of the command have discarded the rest.

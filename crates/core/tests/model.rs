@@ -430,7 +430,7 @@ proptest! {
         before.iter().for_each(|step| driver.step(step));
         driver.raise_level(FeatureLevel(level));
         driver.step(&rules);
-        if let Some(step) = final_rejections && FeatureLevel(level) >= FeatureLevel::FINAL_REJECTIONS {
+        if let Some(step) = final_rejections && FeatureLevel(level) >= FeatureLevel::V9 {
             driver.step(&step);
         }
         steps.iter().for_each(|step| driver.step(step));

@@ -11,6 +11,7 @@ pub mod driver_commands;
 pub mod driver_repairs;
 pub mod driver_reports;
 pub mod key_order;
+mod levels;
 pub mod model;
 pub mod model_commands;
 pub mod model_delivery;

@@ -32,8 +32,7 @@ impl CommandContext<'_> {
         let (in_place, at_the_tail): (Vec<_>, Vec<_>) = keys.into_iter().partition(in_place);
         context.check_capacity(at_the_tail.len())?;
         let mut block = context.block_of_dead_letters(at_the_tail.into_iter())?;
-        let by_origin = context.level >= FeatureLevel::REDRIVES_BY_ORIGIN;
-        if by_origin {
+        if context.level >= FeatureLevel::REDRIVES_BY_ORIGIN {
             let rules = context.rules;
             block.sort_by_key(|entry| rules.block_sort_key(entry.origin, entry.sequence));
         }
@@ -47,7 +46,6 @@ impl CommandContext<'_> {
             watermark,
             first,
             messages,
-            by_origin,
         })
     }
 

@@ -1,5 +1,6 @@
 //! A running record of all watch events and operator actions, which is checked against the model and for consistency.
 
+use super::levels;
 use super::model::Model;
 use super::model_watch::ExpectedEvent;
 use super::store::MapStore;
@@ -81,7 +82,7 @@ impl WatchAccount {
             let over = over.iter().any(|there| self.over.contains(there));
             assert!(!over, "{reported:?} after its end");
         }
-        let is_unreliable = level < FeatureLevel::COPIES_OUTLIVE_DISCARDS
+        let is_unreliable = level < levels::COPIES_OUTLIVE_DISCARDS
             && reported.event.kind == WatchKind::Discarded
             && reported.event.origin != reported.event.sequence;
         if !reported.event.may_come && !is_unreliable {

@@ -2,6 +2,7 @@
 //! choices: proptest in `tests/model.rs`, or a fuzzer in `tests/fuzz`.
 
 use super::bench::{Bench, ReplicaAction};
+use super::levels;
 use super::ops::{EntryPlacement, Op, Shape, Step};
 use super::scenario::id_of;
 use ordo_core::{
@@ -159,9 +160,9 @@ impl OpDriver {
     fn with_stored_ids(&self, mut command: Command) -> Command {
         let interface = command.interface();
         let mut modelled = self.bench.model.interfaces.iter();
-        let Some(modelled) = modelled.find(|modelled| {
-            modelled.id == interface && modelled.level >= FeatureLevel::STORED_IDS
-        }) else {
+        let Some(modelled) = modelled
+            .find(|modelled| modelled.id == interface && modelled.level >= levels::STORED_IDS)
+        else {
             return command;
         };
         let look_up = |id: StoredId| {

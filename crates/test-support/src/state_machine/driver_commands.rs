@@ -3,6 +3,7 @@
 use super::driver::{OpDriver, config, set_rules};
 use super::driver_repairs::{of_level_5, original};
 use super::driver_reports::{complete_headers, pick_slot, report_command};
+use super::levels;
 use super::ops::{
     AnswerChoice, Choice, ConfigChangeChoice, DERIVED, Op, OrderStep, Shape, TurnChoice,
 };
@@ -235,7 +236,7 @@ impl OpDriver {
                 release_held: *release_held,
                 discard: *release_held,
                 live: matches!(change, ConfigChangeChoice::LiveStages(_))
-                    && self.bench.state.level() >= ordo_core::FeatureLevel::LIVE_STAGE_CHANGES,
+                    && self.bench.state.level() >= levels::LIVE_STAGE_CHANGES,
             })),
             // This command is refused if an interface of that name exists.
             Op::Create { name } => Command::CreateInterface(Box::new(CreateInterface {

@@ -1,5 +1,6 @@
 //! Applies entries and commands to the reference model.
 
+use super::levels;
 use super::model::{
     Body, DeliveryEnd, Destination, InterfaceModel, Message, Model, ModelWait, Producer, Stage,
     Status, size_of,
@@ -7,10 +8,9 @@ use super::model::{
 use bytes::Bytes;
 use ordo_core::limits::{CLOCK_TOLERANCE_MS, DESTINATIONS_MAX};
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, DestinationConfig, Entry, Epoch, EventKind,
-    FeatureLevel, Grant, GrantEnd, Ingest, InterfaceConfig, Lookup, MessageId, Refusal,
-    RefuseIngest, Reply, Sequence, SetProducerSequence, StageConfig, UpdateInterface,
-    merge_headers,
+    Command, CreateInterface, DeleteInterface, DestinationConfig, Entry, Epoch, EventKind, Grant,
+    GrantEnd, Ingest, InterfaceConfig, Lookup, MessageId, Refusal, RefuseIngest, Reply, Sequence,
+    SetProducerSequence, StageConfig, UpdateInterface, merge_headers,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -23,7 +23,7 @@ impl Model {
             modelled.advance_clocks(passed);
         }
         self.wall = self.wall.max(entry.wall_time.0);
-        let is_set_back = self.level >= FeatureLevel::CLOCK_SET_BACK
+        let is_set_back = self.level >= levels::CLOCK_SET_BACK
             && self.wall - entry.wall_time.0 > CLOCK_TOLERANCE_MS;
         let wall = if is_set_back {
             entry.wall_time.0
@@ -214,35 +214,32 @@ impl Model {
         match command {
             Command::CreateInterface(c) => {
                 let all = c.start.needed_levels().chain(c.config.needed_levels());
-                all.filter(|it| it.0 >= FeatureLevel::SETTINGS_CHECKED_IN_APPLY)
+                all.filter(|it| it.0 >= levels::SETTINGS_CHECKED_IN_APPLY)
                     .try_for_each(|(level, setting)| needs(level, Some(setting)))
             }
             Command::UpdateInterface(c) => needs(
-                FeatureLevel::ORIGINALS,
+                levels::ORIGINALS,
                 c.config.keep_original.then_some("keep_original"),
             ),
             Command::ChangeAccess(_) => needs(
-                FeatureLevel::ACCESS_CONTROL,
+                levels::ACCESS_CONTROL,
                 Some("changing tokens, roles or the audit retention"),
             ),
-            Command::HoldDelivery(_) => {
-                needs(FeatureLevel::OPERATOR_HOLDS, Some("an operator hold"))
-            }
+            Command::HoldDelivery(_) => needs(levels::OPERATOR_HOLDS, Some("an operator hold")),
             Command::EndDeliveryHold(c) => {
-                needs(FeatureLevel::OPERATOR_HOLDS, Some("an operator hold"))?;
+                needs(levels::OPERATOR_HOLDS, Some("an operator hold"))?;
                 needs(
-                    FeatureLevel::HOLD_REASONS,
+                    levels::HOLD_REASONS,
                     c.reason.as_ref().map(|_| "ending a hold by its reason"),
                 )
             }
-            Command::Reprocess(_) => needs(FeatureLevel::ORIGINALS, Some("reprocessing")),
-            Command::DismissRejections(_) => needs(
-                FeatureLevel::LATE_REJECTIONS,
-                Some("dismissing late rejections"),
-            ),
-            Command::SetFirstSequence(_) => needs(FeatureLevel::MIGRATION, Some("first_sequence")),
+            Command::Reprocess(_) => needs(levels::ORIGINALS, Some("reprocessing")),
+            Command::DismissRejections(_) => {
+                needs(levels::LATE_REJECTIONS, Some("dismissing late rejections"))
+            }
+            Command::SetFirstSequence(_) => needs(levels::MIGRATION, Some("first_sequence")),
             Command::SetForwarding(_) => needs(
-                FeatureLevel::MIGRATION,
+                levels::MIGRATION,
                 Some("switching an interface back or over"),
             ),
             _ => Ok(()),
@@ -433,7 +430,7 @@ impl InterfaceModel {
         }
         let sequence = self.last() + 1;
         let has_original = self.config.keep_original && self.list.len() > 1;
-        if !has_original || self.level < FeatureLevel::SINGLE_ORIGINALS {
+        if !has_original || self.level < levels::SINGLE_ORIGINALS {
             self.stored.insert((sequence, 0, None));
         }
         if c.lookup == Lookup::Absent {
@@ -511,7 +508,7 @@ impl InterfaceModel {
             last: number,
             message_id: id,
             sequence,
-            compares_contents: self.level >= FeatureLevel::PRODUCER_DIGESTS,
+            compares_contents: self.level >= levels::PRODUCER_DIGESTS,
         });
     }
 
@@ -591,7 +588,7 @@ impl InterfaceModel {
         let destination = &mut self.destinations[number];
         if destination.epoch == c.epoch.0
             && let Some((_, name)) = destination.holder.take()
-            && self.level >= FeatureLevel::DESTINATION_POLICIES
+            && self.level >= levels::DESTINATION_POLICIES
         {
             self.lose_consumer(c, &name, times);
         }
@@ -675,7 +672,7 @@ impl InterfaceModel {
             .filter(|at| goes(at.1))
             .collect();
         let discards = c.discard
-            && self.level >= FeatureLevel::DESTINATION_REMOVAL
+            && self.level >= levels::DESTINATION_REMOVAL
             && !go.is_empty()
             && stages(&c.config) == stages(&self.config);
         if discards && !keeps_numbers {
@@ -716,7 +713,7 @@ impl InterfaceModel {
         let highest = self.destinations.iter().map(|d| d.epoch).max();
         let turn = self.destinations.iter().map(|d| d.turn).max();
         let some_go = !keeps_numbers && places.iter().flatten().count() < old.len();
-        if self.level < FeatureLevel::DESTINATION_REMOVAL && !new.starts_with(&old) {
+        if self.level < levels::DESTINATION_REMOVAL && !new.starts_with(&old) {
             // Destinations are renumbered, so drop the kept payloads. Otherwise a resend could reach the wrong
             // destination.
             self.payloads_gone = self.finished();
@@ -783,7 +780,7 @@ impl InterfaceModel {
             .map(|it| successor(it).unwrap_or_else(|| DestinationConfig::named("")))
             .collect();
         config.destinations.extend_from_slice(added);
-        (self.level >= FeatureLevel::DESTINATION_PLACEHOLDERS
+        (self.level >= levels::DESTINATION_PLACEHOLDERS
             && config.destinations.len() <= DESTINATIONS_MAX)
             .then_some(config)
     }

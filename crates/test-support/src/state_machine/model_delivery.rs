@@ -1,13 +1,14 @@
 //! The reference model of delivery: consumers' answers, and operators' decisions about a destination's head.
 
+use super::levels;
 use super::model::{
     DeadLetter, DeliveredContent, DeliveryEnd, InterfaceModel, held_until, size_of,
 };
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
     Answer, AnswerKind, Decision, DestinationNumber, DismissRejections, Epoch, EventKind,
-    FailCause, FeatureLevel, GrantEnd, InterfaceConfig, NoteDelivery, OnFailure, Refusal, Reply,
-    Resolve, ResumeDelivery, Sequence, SkipDelivery, Status, TryKind, Turn, WatchKind,
+    FailCause, GrantEnd, InterfaceConfig, NoteDelivery, OnFailure, Refusal, Reply, Resolve,
+    ResumeDelivery, Sequence, SkipDelivery, Status, TryKind, Turn, WatchKind,
 };
 
 const GIVEN_UP: &str = "given up for this destination by a person";
@@ -165,7 +166,7 @@ impl InterfaceModel {
     /// just before the destination moves past the head.
     pub fn note_attempts(&mut self, number: usize) {
         let head = self.checkpoint(number) + 1;
-        if self.level >= FeatureLevel::UNANSWERED_ATTEMPTS
+        if self.level >= levels::UNANSWERED_ATTEMPTS
             && self.content_for(head, number) == DeliveredContent::Message
         {
             let tries = self.destinations[number].tries.iter().rev().take(TRIES_MAX);
@@ -360,11 +361,9 @@ impl InterfaceModel {
         if !self.has_history(c.sequence.0) {
             return Err(Refusal::Forgotten(c.sequence));
         }
-        let event = if c.is_rejection && self.level >= FeatureLevel::LATE_REJECTIONS {
+        let event = if c.is_rejection && self.level >= levels::LATE_REJECTIONS {
             self.destinations[number].rejected_late.insert(c.sequence.0);
-            if self.level >= FeatureLevel::KEPT_LATE_REJECTIONS
-                && !self.is_kept_rejected(c.sequence.0)
-            {
+            if self.level >= levels::KEPT_LATE_REJECTIONS && !self.is_kept_rejected(c.sequence.0) {
                 self.keep_rejected(c);
             }
             EventKind::RejectedLate
@@ -486,9 +485,7 @@ impl InterfaceModel {
             });
         }
         let by_operator = match self.destinations[number].tries.last() {
-            Some((TryKind::Sent | TryKind::Lost, ..))
-                if self.level >= FeatureLevel::WITHDRAWN_WRITES =>
-            {
+            Some((TryKind::Sent | TryKind::Lost, ..)) if self.level >= levels::WITHDRAWN_WRITES => {
                 ordo_core::GIVEN_UP_AFTER_SENDING
             }
             _ => GIVEN_UP,
@@ -502,7 +499,7 @@ impl InterfaceModel {
         self.emit_watch_event(sequence, Some(number), failed);
         if reason.is_none() {
             self.destinations[number].failures = 0;
-        } else if self.level >= FeatureLevel::DESTINATION_POLICIES {
+        } else if self.level >= levels::DESTINATION_POLICIES {
             self.destinations[number].failures += 1;
             self.hold_refused_key(number, sequence);
         }

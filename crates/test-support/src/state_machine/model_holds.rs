@@ -1,9 +1,10 @@
 //! The reference model of key holds, which apply to all destinations or to one, and of operator holds.
 
+use super::levels;
 use super::model::{DeadLetter, DeliveredContent, InterfaceModel, KeyHoldModel, Message, Status};
 use ordo_core::{
-    DestinationNumber, EndDeliveryHold, EventKind, FailCause, FeatureLevel, HoldDelivery,
-    MessageKey, OnFailure, Refusal, Reply,
+    DestinationNumber, EndDeliveryHold, EventKind, FailCause, HoldDelivery, MessageKey, OnFailure,
+    Refusal, Reply,
 };
 
 /// The reason that is recorded in the dead letter of a parked message.
@@ -70,7 +71,7 @@ impl InterfaceModel {
             Status::Filtered | Status::Cancelled | Status::Parked => false,
         };
         let mut earlier = self.earlier_behind(self.watermark(), head);
-        self.level >= FeatureLevel::KEY_ORDER_AT_RELEASE
+        self.level >= levels::KEY_ORDER_AT_RELEASE
             && self.config.hold_key
             && head.status == Status::Ready
             && passes_stages(head)
@@ -163,8 +164,7 @@ impl InterfaceModel {
         let mut destinations = Vec::new();
         for number in self.one_or_all(c.destination)? {
             let there = &mut self.destinations[number];
-            let may_add =
-                self.level >= FeatureLevel::HOLD_REASONS || there.operator_holds.is_empty();
+            let may_add = self.level >= levels::HOLD_REASONS || there.operator_holds.is_empty();
             if may_add && !there.operator_holds.contains(&c.reason) {
                 there.operator_holds.push(c.reason.clone());
                 there.turn += 1;

@@ -1,10 +1,11 @@
 //! The reference model of multipart orders. An order is a list of items, and gets a sequence only when it is finished.
 
+use super::levels;
 use super::model::InterfaceModel;
 use ordo_core::limits::ORDER_ITEMS_MAX;
 use ordo_core::{
-    AbandonOrder, AddItems, BeginOrder, Digest, ExpireOrder, FeatureLevel, FinishOrder, Ingest,
-    MessageId, MessageKey, Refusal, Reply, Sequence,
+    AbandonOrder, AddItems, BeginOrder, Digest, ExpireOrder, FinishOrder, Ingest, MessageId,
+    MessageKey, Refusal, Reply, Sequence,
 };
 
 #[derive(Clone, Debug)]
@@ -60,7 +61,7 @@ impl InterfaceModel {
     pub fn begin_order(&mut self, c: &BeginOrder, now: u64) -> Result<Reply, Refusal> {
         let newest = self.variants(c.order).last().and_then(|s| self.message(*s));
         let corrects =
-            self.level >= FeatureLevel::ORDER_CORRECTIONS && newest.is_some_and(|m| m.discarded);
+            self.level >= levels::ORDER_CORRECTIONS && newest.is_some_and(|m| m.discarded);
         if !corrects
             && !c.reopens
             && let Some(ordered) = self.ordered(c.order)

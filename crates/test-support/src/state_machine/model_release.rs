@@ -1,12 +1,13 @@
 //! The reference model of the steps that follow a message's outcome: releasing it, parking it, skipping it at
 //! destinations that do not get it, and finishing it.
 
+use super::levels;
 use super::model::{
     DeadLetter, DeliveredContent, DeliveryEnd, InterfaceModel, Message, ModelWait, Status,
     held_until,
 };
 use super::model_holds::PARKED;
-use ordo_core::{EventKind, FailCause, FeatureLevel, GiveUpCause, InterfaceConfig, OnFailure};
+use ordo_core::{EventKind, FailCause, GiveUpCause, InterfaceConfig, OnFailure};
 
 impl InterfaceModel {
     /// Until nothing changes any more: releases messages, skips them at destinations that do not get them, finishes
@@ -193,7 +194,7 @@ impl InterfaceModel {
             message.events.push(ordo_core::EventKind::Cancelled);
         }
         message.keeps_root =
-            self.level >= FeatureLevel::KEPT_BODIES_OF_COPIES && message.status == Status::Ready;
+            self.level >= levels::KEPT_BODIES_OF_COPIES && message.status == Status::Ready;
         self.trim_dedup_window();
         let sequence = Some(at as u64 + 1);
         self.dead_letters

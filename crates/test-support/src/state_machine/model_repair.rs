@@ -1,13 +1,14 @@
 //! The reference model of operators' commands: decisions, redrives, cancellations, ending key holds, resends and
 //! reprocessing.
 
+use super::levels;
 use super::model::{Body, DeadLetter, InterfaceModel, Message, ModelWait, Status, size_of};
 use bytes::Bytes;
 use ordo_core::{
     BodyId, Cancel, DeadLetterKey, Decision, DestinationNumber, DiscardDeadLetters, Edit,
-    EventKind, FailCause, FeatureLevel, GiveUpCause, MessageId, MessageKey, OnReject,
-    RedriveDeadLetter, RedriveDeadLetters, Refusal, Reply, Reprocess, Resend, ResendMessage,
-    Resolve, ResolveKey, Sequence, Turn, WatchKind, merge_headers,
+    EventKind, FailCause, GiveUpCause, MessageId, MessageKey, OnReject, RedriveDeadLetter,
+    RedriveDeadLetters, Refusal, Reply, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
+    Sequence, Turn, WatchKind, merge_headers,
 };
 
 /// The key of a dead letter: the sequence, and the destination number if the message failed in delivery.
@@ -49,7 +50,7 @@ impl InterfaceModel {
     /// Keeps the id of a message known to deduplication for another day after an operator has given up on the message.
     fn retain_id(&mut self, root: u64, now: u64) {
         let is_known = self.is_known(root) || self.message_mut(root).variant;
-        if is_known && self.level >= FeatureLevel::RETAINED_IDS {
+        if is_known && self.level >= levels::RETAINED_IDS {
             self.message_mut(root).variant = true;
             self.message_mut(root).retained_since = Some(now);
         }
@@ -192,8 +193,7 @@ impl InterfaceModel {
         let (here, tail): (Vec<ModelDeadLetterKey>, Vec<ModelDeadLetterKey>) =
             keys.iter().partition(|at| self.is_in_place(**at));
         self.check_backlog(tail.len())?;
-        let by_origin = self.level >= FeatureLevel::REDRIVES_BY_ORIGIN;
-        let block = if by_origin {
+        let block = if self.level >= levels::REDRIVES_BY_ORIGIN {
             self.block_by_origin(tail)
         } else {
             self.assign_new_ids(tail)
@@ -209,7 +209,6 @@ impl InterfaceModel {
             watermark,
             first,
             messages,
-            by_origin,
         })
     }
 
@@ -352,7 +351,7 @@ impl InterfaceModel {
         dead_letter.message.headers_set = size_of(&edit.headers);
         dead_letter.message.edit = number;
         dead_letter.message.body = body;
-        if edit.is_original && self.level >= FeatureLevel::ORIGINALS {
+        if edit.is_original && self.level >= levels::ORIGINALS {
             let message = &mut dead_letter.message;
             if let Some(destination) = at.1 {
                 message.only_for = Some(vec![destination]);
@@ -365,7 +364,7 @@ impl InterfaceModel {
             {
                 message.key.clone_from(key);
             }
-        } else if self.level >= FeatureLevel::REPROCESSED_EDITS
+        } else if self.level >= levels::REPROCESSED_EDITS
             && self.config.keep_original
             && !dead_letter.message.stages_left().is_empty()
         {
@@ -405,7 +404,7 @@ impl InterfaceModel {
             return Err(Refusal::StaleDecision { given, current });
         }
         if matches!(c.decision, Decision::Retry)
-            && self.level >= FeatureLevel::RETRY_DELAYED
+            && self.level >= levels::RETRY_DELAYED
             && self.end_delay(sequence, now)
         {
             return Ok(Reply::Resolved {
@@ -618,9 +617,7 @@ impl InterfaceModel {
             again.entered = 1;
             again.reset_stage_counters();
             again.defer_state = Bytes::new();
-            again
-                .key
-                .take_if(|_| self.level < FeatureLevel::KEYS_OF_COPIES);
+            again.key.take_if(|_| self.level < levels::KEYS_OF_COPIES);
             again.session = None;
             again.named = Some(named.to_vec());
             again.redrive_of = None;
@@ -640,7 +637,7 @@ impl InterfaceModel {
             let message = self.message(there.sequence.0).expect("it is finished");
             let is_held =
                 self.follows_held(None, message) || self.follows_held(Some(number), message);
-            if is_held && self.level >= FeatureLevel::KEYS_OF_COPIES {
+            if is_held && self.level >= levels::KEYS_OF_COPIES {
                 return Err(Refusal::OvertakesHeld(there.sequence));
             }
         }

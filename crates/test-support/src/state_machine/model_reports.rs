@@ -1,10 +1,11 @@
 //! The reference model of stages: reports, losses, deferrals and outages.
 
+use super::levels;
 use super::model::{InterfaceModel, Message, Outage, Status, size_of};
 use bytes::Bytes;
 use ordo_core::{
-    EventKind, ExpireDeadline, FailCause, FeatureLevel, Header, Loss, MessageKey, Outcome,
-    ProbeStage, Refusal, Reply, Report, Sequence, Turn, WatchKind, merge_headers,
+    EventKind, ExpireDeadline, FailCause, Header, Loss, MessageKey, Outcome, ProbeStage, Refusal,
+    Reply, Report, Sequence, Turn, WatchKind, merge_headers,
 };
 
 impl Message {
@@ -150,7 +151,7 @@ impl InterfaceModel {
                 generation,
                 reason,
             } => {
-                if self.level >= FeatureLevel::STAGE_SUSPECTS {
+                if self.level >= levels::STAGE_SUSPECTS {
                     self.stages[stage].suspect =
                         Some(self.suspect(stage).unwrap_or(sequence).min(sequence));
                 }
@@ -179,7 +180,7 @@ impl InterfaceModel {
     }
 
     fn complete(&mut self, sequence: u64, done: &CompletionFields<'_>) -> Result<(), Refusal> {
-        let remembers_keys = self.level >= ordo_core::FeatureLevel::REPROCESSED_EDITS;
+        let remembers_keys = self.level >= levels::REPROCESSED_EDITS;
         let destinations = self.destinations.len();
         let message = self.message(sequence).expect("it is pending");
         let mut named = done.named.iter();
@@ -207,7 +208,7 @@ impl InterfaceModel {
             return Ok(());
         }
         let block = match done.key {
-            Some(key) if self.level < FeatureLevel::KEY_ORDER_AT_RELEASE => {
+            Some(key) if self.level < levels::KEY_ORDER_AT_RELEASE => {
                 self.block_behind(sequence, key)
             }
             _ => Vec::new(),
@@ -258,7 +259,7 @@ impl InterfaceModel {
         self.check_report(c.sequence, stage, c.turn.0, false)?;
         let losses_max = self.stages[stage].config.max_losses;
         let is_probe = self.is_probe(stage, c.sequence.0, c.turn.0);
-        let is_excused = c.excused && self.level >= FeatureLevel::EXCUSED_LOSSES;
+        let is_excused = c.excused && self.level >= levels::EXCUSED_LOSSES;
         let message = self.message_mut(c.sequence.0);
         message.turn += 1;
         if is_excused {
@@ -355,7 +356,7 @@ impl InterfaceModel {
         let stage = self.message(sequence).expect("it is pending").stage;
         let clock = self.stages[stage].clock;
         let allowed = self.stages[stage].config.deadline_ms;
-        let resets_attempts = self.level >= FeatureLevel::DEFER_RESETS_ATTEMPTS;
+        let resets_attempts = self.level >= levels::DEFER_RESETS_ATTEMPTS;
         let message = self.message_mut(sequence);
         if resets_attempts {
             message.attempts = 0;

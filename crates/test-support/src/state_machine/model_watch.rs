@@ -1,6 +1,7 @@
 //! The watch events that the reference model expects: how each message ends at each destination, and operators'
 //! decisions on dead letters.
 
+use super::levels;
 use super::model::{DeliveredContent, InterfaceModel, Message, Status};
 use ordo_core::{InterfaceId, Sequence, WatchEvent, WatchKind};
 
@@ -25,7 +26,7 @@ impl InterfaceModel {
             WatchKind::Skipped(ordo_core::Status::Failed(_) | ordo_core::Status::Parked)
             | WatchKind::Cancelled => self.may_come(sequence),
             WatchKind::Discarded => {
-                self.level >= ordo_core::FeatureLevel::COPIES_OUTLIVE_DISCARDS
+                self.level >= levels::COPIES_OUTLIVE_DISCARDS
                     && destination.is_none()
                     && self.may_come(sequence)
             }

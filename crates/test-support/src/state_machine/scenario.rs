@@ -338,7 +338,6 @@ impl Scenario {
                 watermark,
                 first,
                 messages,
-                ..
             } => format!("in place above {watermark}, {messages} from {first}"),
             Reply::Discarding { left } => format!("{left} left"),
             Reply::Order { items, bytes } => format!("{items} items {bytes} bytes"),
