@@ -1,7 +1,7 @@
 //! Validates client requests against the limits and the interface's configuration, and converts them to commands. An
 //! error names the field, the value and what is allowed. It never contains a payload, and has a bounded length.
 
-use crate::convert::{digest, header_from_proto};
+use crate::convert::header_from_proto;
 use crate::status::Failure;
 use crate::v1::{self, Reason, answer, work_chained_outcome, work_report};
 pub use ordo_core::limits::HEADERS_MAX;
@@ -11,7 +11,7 @@ use ordo_core::limits::{
 };
 use ordo_core::{
     AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest,
-    InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Refusal, Report,
+    InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report,
     ReportSource, Sequence, StageNumber, Turn,
 };
 use std::mem::take;

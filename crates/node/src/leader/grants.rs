@@ -46,7 +46,7 @@ impl Releaser {
         if is_new_epoch {
             self.check_before_copies(destination, key, now);
         }
-        self.watch_holder(state, destination, key, now);
+        self.watch_holder(destination, key, now);
         self.dismiss_standbys(state, key);
         let entitled = destination
             .holder
@@ -92,13 +92,7 @@ impl Releaser {
     /// For example, the checkpoint is 4, and 5 to 7 are in flight when the holder falls silent. After `SILENCE_MAX`,
     /// the `GrantEnd` names the head, 5, as lost. If the holder unsubscribes instead, the grant ends at once without a
     /// loss.
-    fn watch_holder(
-        &mut self,
-        state: &State,
-        destination: &Destination,
-        key: DestinationKey,
-        now: Now,
-    ) {
+    fn watch_holder(&mut self, destination: &Destination, key: DestinationKey, now: Now) {
         let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };

@@ -13,7 +13,7 @@
 use super::dispatcher::{Dispatcher, PendingLoss, current_turn, locate_message};
 use super::frames::{HeldAssignment, WorkerId};
 use super::now::Now;
-use super::workers::{AssignmentRecord, Worker};
+use super::workers::AssignmentRecord;
 use crate::ids::{MessageRef, SessionId};
 use crate::log_throttle::LogThrottle;
 use ordo_core::{ClusterTime, StageNumber, State, Turn};
