@@ -41,6 +41,9 @@ pub(crate) struct ClusterHealth {
     /// not affect readiness, because a sender must not be able to take the gateway out of service by naming an
     /// interface outside the gateway's scope.
     pub(crate) routed_denials: DenialTracker,
+    /// The cluster's refusals of subscriptions to a prefix for reasons other than authorization. The gateway is not
+    /// ready while such a refusal lasts, because nothing under the prefix is delivered.
+    pub(crate) prefix_refusals: DenialTracker,
 }
 
 struct State {
@@ -75,6 +78,7 @@ impl ClusterHealth {
             state: Mutex::new(state),
             denials: DenialTracker::default(),
             routed_denials: DenialTracker::default(),
+            prefix_refusals: DenialTracker::default(),
         }
     }
 
@@ -82,6 +86,7 @@ impl ClusterHealth {
     pub(crate) fn ready(&self) -> Result<(), String> {
         self.denials
             .current()
+            .or_else(|| self.prefix_refusals.current())
             .map_or_else(|| self.check_reachable(), Err)
     }
 

@@ -1,7 +1,7 @@
 //! Tracks *denials*: requests that the cluster refuses because of the gateway's credentials or roles.
 //!
 //! A denial is not the fault of a message, so the request is retried, just as when there is no leader. This module logs
-//! the latest denial and keeps it for `/readyz`.
+//! the latest denial and keeps it for `/readyz`. It does the same for a refused subscription to a prefix.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,7 @@ const REPORTED_FOR: Duration = Duration::from_secs(5);
 /// Minimum time between log lines about an ongoing denial.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// The cluster's latest refusal of the gateway's credentials or role, for one group of requests. Clones are cheap and
-/// share the state.
+/// The cluster's latest refusal of one group of requests. Clones are cheap and share the state.
 #[derive(Clone, Default)]
 pub(crate) struct DenialTracker(Arc<Mutex<Option<Denial>>>);
 
@@ -36,16 +35,22 @@ impl DenialTracker {
         if !refusal.is_about_credentials() {
             return false;
         }
-        let now = Instant::now();
         let text = format!("the cluster refuses the gateway's credentials or role: {refusal}");
+        let advice = "messages wait until the credentials are replaced or the role is granted";
+        self.report(text, advice, pause);
+        true
+    }
+
+    /// Records a refusal of any kind that `text` describes, and logs it with `advice`. `pause` is as in
+    /// [`Self::record`].
+    pub(crate) fn report(&self, text: String, advice: &str, pause: Duration) {
+        let now = Instant::now();
         let mut latest = self.0.lock();
         let ongoing = latest.take().filter(|denial| now < denial.until);
         let logged_at = ongoing.as_ref().map(|denial| denial.logged_at);
         let logged_at = logged_at.filter(|at| now - *at < LOG_EVERY);
         if logged_at.is_none() {
-            tracing::error!(
-                "{text}; messages wait until the credentials are replaced or the role is granted"
-            );
+            tracing::error!("{text}; {advice}");
         }
         let until = now + pause + REPORTED_FOR;
         *latest = Some(Denial {
@@ -53,7 +58,6 @@ impl DenialTracker {
             until: ongoing.map_or(until, |denial| denial.until.max(until)),
             logged_at: logged_at.unwrap_or(now),
         });
-        true
     }
 
     /// If `refusal` is about the gateway's credentials or role, records it, waits for the retry pause and returns true.

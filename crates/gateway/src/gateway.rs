@@ -381,6 +381,7 @@ impl Gateway {
             limits: config.outbound.clone(),
             late,
             denials: self.health.denials.clone(),
+            prefix_refusals: self.health.prefix_refusals.clone(),
             metrics: self.metrics.clone(),
             stop: self.stop.clone(),
             abort: self.abort.clone(),

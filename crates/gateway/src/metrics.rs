@@ -116,8 +116,6 @@ ordo_server::metrics! {
         unmatched_rejections: Family<InterfaceLabel, Counter>,
         #[metric("dropped_replies", "Number of late replies that were dropped because too many waited to be stored")]
         dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
-        #[metric("evicted_connections", "Deprecated, and always 0: interfaces share connections when file descriptors are short")]
-        evicted_connections: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("refused_frames", "Number of refused frames that were stored in inbound.refused_interface, or dropped")]
         refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("unanswered",
@@ -177,14 +175,7 @@ struct MeasuredWait {
 
 impl Metrics {
     pub(crate) fn new() -> Self {
-        let metrics = Self(Arc::default());
-        for reply in ["none", "owed"] {
-            metrics
-                .0
-                .evicted_connections
-                .get_or_create_owned(&[("reply", reply)]);
-        }
-        metrics
+        Self(Arc::default())
     }
 
     /// Counts a connection as open until the returned value is dropped.

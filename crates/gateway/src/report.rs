@@ -86,8 +86,7 @@ impl GatewayReporter {
     }
 
     /// Sends one report, and applies the leader's response. A failure is logged only at debug level, because
-    /// `cluster_health` already warns of a cluster that is unreachable or denies the gateway, and because older nodes
-    /// do not support the call.
+    /// `cluster_health` already warns of a cluster that is unreachable or denies the gateway.
     async fn send(&self, request: ReportGatewayRequest) {
         match timeout(REPORT_TIMEOUT, self.admin.report_gateway(request)).await {
             Ok(Ok(response)) => self.senders.take_response(&response),

@@ -1,21 +1,18 @@
 //! Discovers the interfaces that a `[[send]]` has to deliver.
 
-use ordo_wire::FeatureLevel;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ordo_client::proto::{DeliveryTryKind, DestinationState, ReceiverHabits};
-use ordo_client::{Admin, CallError, PrefixEvent, PrefixSubscription, SubscribeTo};
-use ordo_wire::awaited::{learned_habits, merged_habits, receiver_hash};
+use ordo_client::proto::{DeliveryTryKind, DestinationState};
+use ordo_client::{
+    Admin, CallError, ConsumeError, PrefixEvent, PrefixSubscription, Refusal, SubscribeTo,
+};
 use tokio::time::sleep;
 
 use super::SendContext;
 use crate::config::{OutboundConfig, SendConfig};
 
-/// The first feature level that supports subscriptions to a prefix.
-const PREFIX_LEVEL: u32 = FeatureLevel::PREFIX_SUBSCRIPTIONS.0;
 /// Minimum time without a message after which an interface under a prefix counts as idle. The actual time is twice
 /// `affinity_ms` if that is longer: a minute by default.
 const IDLE_MIN: Duration = Duration::from_secs(15);
@@ -24,19 +21,13 @@ const PREFIX_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent calls that resume suspended interfaces when the receiver is available again.
 const RESUME_CONCURRENCY: usize = 16;
 
-/// The interfaces that a `[[send]]` subscribes to by name.
-#[derive(Default)]
-pub(crate) struct InterfaceListing {
-    pub(crate) names: BTreeSet<String>,
-    /// The receiver's learned reply behavior, merged from the destinations of all listed interfaces.
-    pub(super) habits: ReceiverHabits,
-}
-
 /// An event that tells a `[[send]]` which interfaces to deliver.
 pub(crate) enum DiscoveryEvent {
-    /// Interfaces to subscribe to by name.
-    Listed(InterfaceListing),
+    /// The one interface of a `[[send]]` without a prefix.
+    Named(String),
     Prefix(PrefixEvent),
+    /// The subscription to the prefix has ended, so this gateway does not own the prefix.
+    PrefixEnded,
 }
 
 /// Builds the options for subscribing to `name`, which is one interface of a `[[send]]` or its prefix.
@@ -62,71 +53,58 @@ pub(crate) fn subscription_options(
 /// Returns an endless stream that tells a `[[send]]` which interfaces to deliver.
 ///
 /// A single interface is yielded once. For a prefix, the stream yields the events of a prefix subscription. Whenever
-/// that subscription is refused, as below feature level 8, the stream yields a list of the matching interfaces instead.
+/// the cluster refuses that subscription, the gateway is not ready, and subscribes again after a pause.
 pub(crate) fn discover_interfaces<'a>(
     to: &'a SendConfig,
     shared: &'a SendContext,
 ) -> BoxStream<'a, DiscoveryEvent> {
     let Some(prefix) = to.prefix() else {
-        let mut only = InterfaceListing::default();
-        only.names.insert(to.interface.clone());
-        let found = stream::iter([DiscoveryEvent::Listed(only)]);
+        let found = stream::iter([DiscoveryEvent::Named(to.interface.clone())]);
         return found.chain(stream::pending()).boxed();
     };
     let rounds = stream::iter([Duration::ZERO]).chain(stream::repeat(PREFIX_RETRY_PAUSE));
     let events = rounds.then(move |pause| async move {
         sleep(pause).await;
-        // The feature level is checked first, because an older leader would count the subscription as a denied request.
-        if let Ok(false) = shared.admin.has_level(PREFIX_LEVEL).await {
-            let why = format!("the feature level is below {PREFIX_LEVEL}");
-            return stream::iter([Err(why)]).boxed();
-        }
         let next = |mut subscription: PrefixSubscription| async move {
-            let event = subscription.next().await?;
-            Some((event.map_err(|error| error.to_string()), subscription))
+            Some((subscription.next().await?, subscription))
         };
         let options = subscription_options(to, &shared.limits, prefix);
-        stream::unfold(shared.consumer.subscribe_prefix(options), next).boxed()
+        stream::unfold(shared.consumer.subscribe_prefix(options), next)
     });
     let mut logged = String::new();
-    let log = move |event: &Result<PrefixEvent, String>| {
-        let news = match event {
+    let discover = move |event: Result<PrefixEvent, ConsumeError>| {
+        let destination = &to.destination;
+        let news = match &event {
             Ok(PrefixEvent::Owned(_)) => "this gateway owns the prefix".to_owned(),
             Ok(PrefixEvent::StandingBy(owner)) => format!("standing by for {owner:?}"),
-            Ok(_) => return,
-            Err(why) => format!("subscribing to each interface instead of the prefix: {why}"),
+            Err(ConsumeError::Ended(refusal)) => {
+                logged.clear();
+                record_refusal(to, shared, refusal);
+                String::new()
+            }
+            _ => String::new(),
         };
-        if news != logged {
-            let destination = &to.destination;
+        if !news.is_empty() && news != logged {
             tracing::info!(interfaces = to.interface, destination, "{news}");
             logged = news;
         }
+        event.map_or(DiscoveryEvent::PrefixEnded, DiscoveryEvent::Prefix)
     };
-    let find = move |event| async move {
-        if let Ok(event) = event {
-            return DiscoveryEvent::Prefix(event);
-        }
-        match list_destinations(&shared.admin, prefix, to).await {
-            Ok(states) => {
-                let mut listing = InterfaceListing::default();
-                for (name, state) in states {
-                    let stored = state.habits.unwrap_or_default();
-                    let habits = learned_habits(stored, receiver_hash(&to.address));
-                    listing.habits = merged_habits(listing.habits, habits);
-                    listing.names.insert(name);
-                }
-                DiscoveryEvent::Listed(listing)
-            }
-            Err(error) => {
-                // Record the error only if the cluster denied the gateway's credentials or role. The gateway's health
-                // check reports a missing leader.
-                shared.denials.record(error.refusal(), PREFIX_RETRY_PAUSE);
-                tracing::debug!(interfaces = to.interface, %error, "could not list the interfaces");
-                DiscoveryEvent::Prefix(PrefixEvent::StandingBy(String::new()))
-            }
-        }
-    };
-    events.flatten().inspect(log).then(find).boxed()
+    events.flatten().map(discover).boxed()
+}
+
+/// Logs that the cluster has refused the subscription to the prefix of `to`, and keeps the refusal for `/readyz`.
+fn record_refusal(to: &SendConfig, shared: &SendContext, refusal: &Refusal) {
+    if !shared.denials.record(refusal, PREFIX_RETRY_PAUSE) {
+        let text = format!(
+            "the cluster refuses the subscription to destination {:?} of {:?}: {refusal}",
+            to.destination, to.interface
+        );
+        let advice = "messages wait until the cluster accepts it";
+        shared
+            .prefix_refusals
+            .report(text, advice, PREFIX_RETRY_PAUSE);
+    }
 }
 
 /// Lists the interfaces under `prefix` that have the destination of `to`, as pairs of interface name and destination

@@ -44,6 +44,7 @@ pub(crate) struct SendContext {
     pub(crate) limits: OutboundConfig,
     pub(crate) late: LateReplies,
     pub(crate) denials: DenialTracker,
+    pub(crate) prefix_refusals: DenialTracker,
     pub(crate) metrics: Metrics,
     pub(crate) stop: CancellationToken,
     pub(crate) abort: CancellationToken,
@@ -214,30 +215,27 @@ impl<'a> SendDriver<'a> {
         self.sources.get_mut(&id).expect("each row has its source")
     }
 
-    /// Handles newly discovered interfaces or a change in the ownership of the interface name prefix, and returns any
-    /// new subscriptions.
-    fn on_discovery(&mut self, found: DiscoveryEvent) -> Vec<BoxStream<'a, SubscriptionItem>> {
+    /// Handles a newly discovered interface or a change in the ownership of the interface name prefix, and returns the
+    /// new subscription, if any.
+    fn on_discovery(&mut self, found: DiscoveryEvent) -> Option<BoxStream<'a, SubscriptionItem>> {
         match found {
-            DiscoveryEvent::Listed(listing) => {
-                self.machine().set_prefix_owned(false);
-                self.machine().learn(listing.habits);
-                let sender = self.sender;
-                let subscribe =
-                    |name: &String| Some(sender.subscribe(self.add(name)?, name, Duration::ZERO));
-                return listing.names.iter().filter_map(subscribe).collect();
+            DiscoveryEvent::Named(name) => {
+                let id = self.add(&name)?;
+                return Some(self.sender.subscribe(id, &name, Duration::ZERO));
             }
             DiscoveryEvent::Prefix(PrefixEvent::Offer(offer)) => {
-                if let Some(id) = self.add(offer.interface()) {
-                    return vec![events_of(id, offer.accept(None))];
-                }
+                let id = self.add(offer.interface())?;
+                return Some(events_of(id, offer.accept(None)));
             }
             DiscoveryEvent::Prefix(PrefixEvent::Owned(habits)) => {
                 self.machine().set_prefix_owned(true);
                 self.machine().learn(habits);
             }
-            DiscoveryEvent::Prefix(_) => self.machine().set_prefix_owned(false),
+            DiscoveryEvent::Prefix(_) | DiscoveryEvent::PrefixEnded => {
+                self.machine().set_prefix_owned(false);
+            }
         }
-        Vec::new()
+        None
     }
 
     /// Registers an interface for a new subscription and returns its id, or `None` if the interface is already

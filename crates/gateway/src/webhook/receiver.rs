@@ -2,7 +2,6 @@
 //!
 //! Skip markers are acknowledged without a request, as with MLLP.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,9 +14,7 @@ use ordo_client::{
     ReceiverReply, RelayEvent, Subscription, Uuid,
 };
 use ordo_wire::phrases::gateway::{CUT_OFF, REVOKED};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::endpoint::{RequestFailure, WebhookEndpoint, WebhookRequest, WebhookResponse};
@@ -50,7 +47,6 @@ struct WebhookSender {
     is_held: bool,
     /// The endpoint's response to the last try, kept until it is sent to the cluster with the answer.
     reply: Option<ReceiverReply>,
-    stop: CancellationToken,
 }
 
 struct UnsettledMessage {
@@ -67,36 +63,20 @@ impl WebhookReceiver {
     pub(crate) async fn run(self: Arc<Self>, tasks: TaskTracker) {
         let stop = &self.shared.stop;
         let mut interfaces = discover_interfaces(&self.config, &self.shared);
-        let mut listed: BTreeMap<String, (JoinHandle<()>, DropGuard)> = BTreeMap::new();
         while let Some(Some(found)) = stop.run_until_cancelled(interfaces.next()).await {
             match found {
-                DiscoveryEvent::Listed(listing) => {
-                    listed.retain(|name, (task, _)| {
-                        listing.names.contains(name) && !task.is_finished()
-                    });
-                    for name in listing.names {
-                        listed.entry(name).or_insert_with_key(|name| {
-                            let stop = stop.child_token();
-                            (
-                                tasks.spawn(self.sender(name, stop.clone()).run()),
-                                stop.drop_guard(),
-                            )
-                        });
-                    }
+                DiscoveryEvent::Named(name) => {
+                    tasks.spawn(self.sender(&name).run());
                 }
-                DiscoveryEvent::Prefix(PrefixEvent::Offer(offer))
-                    if listed
-                        .get(offer.interface())
-                        .is_none_or(|(task, _)| task.is_finished()) =>
-                {
-                    tasks.spawn(self.sender(offer.interface(), stop.clone()).serve(offer));
+                DiscoveryEvent::Prefix(PrefixEvent::Offer(offer)) => {
+                    tasks.spawn(self.sender(offer.interface()).serve(offer));
                 }
-                DiscoveryEvent::Prefix(_) => {}
+                DiscoveryEvent::Prefix(_) | DiscoveryEvent::PrefixEnded => {}
             }
         }
     }
 
-    fn sender(self: &Arc<Self>, interface: &str, stop: CancellationToken) -> WebhookSender {
+    fn sender(self: &Arc<Self>, interface: &str) -> WebhookSender {
         WebhookSender {
             to: Arc::clone(self),
             interface: interface.to_owned(),
@@ -105,7 +85,6 @@ impl WebhookReceiver {
             head: None,
             is_held: false,
             reply: None,
-            stop,
         }
     }
 
@@ -140,7 +119,7 @@ impl WebhookSender {
                 &error,
                 false,
             );
-            self.stop.run_until_cancelled(sleep(pause)).await;
+            self.to.shared.stop.run_until_cancelled(sleep(pause)).await;
         }
     }
 
@@ -161,7 +140,14 @@ impl WebhookSender {
                 &error,
                 delivered,
             );
-            if self.stop.run_until_cancelled(sleep(pause)).await.is_none() {
+            if self
+                .to
+                .shared
+                .stop
+                .run_until_cancelled(sleep(pause))
+                .await
+                .is_none()
+            {
                 return;
             }
         }
@@ -176,7 +162,7 @@ impl WebhookSender {
         loop {
             tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return Ok(()),
+                () = self.to.shared.stop.cancelled() => return Ok(()),
                 event = subscription.next_event() => match event.transpose()? {
                     None => return Ok(()),
                     Some(RelayEvent::Delivery(delivery)) => pending_delivery = Some(delivery),
@@ -258,7 +244,12 @@ impl WebhookSender {
         }
         let to = Arc::clone(&self.to);
         self.begin(delivery.position());
-        let slot = self.stop.run_until_cancelled(to.endpoint.slot()).await?;
+        let slot = self
+            .to
+            .shared
+            .stop
+            .run_until_cancelled(to.endpoint.slot())
+            .await?;
         let begin = Instant::now();
         let mut is_refused = false;
         let may_begin = || {

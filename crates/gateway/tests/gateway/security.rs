@@ -405,6 +405,41 @@ async fn a_denied_message_waits_until_the_role_is_granted() {
 }
 
 #[tokio::test]
+async fn a_refused_prefix_fails_readiness_and_is_subscribed_to_again() {
+    let refuse = async |reason: Reason, cause| {
+        let mut node = ScriptedNode::start().await;
+        let lab = lab().await;
+        let mut config = sending(lab.address());
+        config.http = Some(FREE);
+        "RAD/*".clone_into(&mut config.send[0].interface);
+        let gateway = start(config, &node).await;
+        let mut side = Side::open(&mut node).await;
+        let refusing = async {
+            for count in 1..=2 {
+                side.until_subscribed(count).await;
+                assert_eq!(side.subscribed[count - 1].prefix.as_deref(), Some("RAD/"));
+                side.state(State::Ended(SubscriptionEnded {
+                    reason: reason.into(),
+                    text: "as the test says".to_owned(),
+                }));
+            }
+        };
+        let ((), page) = tokio::join!(refusing, page_with(&gateway, "/readyz", cause));
+        assert!(
+            page.starts_with("HTTP/1.1 503") && page.contains("as the test says"),
+            "{page}"
+        );
+    };
+    tokio::join!(
+        refuse(Reason::PermissionDenied, "credentials or role: "),
+        refuse(
+            Reason::FeatureLevel,
+            "refuses the subscription to destination"
+        ),
+    );
+}
+
+#[tokio::test]
 async fn both_directions_recover_when_a_revoked_token_is_replaced() {
     let site = Site::new();
     let mut node = ScriptedNode::start().await;

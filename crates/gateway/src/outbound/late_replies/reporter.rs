@@ -1,6 +1,5 @@
 //! Matches late replies to their messages through lookups in the cluster, and records the results there.
 
-use ordo_wire::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +32,6 @@ use crate::refused_frames::RefusedFrames;
 const BATCH_MAX: usize = 64;
 /// Time that the reporter gets for the remaining replies after the gateway's shutdown timeout has expired.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
-/// The first feature level at which the cluster tracks the replies that receivers owe.
-const TRACKING_LEVEL: u32 = FeatureLevel::AWAITED_REPLIES.0;
 
 /// The task that matches the queued late replies to their messages, and records them in the cluster.
 pub(crate) struct Reporter {
@@ -110,7 +107,6 @@ impl Reporter {
         };
         tokio::select! {
             () = self.report_all(&mut queue, &mut backlog) => {}
-            () = self.check_level() => {}
             () = aborted => {}
         }
         backlog.fill_batch(&mut queue);
@@ -125,19 +121,6 @@ impl Reporter {
                 "stopping before all late rejections were stored; check the last messages at the receiver"
             );
         }
-    }
-
-    /// Logs a warning if the cluster's feature level is too low to track late replies. Never returns.
-    async fn check_level(&self) {
-        let admin = self.cluster.admin();
-        if !self.send_configs.is_empty()
-            && let Ok(false) = retry_transient(|| admin.has_level(TRACKING_LEVEL)).await
-        {
-            tracing::warn!(
-                "below feature level {TRACKING_LEVEL}, the cluster does not keep how receivers reply or which replies they owe: a late reply matches only on its own connection, and a missing one is neither awaited nor reported; upgrade all nodes, then run `ordo cluster level raise`"
-            );
-        }
-        std::future::pending().await
     }
 
     async fn report_all(&self, queue: &mut Queue, backlog: &mut LookupSchedule) {
@@ -158,7 +141,7 @@ impl Reporter {
             let batch = &backlog.batch;
             let queries: Vec<_> = batch.iter().map(|queued| queued.late.query()).collect();
             let admin = self.cluster.admin();
-            // Nodes before version 0.6 track no replies, so a refused lookup counts as finding nothing.
+            // A refused lookup counts as finding nothing, so that a rejection is still reported, as unmatched.
             let results = retry_transient(|| admin.find_awaited_replies(queries.clone()));
             let mut results = results.await.unwrap_or_default();
             results.resize_with(queries.len(), Default::default);

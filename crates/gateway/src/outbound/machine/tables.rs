@@ -98,7 +98,8 @@ impl InterfaceDelivery {
         self.update.owes_replies && self.replies_due_at > Some(now)
     }
 
-    /// Returns true if the cluster tracks the replies that this interface awaits, which needs feature level 7.
+    /// Returns true if the cluster tracks the replies that this interface awaits: from the leader's first update about
+    /// the destination until the subscription ends.
     pub(super) fn is_tracked(&self) -> bool {
         self.update.habits.is_some()
     }
