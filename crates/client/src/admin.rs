@@ -9,7 +9,6 @@ mod dead_letters;
 mod deliveries;
 mod held;
 mod interfaces;
-mod levels;
 mod messages;
 mod migration;
 mod producers;
@@ -19,7 +18,7 @@ mod status;
 pub use access::CreatedToken;
 pub use audit::AuditCheck;
 pub use backup::BackupReader;
-pub(crate) use call::{AdminCallKind, needs_version};
+pub(crate) use call::AdminCallKind;
 pub use messages::MessageSelector;
 
 use crate::cluster::Cluster;
@@ -63,8 +62,8 @@ impl Admin {
     /// interface has since been deleted and created again, or restored, the calls fail with [`Reason::Stale`] and
     /// change nothing. Use the returned client only for calls about that interface.
     ///
-    /// Nodes check the instance atomically with the change. Nodes before version 0.3 do not, so each call first reads
-    /// the interface from the same node and compares the instance itself.
+    /// A node checks the instance atomically with a change, but not for a read, a dry run, or a request that it answers
+    /// without a change. So each call first reads the interface from the same node and compares the instance itself.
     ///
     /// [`Message::instance`]: ordo_wire::v1::Message::instance
     /// [`Reason::Stale`]: ordo_wire::v1::Reason::Stale
@@ -75,7 +74,7 @@ impl Admin {
     }
 
     /// Requests responses without payloads, keys and headers, regardless of the caller's roles. Queries then leave no
-    /// audit row, except for searches by contents and [`Admin::search_messages`]. Nodes of version 0.1 ignore this.
+    /// audit row, except for searches by contents and [`Admin::search_messages`].
     #[must_use]
     pub fn without_contents(mut self) -> Self {
         self.operator.withholds = true;

@@ -172,8 +172,8 @@ impl SubscribeTo {
     /// acknowledges.
     ///
     /// Unless a [position](Self::position) is given, the consumer reads one from `store` before subscribing to an
-    /// interface. From feature level 8 on, the leader also queries the positions of quiet interfaces, and holds a
-    /// destination whose receiver has lost messages.
+    /// interface. The leader also queries the positions of quiet interfaces, and holds a destination whose receiver has
+    /// lost messages.
     #[must_use]
     pub fn position_store(mut self, store: PositionStore) -> Self {
         self.store = Some(store);
@@ -503,8 +503,7 @@ impl Consumer {
         Subscription::new(refused, Arc::clone(&self.shared))
     }
 
-    /// Subscribes to a [prefix](SubscribeTo::prefix). Offers arrive once this consumer owns the prefix. Needs feature
-    /// level 8.
+    /// Subscribes to a [prefix](SubscribeTo::prefix). Offers arrive once this consumer owns the prefix.
     #[must_use = "dropping it gives the prefix back"]
     pub fn subscribe_prefix(&self, to: impl Into<SubscribeTo>) -> PrefixSubscription {
         PrefixSubscription(self.shared.subscribe(to.into().into_prefix()))
@@ -541,7 +540,7 @@ impl Consumer {
 
     /// Asks the leader to verify, in the background, all positions in this consumer's
     /// [stores](SubscribeTo::position_store). Call this after reconnecting to the receiver's database, which may have
-    /// lost commits. Does nothing below feature level 8.
+    /// lost commits.
     pub fn check_positions(&self) {
         self.shared.requests().check_positions = true;
         self.shared.wake_task.notify_one();

@@ -1,7 +1,8 @@
 //! Keeps a client from using nodes that predate a restore.
 //!
 //! Every request carries the highest incarnation that the client has seen, and a node with a lower one refuses the
-//! request. Nodes of version 0.1 do not check this, so the client also checks the incarnation of every response.
+//! request. The client also checks the incarnation of every response, because another call may have seen a higher one
+//! since the request was sent.
 
 use crate::credentials::LoadedCredentials;
 use futures_util::future::BoxFuture;

@@ -62,10 +62,6 @@ pub use worker::{Assignment, Drainer, Extender, Outcome, Worker, WorkerBuilder, 
 use ordo_wire::limits::REASON_BYTES_MAX;
 use std::time::Duration;
 
-/// Earlier name of [`MessageSelector`].
-#[deprecated(since = "0.2.0", note = "renamed to `MessageSelector`")]
-pub type MessageKey = MessageSelector;
-
 /// Maximum pause that a worker or consumer may request. Longer pauses are clamped.
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -1,6 +1,6 @@
 //! Lets a producer wait for a stage's outcome for the messages that it has sent.
 
-use crate::admin::{AdminCallKind, needs_version};
+use crate::admin::AdminCallKind;
 use crate::cluster::Cluster;
 use crate::error::CallError;
 use ordo_wire::v1::{AwaitStageRequest, AwaitedMessage, StageOutcome};
@@ -18,7 +18,7 @@ impl Cluster {
     /// not wait for a stage that is paused, suspended or without workers. The role `producer` suffices.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.8 refuse the call as unimplemented.
+    /// See [`CallError`].
     pub async fn await_stage(
         &self,
         interface: &str,
@@ -38,8 +38,7 @@ impl Cluster {
         };
         let admin = self.admin().timeout(limit.saturating_add(RESPONSE_MARGIN));
         // Not sent as a read, because a read gets only a third of the timeout per attempt.
-        let response = admin.call(AdminCallKind::Repeatable, request).await;
-        let explain = |error| needs_version(error, "waiting for a stage", "0.8", "upgrade them");
-        Ok(response.map_err(explain)?.outcomes)
+        let response = admin.call(AdminCallKind::Repeatable, request).await?;
+        Ok(response.outcomes)
     }
 }

@@ -13,7 +13,6 @@ use bytes::Bytes;
 use chain::ChainChanges;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use ordo_wire::incarnation::KeyParts;
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, NAME_BYTES_MAX};
 use ordo_wire::v1::{Header, WorkAssignment, WorkChainedStage};
 use parking_lot::{Mutex, MutexGuard};
@@ -154,17 +153,7 @@ impl Assignment {
         let key = self
             .chained()
             .map_or(assigned, |chained| &chained.idempotency_key);
-        // Nodes of version 0.1 send no idempotency key, so derive it locally.
-        Uuid::from_slice(key).unwrap_or_else(|_| {
-            let parts = KeyParts {
-                interface_id: self.interface_id(),
-                incarnation: self.incarnation(),
-                origin: self.origin(),
-                stage: self.stage(),
-                edits: self.edits(),
-            };
-            parts.key()
-        })
+        uuid_of(key)
     }
 
     /// Returns the message's key, a value shared by related messages such as a patient or order id; empty if there is

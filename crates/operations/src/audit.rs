@@ -8,7 +8,6 @@ use ordo_client::proto::{
 use ordo_client::{Admin, CallError, proto};
 use ordo_format::Row;
 use serde::Serialize;
-use tonic::Code;
 use utoipa::ToSchema;
 
 use super::{AuditCursor, time};
@@ -205,18 +204,7 @@ impl InterfaceReconciliation {
         };
         loop {
             progress(accounts.len() as u64, total);
-            let page = match admin.account_for_interfaces(request.clone()).await {
-                // Nodes of version 0.1 lack the bulk call, so fall back to one interface at a time.
-                Err(error) if error.refusal().code == Code::Unimplemented => {
-                    accounts.clear();
-                    for interface in &before {
-                        accounts.push(Self::fetch(admin, &interface.name).await?);
-                        progress(accounts.len() as u64, total);
-                    }
-                    return Ok(accounts);
-                }
-                page => page?,
-            };
+            let page = admin.account_for_interfaces(request.clone()).await?;
             for proto::InterfaceAccount { interface, part } in page.accounts {
                 if accounts
                     .last()

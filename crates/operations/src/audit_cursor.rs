@@ -19,10 +19,10 @@ pub struct AuditCursor {
 }
 
 impl AuditCursor {
-    /// Creates a cursor. Incarnation 0, which nodes of version 0.1 report, is treated as 1.
+    /// Creates a cursor.
     pub fn new(incarnation: u32, number: u64) -> Self {
         Self {
-            incarnation: incarnation.max(FIRST),
+            incarnation,
             number,
         }
     }
@@ -78,11 +78,7 @@ mod tests {
 
     #[test]
     fn a_cursor_is_a_plain_number_until_the_first_restore() {
-        for (incarnation, text, json) in [
-            (0, "7", json!(7)),
-            (1, "7", json!(7)),
-            (9, "9:7", json!("9:7")),
-        ] {
+        for (incarnation, text, json) in [(1, "7", json!(7)), (9, "9:7", json!("9:7"))] {
             let cursor = AuditCursor::new(incarnation, 7);
             assert_eq!(cursor.to_string(), text);
             assert_eq!(text.parse(), Ok(cursor));

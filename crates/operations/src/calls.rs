@@ -2,19 +2,8 @@
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ordo_client::{Admin, CallError, Reason};
-use ordo_core::FeatureLevel;
+use ordo_client::{CallError, Reason};
 use ordo_wire::status::Failure;
-
-/// Returns true if `count` requests to hold or resume delivery should be batched: there is more than one, and the
-/// cluster is known to support batches.
-pub(crate) async fn should_batch(admin: &Admin, count: usize) -> bool {
-    count > 1
-        && matches!(
-            admin.has_level(FeatureLevel::BATCHED_HOLDS.0).await,
-            Ok(true)
-        )
-}
 
 /// Makes the calls `0..count`, at most `in_flight_max` at a time, and passes each index and result to `record`. Once
 /// `record` returns true, no further call starts. Returns the number of calls that were never started.

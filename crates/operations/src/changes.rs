@@ -17,10 +17,9 @@ use ordo_client::proto::{
     InterfaceConfig, UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason, Uuid};
-use ordo_core::FeatureLevel;
 use ordo_wire::instance::Instance;
 use ordo_wire::limits::INTERFACE_CHANGES_MAX;
-use ordo_wire::mask::{self, Settings, same_name};
+use ordo_wire::mask;
 use ordo_wire::units::counted;
 
 use crate::declarations::{Declaration, Declarations};
@@ -75,27 +74,6 @@ pub struct ChangePlanOptions {
     pub live: bool,
     /// Whether to reset the settings that a file omits to their defaults, even if that deletes stored data.
     pub reset_omitted: bool,
-    /// True if an interface retains payloads and the cluster is below feature level 3, where removing or reordering
-    /// destinations deletes them. See [`ChangePlanOptions::for_cluster`].
-    pub renumbering_deletes_payloads: bool,
-}
-
-impl ChangePlanOptions {
-    /// Sets `renumbering_deletes_payloads` from the cluster's feature level. The cluster is queried only if one of the
-    /// `current` interfaces retains payloads.
-    pub async fn for_cluster(
-        mut self,
-        admin: &Admin,
-        current: &[Interface],
-    ) -> Result<Self, CallError> {
-        let keeps_payloads = current.iter().any(|interface| {
-            let config = interface.config.as_ref();
-            config.is_some_and(|config| config.keep_payload_hours > 0)
-        });
-        self.renumbering_deletes_payloads = keeps_payloads
-            && admin.cluster_status().await?.feature_level < FeatureLevel::DESTINATION_REMOVAL.0;
-        Ok(self)
-    }
 }
 
 /// Planned changes to interfaces. Each update carries the configuration version that it is based on, and fails if
@@ -282,10 +260,8 @@ impl ChangePlan {
         progress: &(dyn Fn(usize) + Sync),
     ) -> Result<Report, CallError> {
         let mut outcomes = Vec::with_capacity(self.steps.len());
-        let has_masks =
-            !self.instances.is_empty() && admin.has_level(FeatureLevel::UPDATE_MASKS.0).await?;
         for steps in self.steps.chunks(INTERFACE_CHANGES_MAX) {
-            let changes: Vec<_> = steps.iter().map(|step| step.to_proto(has_masks)).collect();
+            let changes: Vec<_> = steps.iter().map(ChangeStep::to_proto).collect();
             let instances = steps
                 .iter()
                 .map(|step| self.instance_of(step).to_owned())
@@ -432,7 +408,7 @@ impl ChangePlan {
                 && declared.config.keep_payload_hours < before.keep_payload_hours
                 && before.keep_record_hours == before.keep_payload_hours
         });
-        let all = losses(&interface, &declared.config, options).into_iter();
+        let all = losses(&interface, &declared.config).into_iter();
         let unasked: Vec<String> = all
             .chain(losses::of_destinations(&interface, &declared.config))
             .filter(|loss| loss.deletes && !declared.sets_field(loss.field))
@@ -459,7 +435,7 @@ impl ChangePlan {
         mut config: InterfaceConfig,
         options: &ChangePlanOptions,
     ) {
-        let warnings = losses(&interface, &config, options)
+        let warnings = losses(&interface, &config)
             .into_iter()
             .map(|loss| loss.text)
             .collect();
@@ -499,13 +475,6 @@ impl ChangePlan {
         let instance = Instance::new(id, interface.incarnation).to_string();
         self.instances.insert(interface.name.clone(), instance);
         let update_mask = mask::between(&before, &config);
-        // Set absent optional fields explicitly, because a node that gets no update mask keeps their current values.
-        config.reset_absent(&before);
-        if before.kept_headers.is_some() {
-            config.kept_headers.get_or_insert_default();
-        }
-        reset_absent(&mut config.stages, &before.stages);
-        reset_absent(&mut config.destinations, &before.destinations);
         self.steps.push(ChangeStep {
             name: interface.name.clone(),
             line,
@@ -552,29 +521,15 @@ impl ChangePlan {
 }
 
 impl ChangeStep {
-    fn to_proto(&self, has_masks: bool) -> InterfaceChange {
-        let mut change = self.change.clone();
-        if let Change::Update(request) = &mut change
-            && !has_masks
-        {
-            request.update_mask = None;
-        }
+    fn to_proto(&self) -> InterfaceChange {
         InterfaceChange {
-            change: Some(change),
+            change: Some(self.change.clone()),
         }
     }
 }
 
-fn reset_absent<T: Settings>(parts: &mut [T], before: &[T]) {
-    for part in parts {
-        if let Some(before) = same_name(before, part) {
-            part.reset_absent(before);
-        }
-    }
-}
-
-/// Returns true if a program manages the interface. Below feature level 5, the interface that serves as a JMS bridge's
-/// lock is recognizable only by name.
+/// Returns true if a program manages the interface. A JMS bridge's lock that was created below feature level 5 is
+/// recognizable only by name.
 fn is_managed(interface: &Interface) -> bool {
     let is_marked = interface
         .config

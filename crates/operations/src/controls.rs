@@ -4,7 +4,6 @@
 mod batches;
 mod newcomers;
 
-use ordo_core::FeatureLevel;
 use std::collections::BTreeMap;
 
 use ordo_client::proto::{self, ProblemKind};
@@ -170,9 +169,8 @@ impl Control {
     }
 
     /// Checks up front for errors that the cluster would return for every interface, so that a dry run reports them
-    /// too. Returns true if the cluster lets a destination have several holds, so that a new hold is added to the
-    /// existing ones.
-    pub(crate) async fn check(&self, admin: &Admin) -> Result<bool, CallError> {
+    /// too.
+    pub(crate) fn check(&self) -> Result<(), CallError> {
         if let Self::Hold { reason } = self
             && reason.len() > HOLD_REASON_BYTES_MAX
         {
@@ -181,21 +179,7 @@ impl Control {
                 format!("reason has {bytes} bytes; allowed: at most {HOLD_REASON_BYTES_MAX}");
             return Err(refused(Failure::field("reason", text)));
         }
-        if matches!(self, Self::EndHold { .. }) {
-            return Ok(false);
-        }
-        let level = admin.cluster_status().await?.feature_level;
-        let needed = FeatureLevel::MIGRATION;
-        // Switching over needs no check: below this feature level no interface can be switched back, so there is
-        // nothing to do.
-        if level < needed.0 && *self != Self::SwitchOver {
-            let text = format!(
-                "operator holds, first sequences and switches need feature level {needed}; upgrade all nodes, then run `ordo cluster \
-                 level raise`"
-            );
-            return Err(refused(Failure::new(Reason::FeatureLevel, text)));
-        }
-        Ok(level >= FeatureLevel::HOLD_REASONS.0)
+        Ok(())
     }
 }
 
@@ -235,9 +219,8 @@ pub async fn plan(
         }
         interfaces
     };
-    // Check the control only now, because the reads above have located the leader, whose feature level is up to date.
-    let are_holds_added = control.check(admin).await?;
-    let mut plan = ControlPlan::of(control, &interfaces, destination, are_holds_added)?;
+    control.check()?;
+    let mut plan = ControlPlan::of(control, &interfaces, destination)?;
     plan.selected = InterfaceNameSet(
         interfaces
             .into_iter()
@@ -252,7 +235,6 @@ impl ControlPlan {
         control: Control,
         interfaces: &[proto::Interface],
         destination: String,
-        are_holds_added: bool,
     ) -> Result<Self, PlanError> {
         let is_meant =
             |state: &&proto::DestinationState| destination.is_empty() || state.name == destination;
@@ -267,7 +249,7 @@ impl ControlPlan {
             let mut destinations = Vec::new();
             let mut is_held_otherwise = false;
             for state in meant {
-                let (changes, at) = PlannedDestination::of(state, &control, are_holds_added);
+                let (changes, at) = PlannedDestination::of(state, &control);
                 is_held_otherwise |= at.has_others;
                 destinations.extend(changes.then_some(at));
             }
@@ -379,7 +361,7 @@ impl ControlPlan {
         outcome.selected += self.interfaces.len() as u64;
         let mut ordered: Vec<_> = self.interfaces.iter().collect();
         ordered.sort_by_key(|planned| !planned.has_messages);
-        if self.should_batch(admin).await {
+        if self.should_batch() {
             self.run_batches(admin, &ordered, outcome).await;
         } else {
             let change = |place: usize| self.change(admin, ordered[place]);
@@ -451,17 +433,12 @@ fn switch_back_refusal(interface: &proto::Interface) -> Option<String> {
 
 impl PlannedDestination {
     /// Plans the control for one destination. The boolean is true if the control would change the destination.
-    fn of(
-        state: &proto::DestinationState,
-        control: &Control,
-        are_holds_added: bool,
-    ) -> (bool, Self) {
+    fn of(state: &proto::DestinationState, control: &Control) -> (bool, Self) {
         let all: Vec<_> = OperatorHold::all(state)
             .into_iter()
             .filter(|hold| !hold.is_of_repair)
             .map(|hold| hold.reason)
             .collect();
-        let may_add = all.is_empty() || are_holds_added;
         let mut planned = Self {
             name: state.name.clone(),
             turn: state.turn,
@@ -470,7 +447,7 @@ impl PlannedDestination {
         let changes = match control {
             Control::Hold { reason } => {
                 planned.has_others = all.iter().any(|held_for| held_for != reason);
-                may_add && !all.contains(reason)
+                !all.contains(reason)
             }
             Control::EndHold { reason } => {
                 let is_meant =
@@ -480,7 +457,7 @@ impl PlannedDestination {
                 planned.has_others = planned.reasons.len() < all.len();
                 !planned.reasons.is_empty()
             }
-            Control::SwitchOver => may_add,
+            Control::SwitchOver => true,
             Control::SwitchBack | Control::SetFirstSequence => false,
         };
         (changes, planned)
@@ -572,11 +549,14 @@ mod tests {
     fn interface(name: &str, holds: &[(&str, Option<&str>)]) -> proto::Interface {
         let state = |(name, reason): &(&str, Option<&str>)| proto::DestinationState {
             name: (*name).to_owned(),
-            operator_hold: reason.map(|reason| proto::OperatorHold {
-                is_of_repair: false,
-                since_ms: 1,
-                reason: reason.to_owned(),
-            }),
+            operator_holds: reason
+                .iter()
+                .map(|&reason| proto::OperatorHold {
+                    is_of_repair: false,
+                    since_ms: 1,
+                    reason: reason.to_owned(),
+                })
+                .collect(),
             ..Default::default()
         };
         proto::Interface {
@@ -592,9 +572,8 @@ mod tests {
             interface("a", &[("lab", Some("batch 1")), ("pacs", None)]),
             interface("b", &[("lab", Some("batch 2"))]),
         ];
-        let planned = |control, destination: &str, are_holds_added| {
-            let plan =
-                ControlPlan::of(control, &all, destination.to_owned(), are_holds_added).ok()?;
+        let planned = |control, destination: &str| {
+            let plan = ControlPlan::of(control, &all, destination.to_owned()).ok()?;
             let rows = plan.interfaces.iter().map(|it| it.cells()[..2].join(" "));
             Some((
                 rows.collect::<Vec<_>>().join("; "),
@@ -609,21 +588,20 @@ mod tests {
             reason: reason.map(str::to_owned),
         };
         for (found, rows, unchanged, held_otherwise) in [
-            (planned(hold(), "", false), "a pacs", 1, 1),
-            (planned(hold(), "lab", false), "", 2, 1),
-            (planned(hold(), "lab", true), "a lab", 1, 1),
-            (planned(end(None), "pacs", false), "", 1, 0),
+            (planned(hold(), "pacs"), "a pacs", 0, 0),
+            (planned(hold(), "lab"), "a lab", 1, 1),
+            (planned(end(None), "pacs"), "", 1, 0),
             (
-                planned(end(Some("batch 2")), "lab", false),
+                planned(end(Some("batch 2")), "lab"),
                 "b lab (batch 2)",
                 1,
                 1,
             ),
-            (planned(Control::SwitchOver, "", false), "", 2, 0),
+            (planned(Control::SwitchOver, ""), "", 2, 0),
         ] {
             assert_eq!(found, Some((rows.to_owned(), unchanged, held_otherwise)));
         }
-        assert_eq!(planned(hold(), "typo", false), None);
+        assert_eq!(planned(hold(), "typo"), None);
     }
 
     #[test]
@@ -631,7 +609,7 @@ mod tests {
         let id = |control, reason, turn| {
             let mut all = [interface("a", &[("lab", reason)])];
             all[0].destinations[0].turn = turn;
-            ControlPlan::of(control, &all, String::new(), false)
+            ControlPlan::of(control, &all, String::new())
                 .unwrap()
                 .plan_id
         };

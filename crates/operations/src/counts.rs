@@ -228,7 +228,7 @@ fn invalid(field: &str, value: &str, allowed: &str) -> CallError {
 impl MessageCounts {
     /// Formats the periods as a CSV file.
     pub fn csv(&self) -> Vec<u8> {
-        /// Index of the `zone` column. It is not last because columns from earlier releases must keep their positions.
+        /// Index of the `zone` column. Readers of the file rely on the positions of the columns.
         const ZONE_COLUMN: usize = 5;
         let headings = MessageCount::HEADINGS.iter();
         let mut headings: Vec<_> = headings

@@ -283,8 +283,6 @@ impl Summary {
     /// largest first.
     fn add_reasons(&mut self, parts: &[DeadLetterGroup]) {
         for group in self.groups.iter_mut().filter(|group| !group.is_exact) {
-            // Nodes before version 0.3 cannot count by reason and return whole groups, whose ids do not match this
-            // prefix.
             let prefix = format!("{}{}", group.id, reason_id::SEPARATOR);
             let own = parts.iter().filter(|part| part.id.starts_with(&prefix));
             let own = own.take(reasons::LISTED_MAX).map(|part| ExactReason {

@@ -108,15 +108,9 @@ impl From<&proto::OperatorHold> for OperatorHold {
 }
 
 impl OperatorHold {
-    /// Returns a destination's operator holds, oldest first. Nodes before version 0.4 report a single hold, in a
-    /// different field.
+    /// Returns a destination's operator holds, oldest first.
     pub fn all(state: &proto::DestinationState) -> Vec<Self> {
-        let holds = if state.operator_holds.is_empty() {
-            state.operator_hold.as_slice()
-        } else {
-            &state.operator_holds
-        };
-        holds.iter().map(Self::from).collect()
+        state.operator_holds.iter().map(Self::from).collect()
     }
 
     /// Describes the hold's start time and reason in human-readable form.

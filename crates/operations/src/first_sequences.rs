@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use ordo_client::Admin;
 use ordo_client::proto::Interface;
 use ordo_core::Incarnation;
 use ordo_core::limits::FIRST_SEQUENCE_MAX;
@@ -70,11 +69,7 @@ impl FirstSequences {
 
     /// Builds a plan that sets the first sequence of each of `interfaces`, all of which must be listed in the parsed
     /// file. Changes nothing.
-    pub async fn plan(
-        &self,
-        admin: &Admin,
-        interfaces: &[Interface],
-    ) -> Result<ControlPlan, PlanError> {
+    pub fn plan(&self, interfaces: &[Interface]) -> Result<ControlPlan, PlanError> {
         let names = interfaces.iter().map(|interface| &interface.name);
         let missing: Vec<_> = names.filter(|name| !self.0.contains_key(*name)).collect();
         if !missing.is_empty() {
@@ -84,7 +79,6 @@ impl FirstSequences {
             )));
         }
         let control = Control::SetFirstSequence;
-        control.check(admin).await?;
         let plan = |interface: &Interface| {
             let first = self.0[&interface.name];
             let is_needed =

@@ -2,8 +2,6 @@
 //! instance: the interface's id plus the cluster's incarnation. A change to many interfaces carries a plan id, which is
 //! a digest of all their instances.
 
-use std::collections::BTreeMap;
-
 use ordo_client::proto::Interface;
 use ordo_client::{Admin, CallError, Reason, Refusal, Uuid};
 use ordo_wire::instance::{FIELD, Instance};
@@ -40,33 +38,6 @@ pub fn is_instance_mismatch(refusal: &Refusal) -> bool {
             .fields
             .iter()
             .any(|violation| violation.field == FIELD)
-}
-
-/// Fills in the empty instances in `items`, which are `(interface name, instance)` pairs. Nodes before version 0.3 omit
-/// instances from their lists.
-pub async fn fill_missing(
-    admin: &Admin,
-    mut items: Vec<(&str, &mut String)>,
-) -> Result<(), CallError> {
-    items.retain(|(_, instance)| instance.is_empty());
-    let names = || items.iter().map(|(name, _)| *name);
-    let (Some(first), Some(last)) = (names().min(), names().max()) else {
-        return Ok(());
-    };
-    let shared = first.chars().zip(last.chars()).take_while(|(a, b)| a == b);
-    let prefix: String = shared.map(|(letter, _)| letter).collect();
-    let interfaces = admin.all_interfaces(&prefix).await?;
-    let by_name: BTreeMap<_, _> = interfaces
-        .iter()
-        .map(|interface| (interface.name.as_str(), interface))
-        .collect();
-    for (name, instance) in items {
-        *instance = by_name
-            .get(name)
-            .map(|interface| of(interface))
-            .unwrap_or_default();
-    }
-    Ok(())
 }
 
 /// Encodes one step of a plan as input for the plan's id. It uses JSON because, unlike `Debug` output, that is stable

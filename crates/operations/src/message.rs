@@ -35,7 +35,7 @@ pub struct Message {
     pub status: String,
     /// What has become of it in the end.
     pub outcome: Outcome,
-    /// The result of this very sequence for each destination; empty with nodes before version 0.4.
+    /// The result of this very sequence for each destination.
     pub results: Vec<DeliveryResult>,
     /// The final rejections of this very sequence. `status` and `results` count them as failures.
     pub final_rejections: Vec<FinalRejection>,

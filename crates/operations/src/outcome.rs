@@ -19,7 +19,7 @@ pub const REJECTED: &str = "rejected";
 pub struct Outcome {
     /// A status of a message: `delivered` only if every destination has it, and otherwise `partly_delivered` if one has.
     /// `rejected` if it stands finally rejected for every destination.
-    /// `continued` if a copy was made of which the outcome is unknown, as with nodes before version 0.3.
+    /// `continued` if a copy was made of which the outcome is unknown.
     pub status: String,
     /// Says it for people; empty if the message's own `status` says it all.
     pub text: String,
@@ -213,8 +213,8 @@ fn sentence(message: &proto::Message, rejections: &[FinalRejection]) -> String {
     texts.collect::<Vec<_>>().join("; ")
 }
 
-/// Returns the time at which a copy was made, or 0 if the message is not a copy. Below feature level 5, the time is
-/// available only from the message's events.
+/// Returns the time at which a copy was made, or 0 if the message is not a copy. For a copy from below feature
+/// level 5, the time is available only from the message's events.
 pub(crate) fn made_at_ms(message: &proto::Message) -> u64 {
     use MessageEventKind::{Redriven, Resent};
     let source = message.redrive_of.max(message.resend_of);

@@ -4,7 +4,6 @@
 //! The leader plans each interface separately. The plan's id is also the repair's id on each interface, so execution is
 //! idempotent: running the plan again only continues it.
 
-mod before_level_6;
 mod execution;
 mod plain;
 mod report;
@@ -20,7 +19,6 @@ use ordo_client::proto::{
     RepairMessagesResponse, RepairReason, RepairSelection,
 };
 use ordo_client::{Admin, CallError, MessageSelector, Reason, Uuid};
-use ordo_core::FeatureLevel;
 use ordo_wire::status::Failure;
 
 pub use self::plain::PlainResend;
@@ -142,8 +140,6 @@ pub struct RepairPlan {
     pub parts: Vec<RepairPlanPart>,
     /// Human-readable notes on messages that the search could not examine.
     notes: Vec<String>,
-    has_repairs: bool,
-    checks_repairs: bool,
 }
 
 /// One interface's part of a repair plan, and its progress.
@@ -160,20 +156,6 @@ pub struct RepairPlanPart {
     error: String,
     /// True if a call's outcome is unknown, so that more copies may have been appended than `response` says.
     is_unknown: bool,
-}
-
-/// Returns true if the cluster stores repairs, checks their results, and can run a redrive as a repair (feature level
-/// 7).
-pub async fn has_checked_repairs(admin: &Admin) -> Result<bool, CallError> {
-    admin.has_level(FeatureLevel::CHECKED_REPAIRS.0).await
-}
-
-/// Returns true if the cluster has feature level 8, which adds selection by processing time and reading the contents
-/// with which a message entered its stages.
-pub async fn has_processing_time_filters(admin: &Admin) -> Result<bool, CallError> {
-    admin
-        .has_level(FeatureLevel::PROCESSING_TIME_FILTERS.0)
-        .await
 }
 
 /// Returns warnings about those of `sequences` that are outdated, for example canceled or replaced. It serves callers
@@ -270,17 +252,11 @@ impl RepairPlan {
         selected: Vec<SelectedSequences>,
         repair: RepairOptions,
     ) -> Self {
-        let mut plan = Self {
-            repair,
-            has_repairs: true,
-            ..Self::default()
-        };
+        let mut plan = Self::new(repair);
         // Use a short timeout. If the cluster is down, the caller's real request will report that after the usual
         // timeout.
         let admin = admin.clone().timeout(WARNING_DRY_RUN_TIMEOUT);
-        if let Err(error) = plan.add(&admin, selected, RepairSelection::Named).await
-            && error.refusal().code != tonic::Code::Unimplemented
-        {
+        if let Err(error) = plan.add(&admin, selected, RepairSelection::Named).await {
             plan.notes.push(format!(
                 "It was not checked whether the messages are outdated: {error}"
             ));
@@ -288,28 +264,23 @@ impl RepairPlan {
         plan
     }
 
-    /// Plans a plain redrive (one that is not run as a repair), only to obtain warnings. The plan is empty below
-    /// feature level 7.
+    /// Plans a plain redrive (one that is not run as a repair), only to obtain warnings.
     pub async fn of_plain_redrive(
         admin: &Admin,
         dead_letters: Vec<SelectedSequences>,
         is_from_original: bool,
-    ) -> Result<Self, CallError> {
-        if !has_checked_repairs(admin).await? {
-            return Ok(Self::default());
-        }
+    ) -> Self {
         let repair = RepairOptions {
             edit: is_from_original.then(crate::dead_letters::from_original),
             ..RepairKind::Redrive.into()
         };
-        Ok(Self::for_warnings(admin, dead_letters, repair).await)
+        Self::for_warnings(admin, dead_letters, repair).await
     }
 
     /// Replans with `repeat_later` if the plan would deliver messages out of order within a key. Does nothing if a
     /// selected message has no key, because all later messages would then be repeated.
     pub async fn keep_order_of_keys(&mut self, admin: &Admin) -> Result<(), CallError> {
-        if !self.checks_repairs
-            || self.repair.repeat_later
+        if self.repair.repeat_later
             || self.without_key() > 0
             || self.total(|counts| counts.out_of_order) == 0
         {
@@ -340,7 +311,7 @@ impl RepairPlan {
         selection: RepairSelection,
         repair: RepairOptions,
     ) -> Result<Self, CallError> {
-        let mut plan = Self::new(admin, repair).await?;
+        let mut plan = Self::new(repair);
         plan.add(admin, selected, selection).await?;
         plan.identify_in(admin, scope, None).await?;
         Ok(plan)
@@ -361,7 +332,7 @@ impl RepairPlan {
             prefix: selection.prefix,
             ..MessageListFilter::default()
         };
-        let mut plan = Self::new(admin, repair).await?;
+        let mut plan = Self::new(repair);
         plan.add(admin, selected, RepairSelection::Unspecified)
             .await?;
         plan.identify_in(
@@ -381,7 +352,7 @@ impl RepairPlan {
         scope: &MessageListFilter,
         time_range: Option<(u64, u64)>,
     ) -> Result<(), CallError> {
-        if self.has_repairs && self.identify(time_range).is_err() {
+        if self.identify(time_range).is_err() {
             let planned: BTreeSet<_> = self
                 .parts
                 .iter()
@@ -433,7 +404,7 @@ impl RepairPlan {
             OutcomeFilter::Unacknowledged => RepairSelection::Unacknowledged,
             _ => RepairSelection::NotAccepted,
         };
-        let mut plan = Self::new(admin, repair).await?;
+        let mut plan = Self::new(repair);
         plan.notes = found.notes.into_iter().chain(missed).collect();
         plan.add(admin, found.by_interface.into_values().collect(), selection)
             .await?;
@@ -459,7 +430,7 @@ impl RepairPlan {
         selection: RepairSelection,
         repair: RepairOptions,
     ) -> Result<Self, CallError> {
-        let mut plan = Self::new(admin, repair).await?;
+        let mut plan = Self::new(repair);
         plan.add(admin, selected, selection).await?;
         plan.identify(None)?;
         Ok(plan)
@@ -494,41 +465,18 @@ impl RepairPlan {
 
     /// Plans the completion of the stored or started repairs on the interface or prefix that `scope` selects.
     pub async fn unfinished(admin: &Admin, scope: &MessageListFilter) -> Result<Self, CallError> {
-        let selected = if has_checked_repairs(admin).await? {
-            OpenRepairs::read(admin, scope).await?.unfinished()
-        } else {
-            in_scope(admin, scope, |interface| {
-                interface
-                    .destinations
-                    .iter()
-                    .all(|state| state.operator_hold.is_some())
-            })
-            .await?
-        };
-        let mut plan = Self {
-            has_repairs: true,
-            ..Self::default()
-        };
+        let selected = OpenRepairs::read(admin, scope).await?.unfinished();
+        let mut plan = Self::default();
         plan.add(admin, selected, RepairSelection::Unspecified)
             .await?;
         Ok(plan)
     }
 
-    async fn new(admin: &Admin, repair: RepairOptions) -> Result<Self, CallError> {
-        let checks_repairs = has_checked_repairs(admin).await?;
-        if !checks_repairs
-            && (repair.kind == RepairKind::Redrive
-                || repair.kind == RepairKind::Reprocess && repair.contents().is_some())
-        {
-            let text = "this kind of repair needs feature level 7; upgrade all nodes, then run `ordo cluster level raise`";
-            return Err(refused(Failure::new(Reason::FeatureLevel, text)));
-        }
-        Ok(Self {
+    fn new(repair: RepairOptions) -> Self {
+        Self {
             repair,
-            checks_repairs,
-            has_repairs: checks_repairs || admin.has_repairs().await?,
             ..Self::default()
-        })
+        }
     }
 
     async fn add(
@@ -546,8 +494,7 @@ impl RepairPlan {
                 ..RepairPlanPart::default()
             })
             .collect();
-        let has_repairs = self.has_repairs;
-        let planned = stream::iter(planning).map(|part| part.planned(admin, has_repairs));
+        let planned = stream::iter(planning).map(|part| part.planned(admin));
         let planned: Vec<_> = planned
             .buffer_unordered(INTERFACES_AT_ONCE)
             .try_collect()
@@ -633,11 +580,6 @@ impl RepairPlan {
         self.parts.iter().map(|part| part.appended_before).sum()
     }
 
-    /// Returns true if the plan is idempotent: executing it again under the same id sends nothing twice.
-    pub const fn can_be_continued(&self) -> bool {
-        self.has_repairs
-    }
-
     /// Returns the number of interfaces on which the repair is not finished.
     pub fn interfaces_left(&self) -> usize {
         self.parts
@@ -648,16 +590,12 @@ impl RepairPlan {
 }
 
 impl RepairPlanPart {
-    async fn planned(mut self, admin: &Admin, has_repairs: bool) -> Result<Self, CallError> {
+    async fn planned(mut self, admin: &Admin) -> Result<Self, CallError> {
         let request = RepairMessagesRequest {
             dry_run: true,
             ..self.request.clone()
         };
-        let response = if has_repairs {
-            admin.repair_messages(request).await
-        } else {
-            before_level_6::plan(admin, request).await
-        };
+        let response = admin.repair_messages(request).await;
         self.response = response.map_err(|mut error| {
             if let CallError::Refused(refusal) = &mut error {
                 refusal.text = format!("{}: {}", self.request.interface, refusal.text);

@@ -285,7 +285,7 @@ impl ResumePlan {
     /// fails, so the result may be shorter than `deliveries`.
     async fn resume_in_batches(&self, admin: &Admin) -> Vec<bool> {
         let mut resumed = Vec::new();
-        if !calls::should_batch(admin, self.deliveries.len()).await {
+        if self.deliveries.len() <= 1 {
             return resumed;
         }
         for batch in self.deliveries.chunks(INTERFACE_CHANGES_MAX) {

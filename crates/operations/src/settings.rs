@@ -304,12 +304,8 @@ pub fn id_hours(config: &InterfaceConfig) -> u32 {
 
 /// Returns true if the interface is guaranteed to deduplicate against stored ids too, beyond its last `dedup_messages`
 /// messages.
-pub async fn stores_ids(admin: &ordo_client::Admin, config: &InterfaceConfig) -> bool {
+pub const fn stores_ids(config: &InterfaceConfig) -> bool {
     config.dedup_messages >= limits::DEDUP_MESSAGES_DEFAULT
-        && admin
-            .has_level(ordo_core::FeatureLevel::STORED_IDS.0)
-            .await
-            .unwrap_or(false)
 }
 
 /// Sets the hours for which message ids are retained. Like [`set_kept_headers`], it writes the field only on a change,

@@ -4,7 +4,6 @@ mod bad_input;
 mod clones;
 mod commands;
 mod drills;
-mod earlier_clients;
 mod lost_quorum;
 mod measurements;
 mod receivers;

@@ -68,7 +68,7 @@ pub struct Args {
     #[arg(long)]
     release_held: bool,
     /// Add, remove or reorder stages even if there are messages or dead letters. Those keep the stages under which they
-    /// were accepted. Needs feature level 6.
+    /// were accepted.
     #[arg(long)]
     live: bool,
     /// Reset settings that the file omits to their defaults even if that deletes stored data, such as kept payloads.
@@ -89,11 +89,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         release_held: args.release_held,
         live: args.live,
         reset_omitted: args.reset_omitted,
-        ..ChangePlanOptions::default()
     };
     let admin = global.admin()?;
     let current = admin.all_interfaces(&options.prefix).await?;
-    let options = options.for_cluster(&admin, &current).await?;
     let plan = ChangePlan::from_declarations(declared, current, &options)
         .map_err(|error| UsageError(error.to_string()))?;
     args.plan.check(&plan.id())?;

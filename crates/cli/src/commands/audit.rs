@@ -13,9 +13,6 @@ use crate::args::{self, Global};
 use crate::output::{self, Output};
 use crate::views::{AuditRow, InterfaceReconciliation};
 
-/// The fixed audit retention of version 0.1 nodes, which do not report a retention.
-const RETENTION_DAYS_OF_0_1: u32 = 90;
-
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List the audit trail: who did or read what, when and why.
@@ -128,11 +125,9 @@ impl AuditPager {
     }
 
     fn advance_past(&mut self, page: &ListAuditRowsResponse) {
-        // Nodes of version 0.1 send no `through_number`.
-        let last = page.rows.last().map_or(0, |last| last.number);
-        let through = page.through_number.max(last).max(page.anchor_number);
+        let through = page.through_number.max(page.anchor_number);
         self.after_number = self.after_number.max(through);
-        self.incarnation = page.incarnation.max(ordo_wire::incarnation::FIRST);
+        self.incarnation = page.incarnation;
         self.is_filtered = page.filtered;
     }
 }
@@ -149,10 +144,7 @@ async fn retention(admin: &Admin, output: Output, days: Option<u32>) -> Result<(
         limit: 1,
         ..ListAuditRowsRequest::default()
     };
-    let days = match admin.audit_rows(request).await?.retention_days {
-        0 => RETENTION_DAYS_OF_0_1,
-        days => days,
-    };
+    let days = admin.audit_rows(request).await?.retention_days;
     output.done(
         &format!("audit rows are kept for {days} days"),
         &json!({ "days": days }),

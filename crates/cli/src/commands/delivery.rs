@@ -23,8 +23,8 @@ pub enum Command {
     /// Ingest and the stages continue until the backlog is full. Deliveries that were already sent can still be answered.
     /// The command waits up to 6 s for gateways to confirm that they begin no further message, and names the destinations
     /// that are unconfirmed or have one under way.
-    /// The hold survives restarts and restores, and needs feature level 4. From level 5 a destination has one hold for each
-    /// reason, at most 8, and is sent nothing until all have ended.
+    /// The hold survives restarts and restores. A destination has one hold for each reason, at most 8, and is sent nothing
+    /// until all have ended.
     Hold(hold::Args),
     /// Resume a suspended or held destination, or many of them: the next message is sent immediately.
     ///
@@ -45,8 +45,7 @@ pub enum Command {
     Received(received::Args),
     /// Record that messages which the receiver rejected after their delivery need no resend.
     ///
-    /// That ends their problem in `ordo status`. `ordo message list --outcome rejected` still lists them. Needs feature
-    /// level 5.
+    /// That ends their problem in `ordo status`. `ordo message list --outcome rejected` still lists them.
     Dismiss(dismiss::Dismiss),
 }
 

@@ -90,11 +90,11 @@ pub struct Redrive {
     #[arg(long, requires = "sequence", conflicts_with = "dry_run", conflicts_with_all = BULK_OPTIONS)]
     in_place_only: bool,
     /// Begin again at the first stage, with the payload and headers as they were ingested. A filter may then select at
-    /// most 10,000 dead letters. Needs feature level 5, and --keep-original on an interface whose stages replace payloads.
+    /// most 10,000 dead letters. Needs --keep-original on an interface whose stages replace payloads.
     #[arg(long, conflicts_with = "limit")]
     from_original: bool,
     /// Keep the order of each key: move its later waiting messages behind the redriven one, and send its later delivered
-    /// ones again. The output is then that of `ordo resend`. Needs feature level 7.
+    /// ones again. The output is then that of `ordo resend`.
     #[arg(long)]
     repeat_later: bool,
     /// Show how the redrive would affect message order, without changing anything.
@@ -121,10 +121,10 @@ pub struct EditArgs {
     #[command(flatten)]
     edit: Edit,
     /// Keep the order of each key: move its later waiting messages behind the redriven one, and send its later delivered
-    /// ones again. The output is then that of `ordo resend`. Needs feature level 7.
+    /// ones again. The output is then that of `ordo resend`.
     #[arg(long)]
     repeat_later: bool,
-    /// Show what would be sent, without changing anything. Needs feature level 7.
+    /// Show what would be sent, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

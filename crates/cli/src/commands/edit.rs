@@ -32,12 +32,11 @@ pub struct Edit {
     /// Set this header; an empty value removes it. Other headers are kept.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     pub headers: Vec<Header>,
-    /// Give the message this key, as when the patient was wrong. Not for a message that is blocking a destination. Needs
-    /// feature level 7.
+    /// Give the message this key, as when the patient was wrong. Not for a message that is blocking a destination.
     #[arg(long, value_name = "KEY", value_parser = values::key)]
     pub set_key: Option<Bytes>,
     /// Use the payload and headers as they were ingested, and begin again at the first stage. Not for a message that is
-    /// blocking a destination. Needs feature level 5, but not the role reader.
+    /// blocking a destination. Does not need the role reader.
     #[arg(long, conflicts_with_all = ["payload", "raw", "item", "headers", "set_key"])]
     pub from_original: bool,
 }

@@ -14,8 +14,8 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Result, bail};
 use clap::builder::RangedU64ValueParser;
+use ordo_client::Admin;
 use ordo_client::proto::{self, CreateInterfaceRequest, InterfaceConfig};
-use ordo_client::{Admin, Reason};
 use ordo_operations::changes::{self, ChangePlanOptions, InterfaceRunState};
 use ordo_wire::limits::FIRST_SEQUENCE_MAX;
 use serde_json::json;
@@ -49,7 +49,7 @@ pub enum Command {
     /// Continue another system's numbers: set the first sequence of many interfaces to its last one + 1.
     ///
     /// Nothing is changed if the file has an error or an unknown name, or if an interface can no longer start there. A
-    /// second run changes nothing. Needs feature level 4.
+    /// second run changes nothing.
     SetFirstSequences(SetFirstSequences),
     /// Stop accepting messages and assigning work. Released messages are still delivered.
     Pause(InterfaceSelectionArgs),
@@ -67,13 +67,13 @@ pub enum Command {
     ///
     /// The interfaces must be draining and have an operator hold. Their waiting messages and the dead letters of their
     /// stages are copied, and then cancelled. If the command fails, run it again. It needs the roles operator and reader,
-    /// the role producer for --to, and feature level 5; a payload that a stage has replaced needs --keep-original.
+    /// and the role producer for --to; a payload that a stage has replaced needs --keep-original.
     HandBack(HandBack),
     /// Give an interface back to the system that had it before: a JMS bridge with `forward_queue` sends its new messages
     /// there.
     ///
     /// The interface must be draining, drained and without dead letters. It then refuses new messages until
-    /// `ordo interface switch-over`. This needs feature level 4.
+    /// `ordo interface switch-over`.
     SwitchBack(InterfaceSelectionArgs),
     /// Take over an interface that was switched back: it accepts messages again, and every destination gets an operator
     /// hold.
@@ -99,14 +99,14 @@ pub struct Create {
     #[arg(long)]
     paused: bool,
     /// Put an operator hold on every destination: nothing is sent until `ordo delivery resume`. Its reason is that of
-    /// --why. Needs feature level 4.
+    /// --why.
     #[arg(long)]
     held: bool,
-    /// The sequence of the first message, from 1 (the default) to 10^14. Above 1 it needs feature level 4.
+    /// The sequence of the first message, from 1 (the default) to 10^14.
     #[arg(long, value_name = "SEQUENCE", value_parser = first_sequence())]
     first_sequence: Option<u64>,
     /// Accept no message until the first sequence is set, with `ordo interface set-first-sequences` or `update
-    /// --first-sequence`. Needs feature level 5.
+    /// --first-sequence`.
     #[arg(long, conflicts_with = "first_sequence")]
     first_sequence_pending: bool,
 }
@@ -263,26 +263,15 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
     if given.hold_key {
         preferred.hold_keys_at_destinations();
     }
-    let is_implied = preferred != given;
-    let request = |config| CreateInterfaceRequest {
+    let request = CreateInterfaceRequest {
         held_like: Default::default(),
         name: create.name.clone(),
-        config: Some(config),
+        config: Some(preferred),
         held: create.held,
         first_sequence: create.first_sequence.unwrap_or(0),
         first_sequence_pending: create.first_sequence_pending,
     };
-    let created = match admin.create_interface_with(request(preferred)).await {
-        Err(error) if is_implied && error.refusal().reason == Reason::FeatureLevel => {
-            let created = admin.create_interface_with(request(given.clone())).await?;
-            output::note(
-                "note: --hold-key applies only to failures in stages; `on_failure=hold key` for destinations needs \
-                 a higher feature level (`ordo cluster level raise`)",
-            );
-            created
-        }
-        created => created?,
-    };
+    let created = admin.create_interface_with(request).await?;
     create.settings.note_ineffective_options(&given);
     if !create.settings.safe && changes::lacks_preset(&given) {
         advise_preset(&format!(

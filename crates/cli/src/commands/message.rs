@@ -314,7 +314,7 @@ impl Read {
 }
 
 impl Find {
-    /// Returns true if the query needs the `SearchMessages` RPC, added in version 0.2, and not `FindMessages`.
+    /// Returns true if the query needs the `SearchMessages` RPC, and not `FindMessages`.
     fn is_search(&self) -> bool {
         self.spans_many_interfaces() || self.text.is_some() || self.cursor.is_some()
     }

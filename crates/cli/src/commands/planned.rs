@@ -32,8 +32,8 @@ pub fn warn(risks: &[String]) {
     }
 }
 
-/// Prints the risks and, on a terminal, asks whether to proceed. Command forms that already existed in version 0.5.0
-/// call only [`warn`], because a prompt would block existing scripts that are started from a terminal.
+/// Prints the risks and, on a terminal, asks whether to proceed. Command forms that the manual shows without a
+/// prompt call only [`warn`], because a prompt would block scripts that are started from a terminal.
 pub async fn confirm(risks: &[String]) -> Result<()> {
     warn(risks);
     if risks.is_empty() || !is_interactive() {
@@ -81,20 +81,19 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         };
         bail!(NotFoundError(text.to_owned()));
     }
-    let is_new_form = kind == RepairKind::Redrive
+    let may_prompt = kind == RepairKind::Redrive
         || kind == RepairKind::Reprocess && plan.repair.edit.is_some()
         || !plan.repair.key.is_empty()
         || plan
             .parts
             .iter()
             .any(|part| part.request.selection() == RepairSelection::Differing);
-    if is_unseen && is_new_form && is_interactive() {
+    if is_unseen && may_prompt && is_interactive() {
         let mut risks = plan.risks();
         risks.extend(plan.keyless_redrives());
         confirm(&risks).await?;
     } else if is_unseen && kind == RepairKind::Redrive && !plan.risks().is_empty() {
-        // Refuse a risky redrive that was not confirmed. `ordo resend` must proceed for the sake of existing scripts,
-        // but no script relies on this newer form of redrive.
+        // Refuse a risky redrive that was not confirmed. `ordo resend` only warns, as the manual says.
         warn(&plan.risks());
         bail!(ConflictError(format!(
             "nothing was sent; to accept this, repeat the command with --plan-id {}",
@@ -125,10 +124,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
     let printed = output.done(&text, &object);
     executed?;
     if dry_run && !may_be_empty {
-        if !plan.repair.repeat_later
-            && plan.can_be_continued()
-            && plan.total(|counts| counts.out_of_order) > 0
-        {
+        if !plan.repair.repeat_later && plan.total(|counts| counts.out_of_order) > 0 {
             output::note("to send the later messages again too, add --repeat-later");
         }
         ExpectedPlan::offer(output, &plan.id);
@@ -152,7 +148,7 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
         format!("repeat the command with --plan-id {}", plan.id)
     };
     let mut signals = Signals::new()?;
-    if plan.can_be_continued() && plan.messages() > 1 && !is_confirmed {
+    if plan.messages() > 1 && !is_confirmed {
         output::note(&format!("if this is interrupted, {to_continue}"));
     }
     let is_interrupted = Cell::new(false);
@@ -175,7 +171,7 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
     let is_stale = result
         .as_ref()
         .is_err_and(|error| error.refusal().reason == Reason::Stale);
-    if left > 0 && !is_stale && plan.can_be_continued() {
+    if left > 0 && !is_stale {
         output::note(&format!(
             "not finished: {}. Keep their deliveries held; to continue, {to_continue}",
             counted(left, "interface")

@@ -193,7 +193,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 }
 
 /// Prints the open repairs if any of them still holds a destination. Called after `ordo delivery resume`, to explain
-/// why delivery stays stopped. Errors are ignored, because older nodes do not support the query.
+/// why delivery stays stopped. Errors are ignored, because the resume itself has succeeded.
 pub async fn note_holds(admin: &Admin, scope: &RepairScopeArgs) {
     if let Ok(open) = OpenRepairs::read(admin, &scope.filter()).await
         && open.interfaces.iter().any(|repair| !repair.held.is_empty())

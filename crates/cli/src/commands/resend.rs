@@ -12,8 +12,8 @@ use ordo_client::{Admin, Reason};
 use ordo_operations::ORDER_UNKNOWN;
 use ordo_operations::browse::MessageListFilter;
 use ordo_operations::resend::{
-    PlainResend, RepairOptions, RepairPlan, SelectedSequences, has_processing_time_filters,
-    last_edited_for, newest_version, time_range_of,
+    PlainResend, RepairOptions, RepairPlan, SelectedSequences, last_edited_for, newest_version,
+    time_range_of,
 };
 use serde_json::json;
 
@@ -55,17 +55,16 @@ pub struct Args {
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Vec<String>,
     /// Send the originals through the stages again, whose side effects then happen again. The stages may choose among
-    /// the given destinations. From feature level 6 on, this also replaces waiting, parked and failed messages. Needs
-    /// feature level 5, and --keep-original on an interface whose stages replace payloads.
+    /// the given destinations. This also replaces waiting, parked and failed messages. Needs --keep-original on an
+    /// interface whose stages replace payloads.
     #[arg(long, requires = "destination")]
     reprocess: bool,
     /// Also send the later delivered messages of each affected key again, so that the receiver ends in the right state.
-    /// After a message without a key, those are all later ones. Needs feature level 6.
+    /// After a message without a key, those are all later ones.
     #[arg(long)]
     repeat_later: bool,
     /// Edit one delivered or finally rejected message: send it with the payload in this file, or - for standard input. It passes no stage.
-    /// Needs feature level 6 and the role reader. With --reprocess and feature level 7, it takes the place of the original
-    /// and passes all stages.
+    /// Needs the role reader. With --reprocess, it takes the place of the original and passes all stages.
     #[arg(
         long,
         value_name = "FILE",
@@ -85,11 +84,10 @@ pub struct Args {
     /// version.
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::header, requires = "first", conflicts_with = "through")]
     set_header: Vec<Header>,
-    /// Edit one delivered message: give it this key, as when the patient was wrong. Needs feature level 7.
+    /// Edit one delivered message: give it this key, as when the patient was wrong.
     #[arg(long, value_name = "KEY", value_parser = values::key, requires = "first", conflicts_with = "through")]
     set_key: Option<Bytes>,
-    /// Complete the interrupted repairs of the interface, of those with the prefix, or of any. Below feature level 7, it
-    /// does not begin the interfaces that their command had not reached.
+    /// Complete the interrupted repairs of the interface, of those with the prefix, or of any.
     #[arg(long, conflicts_with_all = ["first", "destination", "repeat_later", "plan_id"])]
     finish: bool,
     /// Send a receiver that is behind the messages that it has lost, move all waiting ones behind them, and end its hold.
@@ -258,12 +256,10 @@ async fn build_edit(
     sequence: u64,
     destinations: &[String],
 ) -> Result<MessageEdit> {
-    let part = if !args.reprocess {
-        MessagePart::Unspecified
-    } else if has_processing_time_filters(admin).await? {
+    let part = if args.reprocess {
         MessagePart::BeforeStages
     } else {
-        MessagePart::Original
+        MessagePart::Unspecified
     };
     let mut request = ReadMessageRequest {
         interface,
@@ -304,7 +300,7 @@ async fn build_edit(
     edit.apply_to(current.payload, current.headers)
 }
 
-/// Resends a range of sequences with a single `ResendMessages` call, which nodes of every version support.
+/// Resends a range of sequences with a single `ResendMessages` call.
 async fn resend_range(
     admin: &Admin,
     output: Output,

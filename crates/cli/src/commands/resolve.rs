@@ -45,7 +45,7 @@ pub struct Args {
     #[arg(long, global = true)]
     generation: Option<u64>,
     /// To retry or edit a held key: also send the later delivered messages of the key again. The output is then that of
-    /// `ordo resend`, as with --dry-run and --plan-id. Needs feature level 7.
+    /// `ordo resend`, as with --dry-run and --plan-id.
     #[arg(long, global = true)]
     repeat_later: bool,
     #[command(flatten)]
@@ -69,7 +69,7 @@ pub enum Decision {
     #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] edit [OPTIONS]")]
     Edit(Edit),
     /// For messages that wait for a failing dependency, but are really bad: try all that the interface has now without
-    /// the circuit breaker, so that they can fail. Needs feature level 8.
+    /// the circuit breaker, so that they can fail.
     #[command(override_usage = "ordo resolve [INTERFACE] [SEQUENCE] bypass [OPTIONS]")]
     Bypass,
 }

@@ -80,10 +80,6 @@ impl Admin {
         let call = client.read_backup(ReceiverStream::new(outgoing));
         let mut responses = match timeout(self.timeout, call).await {
             Ok(Ok(responses)) => IncomingFrames::new(responses, dialed),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                let text = format!("the node at {address} is too old to serve backups; upgrade it");
-                return Err(Refusal::local(Code::Unimplemented, text));
-            }
             Ok(Err(status)) => return Err(dialed.refusal(status)),
             Err(_) => return Err(timeout_refusal(&address, self.timeout)),
         };

@@ -45,42 +45,16 @@ impl AdminCallKind {
     }
 }
 
-/// A query that a node must answer successfully before the actual call is sent to it, for example to confirm that the
-/// node understands the call's fields.
-pub(super) struct PreflightQuery {
-    call: EncodedCall,
-    /// Converts the query's error into the error to report for the actual call.
-    explain: fn(Status) -> Status,
-}
-
-impl PreflightQuery {
-    pub(super) fn new(request: &impl Rpc, explain: fn(Status) -> Status) -> Self {
-        let call = EncodedCall::of(request);
-        Self { call, explain }
-    }
-}
-
 impl Admin {
     /// Calls the leader, and retries transient failures as far as `kind` allows, until the timeout.
-    pub(crate) fn call<Q: Rpc>(
+    pub(crate) async fn call<Q: Rpc>(
         &self,
-        kind: AdminCallKind,
-        request: Q,
-    ) -> impl Future<Output = Result<Q::Response, CallError>> {
-        self.call_after(None, kind, request)
-    }
-
-    /// Like `call`, but each attempt first sends the `check` query, if any, to the same node, and continues only if
-    /// that succeeds.
-    pub(super) async fn call_after<Q: Rpc>(
-        &self,
-        check: Option<PreflightQuery>,
         kind: AdminCallKind,
         request: Q,
     ) -> Result<Q::Response, CallError> {
         let call = EncodedCall::of(&request);
         drop(request);
-        let frame = self.send_to_leader(check, kind, call).await?;
+        let frame = self.send_to_leader(kind, call).await?;
         Q::Response::from_frame(frame).map_err(|status| undecodable(status, kind))
     }
 
@@ -100,13 +74,12 @@ impl Admin {
     #[inline(never)]
     fn send_to_leader(
         &self,
-        check: Option<PreflightQuery>,
         kind: AdminCallKind,
         call: EncodedCall,
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async move {
             let send = |channel| -> BoxFuture<'_, _> {
-                Box::pin(self.send_after_checks(channel, check.as_ref(), kind, &call))
+                Box::pin(self.send_to_instance(channel, kind, &call))
             };
             self.send_with_retries(kind, &send).await
         })
@@ -177,12 +150,10 @@ impl Admin {
         }
     }
 
-    /// Sends the call on `channel`, after verifying the instance set by [`Admin::for_instance`] and sending the `check`
-    /// query, where these apply.
-    async fn send_after_checks(
+    /// Sends the call on `channel`, after verifying the instance set by [`Admin::for_instance`], if any.
+    async fn send_to_instance(
         &self,
         channel: Transport,
-        check: Option<&PreflightQuery>,
         kind: AdminCallKind,
         call: &EncodedCall,
     ) -> Result<Bytes, Status> {
@@ -198,9 +169,6 @@ impl Admin {
             .await?;
             let interface = GetInterfaceResponse::from_frame(read)?.interface;
             expected.check(&Instance::of(&interface.unwrap_or_default()))?;
-        }
-        if let Some(check) = check {
-            send(&check.call).await.map_err(check.explain)?;
         }
         send(call).await
     }
@@ -242,21 +210,6 @@ type Sender<'a> = dyn Fn(Transport) -> BoxFuture<'a, Result<Bytes, Status>> + Sy
 
 fn undecodable(status: Status, kind: AdminCallKind) -> CallError {
     final_error(Box::new(status.into()), kind)
-}
-
-/// Rewords an `Unimplemented` error to say that `what` needs nodes of `version`, followed by `remedy`. Other errors are
-/// returned unchanged.
-pub(crate) fn needs_version(
-    error: CallError,
-    what: &str,
-    version: &str,
-    remedy: &str,
-) -> CallError {
-    if error.refusal().code != Code::Unimplemented {
-        return error;
-    }
-    let text = format!("{what} needs nodes of version {version}; {remedy}");
-    CallError::Refused(Box::new(Refusal::local(Code::Unimplemented, text)))
 }
 
 const fn is_back_pressure(refusal: &Refusal) -> bool {

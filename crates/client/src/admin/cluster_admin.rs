@@ -6,13 +6,24 @@ use crate::error::CallError;
 use crate::uuid_of;
 use ordo_wire::v1::{
     AddNodeRequest, GetClusterStatusRequest, GetClusterStatusResponse, InitClusterRequest,
-    MoveNodeRequest, PromoteNodeRequest, RebuildNodeRequest, RebuildNodeResponse,
-    ReclaimDiskRequest, ReclaimDiskResponse, RemoveNodeRequest, TransferLeadershipRequest,
+    MoveNodeRequest, PromoteNodeRequest, RaiseFeatureLevelRequest, RaiseFeatureLevelResponse,
+    RebuildNodeRequest, RebuildNodeResponse, ReclaimDiskRequest, ReclaimDiskResponse,
+    RemoveNodeRequest, TransferLeadershipRequest,
 };
 use std::time::Duration;
 use uuid::Uuid;
 
 impl Admin {
+    /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone. The call is
+    /// idempotent.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Refused until every member, learners included, confirms that it supports that level.
+    pub async fn raise_feature_level(&self) -> Result<RaiseFeatureLevelResponse, CallError> {
+        let request = RaiseFeatureLevelRequest {};
+        self.call(AdminCallKind::Repeatable, request).await
+    }
+
     /// Forms a cluster from the node at `address` and its configured peers, and returns the cluster's id. A cluster can
     /// be initialized only once.
     ///

@@ -2,7 +2,6 @@
 
 use super::Admin;
 use super::call::AdminCallKind;
-use super::search::probe_for;
 use crate::error::CallError;
 use ordo_wire::v1::{
     DiscardDeadLetterRequest, DiscardDeadLettersRequest, DiscardDeadLettersResponse,
@@ -40,8 +39,7 @@ impl Admin {
         &self,
         request: ListDeadLettersRequest,
     ) -> Result<ListDeadLettersResponse, CallError> {
-        let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, AdminCallKind::Read, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns a dead letter with its payload and history. `destination` is empty for a message that failed in a stage.
@@ -129,7 +127,6 @@ impl Admin {
         &self,
         request: RedriveDeadLetterRequest,
     ) -> Result<RedriveDeadLetterResponse, CallError> {
-        self.check_edit(request.edit.as_ref()).await?;
         self.call(AdminCallKind::Change, request).await
     }
 
@@ -144,8 +141,7 @@ impl Admin {
         request: RedriveDeadLettersRequest,
     ) -> Result<RedriveDeadLettersResponse, CallError> {
         let kind = AdminCallKind::change_unless(request.dry_run);
-        let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, kind, request).await
+        self.call(kind, request).await
     }
 
     /// Atomically discards the dead letters that match a filter. With `dry_run` nothing changes, and the response says
@@ -158,7 +154,6 @@ impl Admin {
         request: DiscardDeadLettersRequest,
     ) -> Result<DiscardDeadLettersResponse, CallError> {
         let kind = AdminCallKind::change_unless(request.dry_run);
-        let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, kind, request).await
+        self.call(kind, request).await
     }
 }

@@ -2,10 +2,8 @@
 
 use super::Admin;
 use super::call::{AdminCallKind, present};
-use super::levels::before_version_0_4;
 use crate::bounded_reason;
 use crate::error::CallError;
-use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     AwaitingMessages, DestinationState, DismissRejectionsRequest, DismissRejectionsResponse,
     FindAwaitedRepliesRequest, MarkReceivedRequest, NoteDeliveryRequest, NoteOversizedRequest,
@@ -113,8 +111,7 @@ impl Admin {
         present(response.destination)
     }
 
-    /// Records that an operator has dealt with messages that a receiver rejected after their delivery. Needs feature
-    /// level 5.
+    /// Records that an operator has dealt with messages that a receiver rejected after their delivery.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -122,20 +119,7 @@ impl Admin {
         &self,
         request: DismissRejectionsRequest,
     ) -> Result<DismissRejectionsResponse, CallError> {
-        if request.overdue {
-            self.require_level(FeatureLevel::AWAITED_REPLIES, "dismissing overdue replies")
-                .await?;
-        }
-        if request.unmatched > 0 {
-            // An older node would ignore `unmatched`, and dismiss all late rejections instead.
-            self.require_level(
-                FeatureLevel::UNMATCHED_REJECTIONS,
-                "dismissing unmatched rejections",
-            )
-            .await?;
-        }
-        let response = self.call(AdminCallKind::Change, request).await;
-        response.map_err(before_version_0_4("dismissing a rejection", None))
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Finds the delivered messages that still await a receiver's reply matching each query. Takes up to 256 queries,
@@ -156,7 +140,7 @@ impl Admin {
         Ok(response.results)
     }
 
-    /// Updates the set of replies that a destination awaits from its receiver. Needs feature level 7.
+    /// Updates the set of replies that a destination awaits from its receiver.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -170,7 +154,7 @@ impl Admin {
     /// shows the refusal.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.7 refuse the call.
+    /// See [`CallError`].
     pub async fn note_oversized(&self, interface: &str, limit_bytes: u32) -> Result<(), CallError> {
         let request = NoteOversizedRequest {
             interface: interface.to_owned(),
@@ -184,7 +168,7 @@ impl Admin {
     /// Reports a gateway's warnings, so that the cluster's status shows them.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.8 refuse the call.
+    /// See [`CallError`].
     pub async fn report_gateway(
         &self,
         report: ReportGatewayRequest,

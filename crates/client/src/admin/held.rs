@@ -3,7 +3,6 @@
 use super::Admin;
 use super::call::AdminCallKind;
 use crate::error::CallError;
-use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     Held, ListHeldRequest, ListHeldResponse, ReleaseInterfacesRequest, ReleaseInterfacesResponse,
     ResolveKeyRequest, ResolveKeyResponse, ResolveMessageRequest, ResolveMessageResponse,
@@ -85,7 +84,6 @@ impl Admin {
         &self,
         request: ResolveMessageRequest,
     ) -> Result<ResolveMessageResponse, CallError> {
-        self.check_edit(request.edit.as_ref()).await?;
         self.call(AdminCallKind::Change, request).await
     }
 
@@ -98,14 +96,6 @@ impl Admin {
         &self,
         request: ResolveKeyRequest,
     ) -> Result<ResolveKeyResponse, CallError> {
-        self.check_edit(request.edit.as_ref()).await?;
-        if !request.destination.is_empty() {
-            self.require_level(
-                FeatureLevel::DESTINATION_POLICIES,
-                "resolving a key for a destination",
-            )
-            .await?;
-        }
         self.call(AdminCallKind::Change, request).await
     }
 }

@@ -1,10 +1,8 @@
 //! Calls that create, change and inspect interfaces.
 
 use super::Admin;
-use super::call::{AdminCallKind, needs_version, present};
-use super::levels::{needed_to_create, needed_to_update};
+use super::call::{AdminCallKind, present};
 use crate::error::{CallError, Refusal};
-use ordo_wire::v1::interface_change::Change;
 use ordo_wire::v1::{
     ChangeInterfacesRequest, CreateInterfaceRequest, DeleteInterfaceRequest,
     ExplainInterfaceRequest, ExplainInterfaceResponse, GetInterfaceRequest, Interface,
@@ -32,8 +30,7 @@ impl Admin {
     }
 
     /// Like [`Admin::create_interface`], but takes the full request: `held` puts an operator hold on every destination,
-    /// and `first_sequence` sets the sequence of the first message. Both need feature level 4, and
-    /// `first_sequence_pending` needs level 5.
+    /// and `first_sequence` sets the sequence of the first message.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -41,7 +38,6 @@ impl Admin {
         &self,
         request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        self.require(needed_to_create(&request)).await?;
         let response = self.call(AdminCallKind::Change, request).await?;
         present(response.interface)
     }
@@ -66,8 +62,7 @@ impl Admin {
     }
 
     /// Like [`Admin::update_interface`], but takes the full request. A change that would release held messages is
-    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless `release_held` is set. `live` and `update_mask`
-    /// need feature level 6.
+    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless `release_held` is set.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -75,7 +70,6 @@ impl Admin {
         &self,
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        self.require(needed_to_update(&request)).await?;
         present(self.call(AdminCallKind::Change, request).await?.interface)
     }
 
@@ -89,8 +83,6 @@ impl Admin {
         before: &InterfaceConfig,
         mut request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        self.require(needed_to_update(&request)).await?;
-        // An older leader ignores the mask and applies the whole configuration.
         request.update_mask = request
             .config
             .as_ref()
@@ -118,8 +110,7 @@ impl Admin {
     /// results say which changes would be refused.
     ///
     /// # Errors
-    /// See [`CallError`]. The whole call is refused if the caller lacks a role for one of the changes, if the nodes
-    /// have version 0.1, or if a creation has `held` or `first_sequence` below feature level 4.
+    /// See [`CallError`]. The whole call is refused if the caller lacks a role for one of the changes.
     pub async fn change_interfaces(
         &self,
         changes: Vec<InterfaceChange>,
@@ -129,7 +120,7 @@ impl Admin {
     }
 
     /// Like [`Admin::change_interfaces`], with the [instance](Admin::for_instance) that each change is meant for. An
-    /// empty string matches any instance. Nodes before version 0.3 ignore `instances`.
+    /// empty string matches any instance.
     ///
     /// # Errors
     /// See [`Admin::change_interfaces`].
@@ -139,13 +130,6 @@ impl Admin {
         instances: Vec<String>,
         dry_run: bool,
     ) -> Result<Vec<Result<u64, Refusal>>, CallError> {
-        let needed = changes.iter().filter_map(|change| match &change.change {
-            Some(Change::Create(request)) => needed_to_create(request),
-            Some(Change::Update(request)) => needed_to_update(request),
-            _ => None,
-        });
-        let needed = needed.max();
-        self.require(needed).await?;
         let count = changes.len();
         let kind = AdminCallKind::change_unless(dry_run);
         let request = ChangeInterfacesRequest {
@@ -153,11 +137,7 @@ impl Admin {
             dry_run,
             instances,
         };
-        let called = self.call(kind, request);
-        let response = called.await.map_err(|error| {
-            let what = "changing many interfaces at once";
-            needs_version(error, what, "0.2", "upgrade the cluster")
-        })?;
+        let response = self.call(kind, request).await?;
         let results = present(Some(response.results).filter(|all| all.len() == count))?;
         let results = results.into_iter().map(|result| {
             if result.error.is_empty() {

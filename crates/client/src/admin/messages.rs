@@ -2,10 +2,8 @@
 
 use super::Admin;
 use super::call::{AdminCallKind, present};
-use super::levels::before_version_0_4;
 use crate::bytes_of;
 use crate::error::CallError;
-use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
     AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
     CancelMessageResponse, EndRepairRequest, EndRepairResponse, FindMessagesRequest,
@@ -104,14 +102,7 @@ impl Admin {
         &self,
         request: ResendMessagesRequest,
     ) -> Result<ResendMessagesResponse, CallError> {
-        let is_list = !request.sequences.is_empty() && request.from_sequence == 0;
-        let explain = before_version_0_4(
-            "resending a list of sequences",
-            is_list.then_some("from_sequence"),
-        );
-        self.call(AdminCallKind::Change, request)
-            .await
-            .map_err(explain)
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Plans a repair and, unless it is a dry run, executes the plan or its next part. Repeat the call until the
@@ -119,15 +110,11 @@ impl Admin {
     /// six times the usual timeout.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.5 do not have the call; see [`Self::has_repairs`].
+    /// See [`CallError`].
     pub async fn repair_messages(
         &self,
         request: RepairMessagesRequest,
     ) -> Result<RepairMessagesResponse, CallError> {
-        if request.has_contents || !request.key.is_empty() {
-            self.require_level(FeatureLevel::CHECKED_REPAIRS, "this kind of edit")
-                .await?;
-        }
         let admin = self.clone().timeout(self.timeout.saturating_mul(6));
         admin.call(AdminCallKind::Repeatable, request).await
     }
@@ -136,7 +123,7 @@ impl Admin {
     /// from them.
     ///
     /// # Errors
-    /// See [`CallError`]. Nodes before version 0.6 do not have the call.
+    /// See [`CallError`].
     pub async fn list_repairs(
         &self,
         request: ListRepairsRequest,
@@ -144,7 +131,7 @@ impl Admin {
         self.call(AdminCallKind::Repeatable, request).await
     }
 
-    /// Abandons a repair, or accepts that its results differ from its preview. Needs feature level 7.
+    /// Abandons a repair, or accepts that its results differ from its preview.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -155,16 +142,8 @@ impl Admin {
         self.call(AdminCallKind::Repeatable, request).await
     }
 
-    /// Returns true if the cluster has feature level 6, which [`Self::repair_messages`] needs.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn has_repairs(&self) -> Result<bool, CallError> {
-        self.has_level(FeatureLevel::REPAIRS.0).await
-    }
-
     /// Sends the originals of finished messages through the stages again, as new sequences at the tail in order of
-    /// origin. With `dry_run` nothing changes, and the response says what would be done. Needs feature level 5.
+    /// origin. With `dry_run` nothing changes, and the response says what would be done.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if an original or record is not kept.
@@ -173,7 +152,6 @@ impl Admin {
         request: ReprocessMessagesRequest,
     ) -> Result<ReprocessMessagesResponse, CallError> {
         let kind = AdminCallKind::change_unless(request.dry_run);
-        let response = self.call(kind, request).await;
-        response.map_err(before_version_0_4("reprocessing", None))
+        self.call(kind, request).await
     }
 }

@@ -2,22 +2,20 @@
 
 use super::Admin;
 use super::call::{AdminCallKind, present};
-use super::levels::on_older_nodes;
 use crate::error::CallError;
-use ordo_wire::FeatureLevel;
 use ordo_wire::v1::{
-    EndDeliveryHoldRequest, EndDeliveryHoldResponse, EndedHold, GetOwnershipRequest,
-    GetOwnershipResponse, HoldDeliveryRequest, HoldDeliveryResponse, Interface, OwnershipQuery,
-    SetFirstSequenceRequest, SetForwardingRequest, SetForwardingResponse,
+    EndDeliveryHoldRequest, EndDeliveryHoldResponse, GetOwnershipRequest, GetOwnershipResponse,
+    HoldDeliveryRequest, HoldDeliveryResponse, Interface, OwnershipQuery, SetFirstSequenceRequest,
+    SetForwardingRequest, SetForwardingResponse,
 };
 
 impl Admin {
     /// Puts an operator hold on a destination, or on all of the interface's destinations if `destination` is empty.
-    /// Nothing more is sent until [`Admin::end_delivery_hold`]. A destination has one hold per `reason`; below feature
-    /// level 5, only the first hold is kept. The reason is shown with the hold, and has at most 255 bytes.
+    /// Nothing more is sent until [`Admin::end_delivery_hold`]. A destination has one hold per `reason`. The reason is
+    /// shown with the hold, and has at most 255 bytes.
     ///
     /// # Errors
-    /// See [`CallError`]. Needs feature level 4.
+    /// See [`CallError`].
     pub async fn hold_delivery(
         &self,
         interface: &str,
@@ -29,11 +27,7 @@ impl Admin {
             destination: destination.to_owned(),
             reason: reason.to_owned(),
         };
-        let called = self.call(AdminCallKind::Change, request);
-        called.await.map_err(on_older_nodes(
-            FeatureLevel::OPERATOR_HOLDS,
-            "an operator hold",
-        ))
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Ends all operator holds of a destination, or of all the interface's destinations if `destination` is empty.
@@ -41,7 +35,7 @@ impl Admin {
     /// ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) if the destination's turn has changed.
     ///
     /// # Errors
-    /// See [`CallError`]. Needs feature level 4.
+    /// See [`CallError`].
     pub async fn end_delivery_hold(
         &self,
         interface: &str,
@@ -54,17 +48,13 @@ impl Admin {
             turn: turn.unwrap_or(0),
             reason: None,
         };
-        let called = self.call(AdminCallKind::Change, request);
-        called.await.map_err(on_older_nodes(
-            FeatureLevel::OPERATOR_HOLDS,
-            "an operator hold",
-        ))
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Like [`Admin::end_delivery_hold`], but ends only the holds with exactly this `reason`.
     ///
     /// # Errors
-    /// See [`CallError`]. Needs feature level 4.
+    /// See [`CallError`].
     pub async fn end_delivery_hold_for(
         &self,
         interface: &str,
@@ -72,47 +62,20 @@ impl Admin {
         turn: Option<u32>,
         reason: &str,
     ) -> Result<EndDeliveryHoldResponse, CallError> {
-        if self.has_level(FeatureLevel::HOLD_REASONS.0).await? {
-            let request = EndDeliveryHoldRequest {
-                interface: interface.to_owned(),
-                destination: destination.to_owned(),
-                turn: turn.unwrap_or(0),
-                reason: Some(reason.to_owned()),
-            };
-            return self.call(AdminCallKind::Change, request).await;
-        }
-        // Below level 5 a node would ignore the reason, so compare it here. A destination then has only one hold, and
-        // passing the turn ensures that the same hold is ended.
-        let read = self.get_interface(interface).await?;
-        let mut answer = EndDeliveryHoldResponse {
-            interface: Some(read.clone()),
-            ..EndDeliveryHoldResponse::default()
+        let request = EndDeliveryHoldRequest {
+            interface: interface.to_owned(),
+            destination: destination.to_owned(),
+            turn: turn.unwrap_or(0),
+            reason: Some(reason.to_owned()),
         };
-        for state in read.destinations {
-            let is_meant = destination.is_empty() || state.name == destination;
-            if is_meant
-                && state
-                    .operator_hold
-                    .is_some_and(|hold| hold.reason == reason)
-            {
-                let turn = turn.filter(|turn| *turn > 0).or(Some(state.turn));
-                let one = self.end_delivery_hold(interface, &state.name, turn).await?;
-                answer.interface = one.interface;
-                answer.destinations.extend(one.destinations);
-                answer.ended.push(EndedHold {
-                    destination: state.name,
-                    reason: reason.to_owned(),
-                });
-            }
-        }
-        Ok(answer)
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Sets the sequence of the first message of an interface that has never accepted a message. Setting the current
     /// value always succeeds, and changes nothing unless the first sequence is still pending.
     ///
     /// # Errors
-    /// See [`CallError`]. Needs feature level 4.
+    /// See [`CallError`].
     pub async fn set_first_sequence(
         &self,
         interface: &str,
@@ -122,10 +85,7 @@ impl Admin {
             interface: interface.to_owned(),
             first_sequence,
         };
-        let called = self.call(AdminCallKind::Change, request);
-        let response = called
-            .await
-            .map_err(on_older_nodes(FeatureLevel::MIGRATION, "first_sequence"))?;
+        let response = self.call(AdminCallKind::Change, request).await?;
         present(response.interface)
     }
 
@@ -134,7 +94,7 @@ impl Admin {
     /// the current value changes nothing.
     ///
     /// # Errors
-    /// See [`CallError`]. Needs feature level 4.
+    /// See [`CallError`].
     pub async fn set_forwarding(
         &self,
         interface: &str,
@@ -144,12 +104,7 @@ impl Admin {
             interface: interface.to_owned(),
             forwarding,
         };
-        let called = self.call(AdminCallKind::Change, request);
-        let switching = on_older_nodes(
-            FeatureLevel::MIGRATION,
-            "switching an interface back or over",
-        );
-        called.await.map_err(switching)
+        self.call(AdminCallKind::Change, request).await
     }
 
     /// Returns, for each query in order, whether the interface exists, whether it is switched back, and which of the
@@ -157,17 +112,14 @@ impl Admin {
     /// change that had completed before the call.
     ///
     /// # Errors
-    /// See [`CallError`]. Needs feature level 4, and the role `producer` on each interface.
+    /// See [`CallError`]. Needs the role `producer` on each interface.
     pub async fn get_ownership(
         &self,
         interfaces: Vec<OwnershipQuery>,
     ) -> Result<GetOwnershipResponse, CallError> {
         let count = interfaces.len();
         let request = GetOwnershipRequest { interfaces };
-        let called = self.call(AdminCallKind::Read, request);
-        let response = called
-            .await
-            .map_err(on_older_nodes(FeatureLevel::MIGRATION, "reading ownership"))?;
+        let response = self.call(AdminCallKind::Read, request).await?;
         present(Some(response).filter(|response| response.interfaces.len() == count))
     }
 }

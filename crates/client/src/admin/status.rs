@@ -1,11 +1,8 @@
 //! Calls that describe the whole cluster: problems, interfaces by their state, clients and activity.
-//!
-//! Nodes of version 0.1 do not have these calls. The refusal then has the code [`tonic::Code::Unimplemented`].
 
 use super::Admin;
-use super::call::{AdminCallKind, needs_version};
+use super::call::AdminCallKind;
 use crate::error::CallError;
-use ordo_wire::unary::Rpc;
 use ordo_wire::v1::{
     GetActivityRequest, GetActivityResponse, GetPipelineRequest, GetPipelineResponse,
     ListClientsRequest, ListClientsResponse, ListProblemsRequest, ListProblemsResponse,
@@ -21,7 +18,7 @@ impl Admin {
         &self,
         request: ListProblemsRequest,
     ) -> Result<ListProblemsResponse, CallError> {
-        self.call_status("listing problems", request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns one page of the interfaces that match the request's filters, each with its worst problem.
@@ -32,8 +29,7 @@ impl Admin {
         &self,
         request: QueryInterfacesRequest,
     ) -> Result<QueryInterfacesResponse, CallError> {
-        let what = "filtering or sorting interfaces";
-        self.call_status(what, request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns one page of the connected workers and consumers.
@@ -44,7 +40,7 @@ impl Admin {
         &self,
         request: ListClientsRequest,
     ) -> Result<ListClientsResponse, CallError> {
-        self.call_status("listing clients", request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns the numbers of an interface's messages in each stage and for each destination.
@@ -55,7 +51,7 @@ impl Admin {
         let request = GetPipelineRequest {
             interface: interface.to_owned(),
         };
-        self.call_status("showing a pipeline", request).await
+        self.call(AdminCallKind::Read, request).await
     }
 
     /// Returns the samples of throughput, backlog and latency after `after_ms` (milliseconds since 1970), or all
@@ -65,12 +61,6 @@ impl Admin {
     /// See [`CallError`].
     pub async fn activity(&self, after_ms: u64) -> Result<GetActivityResponse, CallError> {
         let request = GetActivityRequest { after_ms };
-        self.call_status("showing activity", request).await
-    }
-
-    async fn call_status<Q: Rpc>(&self, what: &str, request: Q) -> Result<Q::Response, CallError> {
-        let response = self.call(AdminCallKind::Read, request).await;
-        let remedy = "upgrade all nodes";
-        response.map_err(|error| needs_version(error, what, "0.2", remedy))
+        self.call(AdminCallKind::Read, request).await
     }
 }

@@ -336,7 +336,7 @@ impl Delivery {
     /// [`Answer::Ack`].
     ///
     /// Every reply takes storage, so record one only if it says more than a plain acceptance. The reply is not recorded
-    /// if the code is empty, if the delivery is already acknowledged, or by nodes before version 0.3.
+    /// if the code is empty, or if the delivery is already acknowledged.
     pub fn ack_with(&self, code: &str, text: impl Into<String>) {
         self.acknowledge(note_of(code, text), None);
     }
@@ -467,8 +467,7 @@ impl Delivery {
     /// Like [`Delivery::answer`], but also records the receiver's reply, or the fact that there was none, for a
     /// consumer that forwards messages. Do not use this for a plain acceptance.
     ///
-    /// The reply's body is truncated to 16 KiB, and is visible only with the role `reader`. Below feature level 5 the
-    /// cluster ignores the reply.
+    /// The reply's body is truncated to 16 KiB, and is visible only with the role `reader`.
     ///
     /// # Errors
     /// See [`AnswerError`]. On error, no answer is sent.

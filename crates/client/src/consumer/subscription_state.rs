@@ -553,12 +553,7 @@ impl SubscriptionState {
 
     /// Handles the node's ending of this subscription, and returns whether and when to resubscribe.
     pub(super) fn on_ended(&self, reason: Reason, text: String) -> SubscriptionEndAction {
-        let refusal = if self.to.is_prefix && reason == Reason::UnknownInterface {
-            let text = "subscribing to a prefix needs feature level 8, and the leader is older than version 0.7";
-            Refusal::of_item(Reason::FeatureLevel.into(), text.to_owned(), 0)
-        } else {
-            Refusal::of_item(reason as i32, text, 0)
-        };
+        let refusal = Refusal::of_item(reason as i32, text, 0);
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Connecting;

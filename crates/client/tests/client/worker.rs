@@ -377,42 +377,21 @@ async fn a_deferral_that_is_refused_becomes_a_retry() {
 }
 
 #[tokio::test]
-async fn what_is_done_outside_has_one_name_however_often_a_message_comes() {
+async fn the_handler_gets_the_idempotency_key_that_the_node_sent() {
     let work = |assignment: Assignment| async move {
         Outcome::complete().with_header("key", assignment.idempotency_key().to_string())
     };
     let (_node, _worker, mut stream) = start(work).await;
-    let of = |sequence, origin, edits, incarnation| WorkAssignment {
-        origin,
-        edits,
-        incarnation,
-        ..assignment(sequence)
+    let sent = WorkAssignment {
+        idempotency_key: vec![7; 16].into(),
+        ..assignment(1)
     };
-    // A message, its redrive at the tail, an edited one, another one, and one that took the first one's sequence after a restore.
-    let assignments = [
-        of(1, 1, 0, 1),
-        of(9, 1, 0, 1),
-        of(9, 1, 1, 1),
-        of(2, 2, 0, 1),
-        of(1, 1, 0, 2),
-        WorkAssignment {
-            idempotency_key: vec![7; 16].into(),
-            ..of(1, 1, 0, 1)
-        },
-    ];
-    assign_these(&stream, assignments);
-    let reports = reports(&mut stream, 6).await;
-    let keys = reports.iter().map(|report| match &report.outcome {
+    assign_these(&stream, [sent]);
+    let key = match &reports(&mut stream, 1).await[0].outcome {
         Some(Reported::Complete(complete)) => complete.headers[0].value.clone(),
         other => panic!("{other:?}"),
-    });
-    let mut keys: Vec<String> = keys.collect();
-    assert_eq!(keys[0], keys[1]);
-    let sent = keys.pop();
-    assert_eq!(sent.unwrap(), "07070707-0707-0707-0707-070707070707");
-    keys.sort();
-    keys.dedup();
-    assert_eq!(keys.len(), 4);
+    };
+    assert_eq!(key, "07070707-0707-0707-0707-070707070707");
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         }
         ProblemKind::DependencyFailing => {
             "Fix the cause. Until then, every message fails that no circuit breaker holds back. A breaker works less \
-             well if a consumer serves several receivers without naming them, as gateways before version 0.7 do."
+             well if a consumer serves several receivers without naming them."
         }
         ProblemKind::FailedInOutage => {
             "These messages may be valid. Ordo does not send them again by itself."

@@ -70,7 +70,7 @@ pub struct ListedMessage {
     pub detail: String,
     /// Says both for people.
     pub standing: String,
-    /// The result of this very sequence for each destination; empty with nodes before version 0.4.
+    /// The result of this very sequence for each destination.
     pub results: Vec<DeliveryResult>,
     /// The destinations for which alone an operator has edited it.
     pub edited_for: Vec<String>,

@@ -111,7 +111,7 @@ fn a_file_has_no_formula_and_says_what_it_leaves_out() {
 }
 
 #[test]
-fn a_late_rejection_is_not_shown_as_delivered_and_an_older_node_gives_no_answer() {
+fn a_late_rejection_is_not_shown_as_delivered_and_a_message_without_results_has_no_answer() {
     let row = |results, only| {
         let message = proto::Message {
             status: MessageStatus::Delivered.into(),

@@ -2,7 +2,7 @@
 
 use ordo_client::proto::{Interface, InterfaceConfig};
 
-use super::{ChangePlanOptions, messages, undelivered};
+use super::{messages, undelivered};
 use crate::settings::{hours_text, id_hours, kept_headers};
 
 /// Data or a feature that an interface loses when a setting changes.
@@ -18,11 +18,7 @@ pub struct SettingLoss {
 
 /// Returns what the interface would lose with the settings `new`. An interface that has never had a message loses
 /// nothing.
-pub fn losses(
-    interface: &Interface,
-    new: &InterfaceConfig,
-    options: &ChangePlanOptions,
-) -> Vec<SettingLoss> {
+pub fn losses(interface: &Interface, new: &InterfaceConfig) -> Vec<SettingLoss> {
     let (Some(old), 1..) = (&interface.config, messages(interface)) else {
         return Vec::new();
     };
@@ -42,18 +38,6 @@ pub fn losses(
         };
         let text = format!("keep_payload {from} → {to} deletes {which}");
         add("keep_payload_hours", true, text);
-    }
-    let [before, after] = [old, new].map(|config| {
-        config
-            .destinations
-            .iter()
-            .map(|destination| &destination.name)
-    });
-    let renumbers = !after.take(old.destinations.len()).eq(before);
-    if options.renumbering_deletes_payloads && renumbers && old.keep_payload_hours > 0 {
-        let text =
-            "below feature level 3, removing or reordering destinations deletes all kept payloads";
-        add("destinations", true, text.to_owned());
     }
     if new.keep_record_hours < old.keep_record_hours {
         let [from, to] = [old, new].map(|config| hours_text(config.keep_record_hours));

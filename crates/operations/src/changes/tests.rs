@@ -71,13 +71,20 @@ fn a_managed_interface_is_not_pruned_and_keeps_its_mark() {
     let toml = |text: &str| read(text.as_bytes(), Format::Toml, "").unwrap();
     assert_eq!(plan(toml(&exported)).changes(), 0);
     let cleared = plan(toml(&exported.replace("\"jms-bridge\"", "\"\"")));
-    let Change::Update(update) = &cleared.steps[0].change else {
+    let lock = current.iter().find(|it| it.name == cleared.steps[0].name);
+    assert_eq!(updated(lock.unwrap(), &cleared).managed_by(), "");
+}
+
+/// The settings that a node gives `interface` for the first step of `plan`.
+fn updated(interface: &Interface, plan: &ChangePlan) -> InterfaceConfig {
+    let Change::Update(update) = &plan.steps[0].change else {
         panic!("not an update")
     };
-    assert_eq!(
-        update.config.as_ref().unwrap().managed_by.as_deref(),
-        Some("")
-    );
+    assert_eq!(update.config_version, interface.config_version);
+    let mut config = interface.config.clone().unwrap();
+    let given = update.config.as_ref().unwrap();
+    mask::apply(update.update_mask.as_ref().unwrap(), given, &mut config).unwrap();
+    settings::completed(config).unwrap()
 }
 
 #[test]
@@ -95,28 +102,19 @@ fn a_pause_ends_only_if_the_file_says_so() {
 }
 
 #[test]
-fn an_omitted_optional_setting_is_switched_off_explicitly() {
+fn an_omitted_optional_setting_is_switched_off() {
     let current =
         cluster("name,expect_every,destination.default.max_losses,keep_headers\na,1h,2,MSH-9");
     let plan = ChangePlan::from_declarations(
         declarations("name\na"),
-        current,
+        current.clone(),
         &ChangePlanOptions::default(),
     )
     .unwrap();
-    let Change::Update(update) = &plan.steps[0].change else {
-        panic!("not an update")
-    };
-    let config = update.config.as_ref().unwrap();
-    assert_eq!(
-        (
-            update.config_version,
-            config.silence_ms,
-            config.destinations[0].max_losses
-        ),
-        (7, Some(0), Some(0))
-    );
-    assert_eq!(config.kept_headers, Some(Default::default()));
+    let config = updated(&current[0], &plan);
+    assert_eq!(config.silence_ms(), 0);
+    assert_eq!(config.destinations[0].max_losses(), 0);
+    assert!(settings::kept_headers(&config).is_empty());
 }
 
 #[test]
@@ -132,11 +130,7 @@ fn a_stage_is_chained_only_while_the_file_says_so() {
     assert_eq!(plan(chained).unwrap().changes(), 0);
     let plan = plan("name,stages\na,a b").unwrap();
     assert!(text(&plan).contains("stage.b.chained: true → false"));
-    let Change::Update(update) = &plan.steps[0].change else {
-        panic!("not an update")
-    };
-    let config = update.config.as_ref().unwrap();
-    assert_eq!(config.stages[1].chained, Some(false));
+    assert!(!updated(&cluster(chained)[0], &plan).stages[1].chained());
 }
 
 #[test]
@@ -258,25 +252,6 @@ fn what_a_change_takes_away_is_a_warning() {
             "warning: d: pruning deletes all records and kept payloads",
         ]
     );
-}
-
-#[test]
-fn below_level_3_kept_payloads_go_when_destinations_move() {
-    let warnings = |destinations: &str, renumbering_deletes_payloads| {
-        let file = |names: &str| format!("name,keep_payload,destinations\na,1d,{names}");
-        let options = ChangePlanOptions {
-            renumbering_deletes_payloads,
-            ..ChangePlanOptions::default()
-        };
-        report(&file("x y"), 5, &file(destinations), &options)
-            .warnings
-            .len()
-    };
-    assert_eq!(
-        ["y x", "x", "x y z"].map(|it| warnings(it, true)),
-        [1, 1, 0]
-    );
-    assert_eq!(warnings("y x", false), 0);
 }
 
 #[test]

@@ -12,11 +12,10 @@ use crate::resume::CALLS_MAX;
 const BATCHES_AT_ONCE: usize = 2;
 
 impl ControlPlan {
-    /// Returns true if the plan places or ends holds on several interfaces, and the cluster is known to support
-    /// batches.
-    pub(super) async fn should_batch(&self, admin: &Admin) -> bool {
+    /// Returns true if the plan places or ends holds on several interfaces.
+    pub(super) fn should_batch(&self) -> bool {
         matches!(self.control, Control::Hold { .. } | Control::EndHold { .. })
-            && calls::should_batch(admin, self.interfaces.len()).await
+            && self.interfaces.len() > 1
     }
 
     pub(super) async fn run_batches(

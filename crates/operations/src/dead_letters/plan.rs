@@ -112,12 +112,7 @@ impl DeadLetterPlan {
         action: Action,
         selection: DeadLetterCriteria,
     ) -> Result<Self, CallError> {
-        let mut summary = selection.summarize(admin, usize::MAX).await?;
-        let targets = summary.interfaces.iter_mut();
-        let targets = targets
-            .map(|target| (target.interface.as_str(), &mut target.instance))
-            .collect();
-        instance::fill_missing(admin, targets).await?;
+        let summary = selection.summarize(admin, usize::MAX).await?;
         if summary.dead_letters == 0 {
             require_interfaces(admin, &selection.prefix).await?;
         }

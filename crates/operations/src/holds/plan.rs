@@ -175,11 +175,6 @@ impl HoldSelection {
             holds.held.retain(|held| held.is_final_rejection);
         }
         if !holds.held.is_empty() {
-            let all = holds.held.iter_mut();
-            let all = all
-                .map(|held| (held.interface.as_str(), &mut held.instance))
-                .collect();
-            instance::fill_missing(&admin, all).await?;
             return Ok(holds);
         }
         Err(PlanError::NotFound(match self.reason_id.as_str() {
@@ -240,7 +235,7 @@ impl HoldPlan {
 
     /// Returns the warnings of the plan's repairs. Also warns if retrying a held key would send a message after a later
     /// one that was already delivered, as can happen after a resend.
-    pub async fn risks(&self, admin: &Admin) -> Result<Vec<String>, CallError> {
+    pub async fn risks(&self, admin: &Admin) -> Vec<String> {
         let mut failed = Vec::new();
         for hold in self
             .holds
@@ -259,11 +254,11 @@ impl HoldPlan {
         if !failed.is_empty() && self.decision == HoldAction::Retry {
             risks.extend(
                 RepairPlan::of_plain_redrive(admin, failed, false)
-                    .await?
+                    .await
                     .risks(),
             );
         }
-        Ok(risks)
+        risks
     }
 
     /// Builds a plan without repairs, which is enough if the holds include no plain dead letters. See [`Self::prepare`]

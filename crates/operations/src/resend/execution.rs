@@ -1,10 +1,10 @@
 //! Executes a repair plan: stores it on all of its interfaces, then runs it on each.
 
-use ordo_client::proto::{RepairMessagesRequest, RepairMessagesResponse};
+use ordo_client::proto::{RepairKind, RepairMessagesRequest, RepairMessagesResponse};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
-use super::{INTERFACES_AT_ONCE, RepairPlan, RepairPlanPart, before_level_6};
+use super::{INTERFACES_AT_ONCE, RepairPlan, RepairPlanPart};
 use crate::calls::{self, is_futile};
 use crate::refused;
 
@@ -23,7 +23,6 @@ impl RepairPlan {
         as_previewed: bool,
         mut goes_on: impl FnMut() -> bool,
     ) -> Result<(), CallError> {
-        let has_repairs = self.has_repairs;
         let interfaces = self
             .parts
             .iter()
@@ -41,14 +40,15 @@ impl RepairPlan {
             part.request.only_as_previewed = as_previewed;
             "not attempted".clone_into(&mut part.error);
         }
-        if self.checks_repairs && interfaces > 1 {
+        // A plan without a kind only completes repairs that are stored already.
+        if self.repair.kind != RepairKind::Unspecified && interfaces > 1 {
             store(admin, &parts).await?;
         }
         let mut results = Vec::new();
         calls::run(
             parts.len(),
             INTERFACES_AT_ONCE,
-            |index| parts[index].run(admin, has_repairs),
+            |index| parts[index].run(admin),
             |index, (response, result): (_, Result<(), CallError>)| {
                 let stops = !goes_on() || result.as_ref().is_err_and(is_futile);
                 results.push((index, response, result));
@@ -102,18 +102,10 @@ impl RepairPlanPart {
 
     /// Runs the repair on this interface. Even after an error, the returned response records the copies that are known
     /// to be appended.
-    async fn run(
-        &self,
-        admin: &Admin,
-        has_repairs: bool,
-    ) -> (RepairMessagesResponse, Result<(), CallError>) {
+    async fn run(&self, admin: &Admin) -> (RepairMessagesResponse, Result<(), CallError>) {
         let admin = self.pinned(admin);
         let mut response = self.response.clone();
-        let result = if has_repairs {
-            self.call_until_finished(&admin, &mut response).await
-        } else {
-            before_level_6::execute(&admin, &self.request, &mut response).await
-        };
+        let result = self.call_until_finished(&admin, &mut response).await;
         (response, result)
     }
 

@@ -112,7 +112,9 @@ pub(super) const EFFECTS: [(&str, &str, Findings); 3] = [
 /// Returns a clause that explains why a repair leaves messages out or considers them outdated.
 pub const fn reason_text(reason: RepairReason) -> &'static str {
     match reason {
-        RepairReason::Unspecified => "they are undelivered, canceled, edited, or older copies",
+        RepairReason::Unspecified => {
+            "a reason applies that only a later version of ordo can describe"
+        }
         RepairReason::Cancelled => "they were canceled or corrected",
         RepairReason::Discarded => "an operator has discarded them",
         RepairReason::Dismissed => "an operator has dismissed their rejection",

@@ -203,7 +203,7 @@ pub(super) async fn missed_messages_warning(
     kind: RepairKind,
 ) -> Result<Option<String>, CallError> {
     let from_ms = filter.accepted_from_ms;
-    if from_ms == 0 || !super::has_processing_time_filters(admin).await? {
+    if from_ms == 0 {
         return Ok(None);
     }
     let mut earlier = MessageListFilter {

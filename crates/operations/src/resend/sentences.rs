@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use ordo_client::proto::{DestinationRepair, RepairKind, RepairReason, RepairSelection};
 use ordo_wire::units::counted;
 
+use super::RepairPlan;
 use super::report::{EFFECTS, Findings, reason_text};
-use super::{RepairPlan, before_level_6};
 use crate::ORDER_UNKNOWN;
 
 /// Maximum number of messages that one sentence names.
@@ -232,13 +232,11 @@ impl RepairPlan {
             && (repair.kind == RepairKind::Reprocess || repair.redrives_original())
         {
             effects.push("The stages run again, so their side effects happen again.".to_owned());
-            if self.checks_repairs {
-                effects.push(
-                    "Ordo then compares their results with this preview, before a \
-                     destination that is held now gets anything."
-                        .to_owned(),
-                );
-            }
+            effects.push(
+                "Ordo then compares their results with this preview, before a \
+                 destination that is held now gets anything."
+                    .to_owned(),
+            );
         }
         if repair.kind == RepairKind::Redrive && self.messages() > 0 {
             effects.push(
@@ -405,16 +403,6 @@ impl RepairPlan {
                      a message that the stages now route only there may be filtered."
                 )
             }));
-            if !self.checks_repairs {
-                warnings.push(
-                    "Below feature level 7, nothing reports a copy that the stages \
-                     filter, reroute or give another key."
-                        .to_owned(),
-                );
-            }
-        }
-        if !self.has_repairs {
-            warnings.push(before_level_6::WARNING.to_owned());
         }
         warnings.extend(self.findings_with(|reason| !self.is_usual(reason)));
         warnings.extend(self.notes.iter().cloned());

@@ -50,7 +50,7 @@ struct UpdateInterfaces {
     /// Allow changes that release held messages.
     #[serde(default)]
     release_held: bool,
-    /// Allow changing stages while there are messages or dead letters, which keep theirs. Needs feature level 6.
+    /// Allow changing stages while there are messages or dead letters, which keep theirs.
     #[serde(default)]
     live: bool,
     /// Allow removing destinations that have unacknowledged messages or dead letters.
@@ -90,7 +90,6 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkResult<Report> {
         let text = "no interface name begins with the prefix";
         return Err(Problem::new(StatusCode::NOT_FOUND, text));
     }
-    let options = options.for_cluster(&admin, &interfaces).await?;
     let edit = |config: &mut proto::InterfaceConfig| {
         body.settings
             .apply(config)
@@ -149,7 +148,7 @@ struct ApplyQuery {
     /// Allow changes that release held messages.
     #[serde(default)]
     release_held: bool,
-    /// Allow changing stages while there are messages or dead letters, which keep theirs. Needs feature level 6.
+    /// Allow changing stages while there are messages or dead letters, which keep theirs.
     #[serde(default)]
     live: bool,
     /// Change nothing, and only report the differences.
@@ -187,7 +186,6 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkResult<Repor
         release_held: query.release_held,
         live: query.live,
         reset_omitted: query.reset_omitted,
-        ..ChangePlanOptions::default()
     };
     // Check the role first, because parsing a large file is slow.
     bulk::require_operator(&admin).await?;
@@ -197,7 +195,6 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkResult<Repor
     let declared = read.expect("the reader does not panic");
     let declared = declared.map_err(|errors| Problem::invalid("body", errors.to_string()))?;
     let interfaces = admin.all_interfaces(&options.prefix).await?;
-    let options = options.for_cluster(&admin, &interfaces).await?;
     let plan = ChangePlan::from_declarations(declared, interfaces, &options)
         .map_err(|error| Problem::invalid("prune", error.to_string()))?;
     ordo_operations::instance::check_plan(query.plan_id.as_deref(), &plan.id())?;

@@ -294,10 +294,10 @@ struct DismissRejections {
     /// 1 to 10,000 sequences. Omit it for all open rejections of the destination.
     #[schema(min_items = 1)]
     sequences: Option<Vec<u64>>,
-    /// Dismiss this number of the rejections that match no message instead. Needs feature level 6.
+    /// Dismiss this number of the rejections that match no message instead.
     #[schema(value_type = Option<u64>, minimum = 1)]
     unmatched: Option<std::num::NonZeroU64>,
-    /// Dismiss the overdue application replies instead. Needs feature level 7.
+    /// Dismiss the overdue application replies instead.
     #[serde(default)]
     overdue: bool,
 }
@@ -310,8 +310,6 @@ struct RejectionsDismissed {
 }
 
 /// Record that messages which the receiver rejected after their delivery need no resend
-///
-/// Needs feature level 5.
 #[utoipa::path(post, path = "/api/v1/delivery/dismiss", tag = "deliveries", request_body = DismissRejections,
     responses((status = 200, description = "The counts.", body = RejectionsDismissed)))]
 async fn dismiss_rejections(

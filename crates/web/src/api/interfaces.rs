@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use ordo_client::proto;
-use ordo_operations::changes::{ChangePlanOptions, losses};
+use ordo_operations::changes::losses;
 use ordo_operations::pipeline::Pipeline;
 use ordo_operations::query::InterfacePage;
 use ordo_operations::stages;
@@ -124,7 +124,7 @@ struct CreateInterface {
     /// The sequence of its first message, at most 10^14; default 1.
     #[serde(default)]
     first_sequence: u64,
-    /// It accepts nothing until its first sequence is set. Not together with `first_sequence`. Needs feature level 5.
+    /// It accepts nothing until its first sequence is set. Not together with `first_sequence`.
     #[serde(default)]
     first_sequence_pending: bool,
 }
@@ -172,7 +172,7 @@ struct UpdateInterface {
     /// Allow a change that releases a held message.
     #[serde(default)]
     release_held: bool,
-    /// Allow changing stages while there are messages or dead letters, which keep theirs. Needs feature level 6.
+    /// Allow changing stages while there are messages or dead letters, which keep theirs.
     #[serde(default)]
     live: bool,
     /// Allow removing destinations that have unacknowledged messages or dead letters, which they then never receive.
@@ -213,9 +213,6 @@ async fn update_interface(
         .instance
         .unwrap_or_else(|| ordo_operations::instance::of(&current));
     let admin = caller.admin_for(&body.interface, Some(&instance))?;
-    let options = ChangePlanOptions::default()
-        .for_cluster(&admin, std::slice::from_ref(&current))
-        .await?;
     let request = proto::UpdateInterfaceRequest {
         name: body.interface,
         config_version: body.config_version.unwrap_or(current.config_version),
@@ -231,7 +228,7 @@ async fn update_interface(
     let lost = updated
         .config
         .iter()
-        .flat_map(|config| losses(&current, config, &options));
+        .flat_map(|config| losses(&current, config));
     Ok(Json(UpdatedInterface {
         warnings: lost.map(|loss| loss.text).chain(unserved).collect(),
         interface: updated.into(),

@@ -436,7 +436,7 @@ struct MessagesReprocessed {
 
 /// Send the originals of finished messages through the stages again
 ///
-/// The stages' side effects happen again. Needs feature level 5. Fails with 410 if an original is not kept.
+/// The stages' side effects happen again. Fails with 410 if an original is not kept.
 #[utoipa::path(post, path = "/api/v1/messages/reprocess", tag = "messages", request_body = ReprocessMessages,
     responses((status = 200, description = "They are at the tail, in order of origin.", body = MessagesReprocessed)))]
 async fn reprocess_messages(
@@ -486,7 +486,7 @@ struct RepairMessages {
     /// Without it the messages are resent. With `from_original` they are reprocessed, also if they wait, are parked or
     /// have failed. With a payload, one delivered message is edited and resent.
     edit: Option<values::ContentsEdit>,
-    /// With a payload: the new key, as text. Without it the message keeps its old one. Needs feature level 7.
+    /// With a payload: the new key, as text. Without it the message keeps its old one.
     #[serde(default)]
     key: String,
     /// Also send the later delivered messages of each affected key again.
@@ -504,7 +504,7 @@ struct RepairMessages {
 
 /// Resend, reprocess or edit messages, and keep later ones behind them
 ///
-/// It considers what has become of each message at each destination. Needs feature level 6.
+/// It considers what has become of each message at each destination.
 #[utoipa::path(post, path = "/api/v1/messages/repair", tag = "messages", request_body = RepairMessages,
     responses((status = 200, description = "What is sent, and what is left out.", body = Report)))]
 async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> ApiResult<Report> {

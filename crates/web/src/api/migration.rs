@@ -50,7 +50,7 @@ struct OperatorHoldsChanged {
 
 /// Put an operator hold on destinations, so that nothing more is sent
 ///
-/// A destination has one hold for each reason, at most 8; below feature level 5 it keeps its first. The calls that resume deliveries do not end it.
+/// A destination has one hold for each reason, at most 8. The calls that resume deliveries do not end it.
 #[utoipa::path(post, path = "/api/v1/delivery/hold", tag = "deliveries", request_body = HoldDelivery,
     responses((status = 200, description = "They are held.", body = OperatorHoldsChanged)))]
 async fn hold_delivery(

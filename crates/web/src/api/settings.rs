@@ -14,7 +14,7 @@ use crate::problem::Problem;
 pub(super) struct InterfaceSettings {
     /// The recommended settings: `breaker_failures` 5, key holds in stages and at every destination, and payloads and
     /// originals kept for seven days. Other fields override it. It never shortens a retention, or replaces a policy that
-    /// holds or halts. False changes nothing. Needs feature level 8.
+    /// holds or halts. False changes nothing.
     safe: Option<bool>,
     /// The stages, in order.
     stages: Option<Vec<StageSettings>>,
@@ -28,7 +28,7 @@ pub(super) struct InterfaceSettings {
     on_failure: Option<String>,
     /// Hold the interface after this many failures in a row; 0: never.
     halt_after_failures: Option<u32>,
-    /// The circuit breaker opens at this many failing messages, from 2 to 20; 0: off. Needs feature level 8.
+    /// The circuit breaker opens at this many failing messages, from 2 to 20; 0: off.
     breaker_failures: Option<u32>,
     /// A failed message holds back only the later ones with its key.
     hold_key: Option<bool>,
@@ -43,14 +43,14 @@ pub(super) struct InterfaceSettings {
     dead_letter_bytes_max: Option<u64>,
     /// How long the payloads of finished messages are kept.
     keep_payload_hours: Option<u32>,
-    /// Payloads are also kept as they were ingested, for as long. Needs feature level 5.
+    /// Payloads are also kept as they were ingested, for as long.
     keep_original: Option<bool>,
     /// How long their records are kept. If it is omitted, a longer `keep_payload_hours` raises it.
     keep_record_hours: Option<u32>,
     /// Hours for which the ids of finished messages are known, from 24 to `keep_record_hours`.
     keep_id_hours: Option<u32>,
     /// Headers whose values are kept with the records, as columns of a list of messages. They are contents, and live as
-    /// long as the records. Needs feature level 4.
+    /// long as the records.
     kept_headers: Option<Vec<String>>,
     /// Headers by whose values messages can be found.
     indexed_headers: Option<Vec<String>>,
@@ -58,7 +58,7 @@ pub(super) struct InterfaceSettings {
     index_message_ids: Option<bool>,
     /// Raise an alarm if no message arrives for this long; 0: never.
     silence_ms: Option<u64>,
-    /// The program that needs the interface, so that pruning leaves it alone; empty: none. Needs feature level 5.
+    /// The program that needs the interface, so that pruning leaves it alone; empty: none.
     managed_by: Option<String>,
 }
 
@@ -76,10 +76,10 @@ pub(super) struct StageSettings {
     deadline_ms: Option<u64>,
     pause_ms_max: Option<u32>,
     /// A worker that serves both may run it at once on the uncommitted result of the stage before it. Not for the first
-    /// stage, or for stages with side effects. Needs feature level 4.
+    /// stage, or for stages with side effects.
     chained: Option<bool>,
     /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads
-    /// and originals, and feature level 9.
+    /// and originals.
     on_reject: Option<String>,
 }
 
@@ -95,7 +95,7 @@ pub(super) struct DestinationSettings {
     max_losses: Option<u32>,
     halt_after_failures: Option<u32>,
     /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads
-    /// and originals, and feature level 9.
+    /// and originals.
     on_reject: Option<String>,
 }
 

@@ -60,7 +60,7 @@ pub(super) struct ContentsEdit {
     #[schema(nullable = false)]
     headers: Option<BTreeMap<String, String>>,
     /// In place of the other fields: use the contents as they were ingested, and begin again at the first stage. Not for a
-    /// message that holds a destination. Needs feature level 5.
+    /// message that holds a destination.
     #[serde(default)]
     from_original: bool,
 }

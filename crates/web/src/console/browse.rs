@@ -11,7 +11,7 @@ mod view;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::{StatusCode, Uri};
+use axum::http::Uri;
 use axum::response::Response;
 use axum::routing::{get, post};
 use ordo_client::proto::{Role, RoleGrant};
@@ -86,7 +86,7 @@ async fn start(visitor: Visitor, PostedForm(form): PostedForm<BrowseForm>) -> Re
 
 async fn show(visitor: Visitor, uri: Uri) -> Response {
     let response = load(&visitor, &uri).await;
-    response.unwrap_or_else(|failure| respond(&visitor, Err(with_upgrade_title(failure))))
+    response.unwrap_or_else(|failure| respond(&visitor, Err(failure)))
 }
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Response, PageFailure> {
@@ -191,18 +191,10 @@ pub(super) fn filter_of(
     query.filter(&contents_of(visitor, query)?)
 }
 
-fn with_upgrade_title(failure: PageFailure) -> PageFailure {
-    if failure.status() == StatusCode::NOT_IMPLEMENTED {
-        failure.titled("This needs newer nodes")
-    } else {
-        failure
-    }
-}
-
 async fn export(visitor: Visitor, uri: Uri, format: SpreadsheetFormat) -> Response {
     match fetch_export(&visitor, &uri).await {
         Ok(list) => csv::attachment("messages", format, list.file(format)),
-        Err(failure) => respond(&visitor, Err(with_upgrade_title(failure).no_retry())),
+        Err(failure) => respond(&visitor, Err(failure.no_retry())),
     }
 }
 

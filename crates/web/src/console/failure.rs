@@ -33,7 +33,7 @@ impl PageFailure {
             409 => ("The cluster refused this", false),
             410 => ("No longer available", false),
             429 => ("The cluster is busy", true),
-            501 => ("This needs nodes of version 0.2", false),
+            501 => ("This needs newer nodes", false),
             503 => ("The cluster has no reachable leader", true),
             504 => ("The cluster did not respond in time", true),
             _ => ("The request failed", false),

@@ -200,11 +200,11 @@ mod tests {
         interface.destinations[0] = proto::DestinationState {
             checkpoint: 5_000,
             turn: 4,
-            operator_hold: Some(proto::OperatorHold {
+            operator_holds: vec![proto::OperatorHold {
                 is_of_repair: false,
                 since_ms: 1_000,
                 reason: MARKUP.to_owned(),
-            }),
+            }],
             ..Default::default()
         };
         let pipeline = GetPipelineResponse {

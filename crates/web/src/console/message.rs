@@ -273,11 +273,11 @@ mod tests {
             name: text(),
             checkpoint,
             held: true,
-            operator_hold: Some(ordo_client::proto::OperatorHold {
+            operator_holds: vec![ordo_client::proto::OperatorHold {
                 is_of_repair: false,
                 since_ms: 1,
                 reason: text(),
-            }),
+            }],
             reason: text(),
             ..DestinationState::default()
         };

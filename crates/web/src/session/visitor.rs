@@ -192,16 +192,7 @@ pub(crate) async fn ask_caller(
     let admin = cluster
         .admin()
         .timeout(app.config.timeout.min(CALLER_TIMEOUT));
-    match admin.caller().await {
-        Err(CallError::Refused(refusal)) if refusal.code == Code::Unimplemented => {
-            Ok(GetCallerResponse {
-                access_mode: "off".to_owned(),
-                authentication_error: "logging in needs nodes of version 0.2".to_owned(),
-                ..GetCallerResponse::default()
-            })
-        }
-        answer => answer,
-    }
+    admin.caller().await
 }
 
 fn is_unauthenticated(error: &CallError) -> bool {

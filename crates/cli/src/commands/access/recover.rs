@@ -18,8 +18,8 @@ use crate::output::Output;
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 const NO_ANSWER: &str = "the node did not act on the request within --timeout, so it was withdrawn. Check that the node \
-                         of this data directory is running, that the cluster has a quorum, and that its feature level \
-                         is at least 3; the node's log may say more";
+                         of this data directory is running and that the cluster has a quorum; \
+                         the node's log may say more";
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("node").required(true).args(["config", "data_dir"]))]

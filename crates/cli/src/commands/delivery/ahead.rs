@@ -42,11 +42,6 @@ pub async fn run(
 ) -> Result<()> {
     let mut held = list_holds(admin, selection).await?;
     held.retain(|held| held.ahead.is_some());
-    let all = held.iter_mut();
-    let all = all
-        .map(|held| (held.interface.as_str(), &mut held.instance))
-        .collect();
-    instance::fill_missing(admin, all).await?;
     let plan_id = instance::plan_id(held.iter().map(|held| {
         let mark = (
             &held.destination,

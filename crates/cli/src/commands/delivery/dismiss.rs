@@ -21,11 +21,10 @@ pub struct Dismiss {
     /// The messages' sequences, at most 10,000. Default: all open rejections of the destination.
     #[arg(value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     sequences: Vec<u64>,
-    /// Dismiss this number of the rejections that match no message instead, as counted by `ordo status`. Needs feature
-    /// level 6.
+    /// Dismiss this number of the rejections that match no message instead, as counted by `ordo status`.
     #[arg(long, value_name = "COUNT", conflicts_with = "sequences", value_parser = clap::value_parser!(u64).range(1..))]
     unmatched: Option<u64>,
-    /// Stop waiting for the overdue application replies instead, which `ordo why` lists. Needs feature level 7.
+    /// Stop waiting for the overdue application replies instead, which `ordo why` lists.
     #[arg(long, conflicts_with_all = ["sequences", "unmatched"])]
     overdue: bool,
     /// With --overdue: all interfaces whose names start with this prefix.

@@ -58,9 +58,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         let admin = args.expected.pin_if_given(admin, name);
         let held = admin.hold_delivery(name, &destination, &reason).await?;
         if held.destinations.is_empty() {
-            output::note(
-                "nothing changed: a hold with this reason is already there, or below feature level 5 one with any reason",
-            );
+            output::note("nothing changed: a hold with this reason is already there");
         }
         let not_stopped =
             Some(await_gateways(&admin, InterfaceNameSet([name.clone()].into())).await?);

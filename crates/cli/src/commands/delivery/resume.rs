@@ -7,7 +7,7 @@ use ordo_client::proto::DestinationState;
 use ordo_format::escape::one_line;
 use ordo_operations::behind::Behind;
 use ordo_operations::controls::{Control, ControlSelection, with_reason};
-use ordo_operations::destination::{Destination, OperatorHold};
+use ordo_operations::destination::Destination;
 use ordo_operations::resume::{self, ResumeSelection};
 use ordo_wire::units::counted;
 use serde_json::json;
@@ -203,7 +203,7 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
         )));
     }
     if args.operator_holds || (is_held(meant) && !args.keep_operator_hold) {
-        return end_holds(admin, output, interface, meant, args, &states).await;
+        return end_holds(admin, output, interface, meant, args).await;
     }
     let turn = admin
         .resume_delivery(interface, destination, args.turn)
@@ -236,7 +236,6 @@ async fn end_holds(
     name: &str,
     destination: &str,
     args: &Args,
-    before: &[DestinationState],
 ) -> Result<()> {
     let answer = match &args.reason {
         Some(reason) => {
@@ -250,25 +249,11 @@ async fn end_holds(
                 .await?
         }
     };
-    let mut holds: Vec<_> = answer
+    let holds: Vec<_> = answer
         .ended
         .into_iter()
         .map(|hold| (hold.destination, hold.reason))
         .collect();
-    if holds.is_empty() {
-        // Nodes before version 0.4 return only the destination names, so take the holds' reasons from the state read
-        // before the call.
-        for state in before
-            .iter()
-            .filter(|state| answer.destinations.contains(&state.name))
-        {
-            holds.extend(
-                OperatorHold::all(state)
-                    .into_iter()
-                    .map(|hold| (state.name.clone(), hold.reason)),
-            );
-        }
-    }
     let interface = Interface::from(answer.interface.unwrap_or_default());
     let ended = answer.destinations;
     let is_meant = |state: &&Destination| destination.is_empty() || state.name == destination;

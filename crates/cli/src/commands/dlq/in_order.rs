@@ -7,7 +7,7 @@ use ordo_client::Admin;
 use ordo_client::proto::{MessageEdit, RepairKind};
 use ordo_operations::dead_letters::from_original;
 use ordo_operations::instance;
-use ordo_operations::resend::{RepairOptions, RepairPlan, SelectedSequences, has_checked_repairs};
+use ordo_operations::resend::{RepairOptions, RepairPlan, SelectedSequences};
 
 use super::Redrive;
 use super::filter::{DeadLetterIdArgs, DeadLetterSelectionArgs};
@@ -85,22 +85,19 @@ impl Redrive {
     }
 
     /// Prints how a plain redrive (not a repair) would put messages out of order, before the redrive runs.
-    pub(super) async fn warn_about_order(&self, admin: &Admin) -> Result<()> {
+    pub(super) async fn warn_about_order(&self, admin: &Admin) {
         let is_single = self.selection.interface.is_some();
         let is_watched = planned::is_interactive()
             && !self.dry_run
             && !self.yes
             && !self.selection.plan.is_given();
         // The advance check may be skipped, because the result of a plain redrive also reports the effect on order.
-        if self.in_place_only
-            || !(is_single || is_watched || self.from_original)
-            || !has_checked_repairs(admin).await?
-        {
-            return Ok(());
+        if self.in_place_only || !(is_single || is_watched || self.from_original) {
+            return;
         }
         let risks = match resolve_selection(admin, &self.selection).await {
             Ok(selected) => RepairPlan::of_plain_redrive(admin, selected, self.from_original)
-                .await?
+                .await
                 .risks_without_moves(),
             Err(error) => vec![format!("The effect on order was not checked: {error}")],
         };
@@ -116,7 +113,6 @@ impl Redrive {
                 plan.id
             ));
         }
-        Ok(())
     }
 
     async fn plan(&self, admin: &Admin) -> Result<RepairPlan> {
@@ -146,9 +142,8 @@ impl Redrive {
 /// Before a discard, warns about later messages that would be out of order with a correction that the sender submits
 /// afterward. Errors are ignored, because the discard itself reports them.
 pub async fn warn_of_corrections(admin: &Admin, selection: &DeadLetterSelectionArgs) {
-    if let Ok(selected) = resolve_selection(admin, selection).await
-        && let Ok(plan) = RepairPlan::of_plain_redrive(admin, selected, false).await
-    {
+    if let Ok(selected) = resolve_selection(admin, selection).await {
+        let plan = RepairPlan::of_plain_redrive(admin, selected, false).await;
         planned::warn(&plan.risks_of_corrections());
     }
 }

@@ -26,7 +26,7 @@ pub async fn run(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> 
         return redrive.repair(admin, output).await;
     }
     let admin = &redrive.selection.admin(admin, redrive.dry_run).await?;
-    redrive.warn_about_order(admin).await?;
+    redrive.warn_about_order(admin).await;
     match redrive.selection.sequence {
         Some(sequence) => redrive_one(admin, output, redrive, sequence).await,
         None if redrive.from_original && !redrive.dry_run => {
@@ -64,7 +64,7 @@ pub async fn edit(admin: &Admin, output: Output, args: EditArgs) -> Result<()> {
         args.expected.check(admin, interface).await?;
         return in_order.run(admin, output, selected, Some(edit)).await;
     }
-    let forecast = RepairPlan::of_plain_redrive(admin, vec![selected], edit.from_original).await?;
+    let forecast = RepairPlan::of_plain_redrive(admin, vec![selected], edit.from_original).await;
     planned::warn(&forecast.risks_without_moves());
     let request = RedriveDeadLetterRequest {
         interface: name.interface,

@@ -121,14 +121,13 @@ impl InterfaceSelectionArgs {
         edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
     ) -> Result<()> {
         let current = self.read(admin).await?;
-        let options = options.clone().for_cluster(admin, &current).await?;
-        let plan = ChangePlan::from_edit(current, &options, &edit);
+        let plan = ChangePlan::from_edit(current, options, &edit);
         self.plan.check(&plan.id())?;
         let mut report = carry_out(admin, &plan, self.dry_run).await?;
         if (self.all || self.prefix.is_some()) && !self.plan.is_given() {
             let options = ChangePlanOptions {
                 prefix: self.prefix.clone().unwrap_or_default(),
-                ..options
+                ..options.clone()
             };
             plan.edit_newcomers(admin, &options, edit, &mut report)
                 .await;

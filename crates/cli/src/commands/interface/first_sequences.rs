@@ -49,7 +49,7 @@ impl SetFirstSequences {
         } else {
             file.names().interfaces(admin).await?
         };
-        let plan = file.plan(admin, &interfaces).await.map_err(plan_error)?;
+        let plan = file.plan(&interfaces).map_err(plan_error)?;
         // If any change would be refused, fall back to a dry run, which lists the refusals, changes nothing and fails.
         let dry_run = self.dry_run || plan.refused() > 0;
         carry_out(admin, output, plan, None, &self.plan, dry_run, Planned).await

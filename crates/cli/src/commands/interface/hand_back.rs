@@ -20,7 +20,6 @@ use ordo_operations::instance;
 use ordo_operations::resend::{MESSAGES_MAX, reason_text};
 use ordo_wire::units::counted;
 use serde_json::json;
-use tonic::Code;
 
 use super::bulk::InterfaceSelectionArgs;
 use crate::args::{self, Global};
@@ -261,10 +260,7 @@ impl HandBackSource {
                 dry_run: true,
                 ..RepairMessagesRequest::default()
             };
-            let plan = match admin.repair_messages(request).await {
-                Err(error) if error.refusal().code == Code::Unimplemented => return Ok(0),
-                plan => plan?,
-            };
+            let plan = admin.repair_messages(request).await?;
             overtaken += plan
                 .destinations
                 .iter()

@@ -16,7 +16,7 @@ use crate::views::InterfaceRow;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "With any option other than the prefix or --names-from, the leader filters and sorts, and the list also shows what \
-                  waits and each interface's worst problem. That needs nodes of version 0.2."
+                  waits and each interface's worst problem."
 )]
 pub struct List {
     /// List only interfaces whose names start with this prefix.

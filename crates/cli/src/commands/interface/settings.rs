@@ -17,7 +17,7 @@ pub struct Settings {
     ///
     /// It stands for `--breaker-failures 5 --hold-key --keep-payload 7d --keep-original`, and `on_failure=hold key` for
     /// every destination. Other options override it. It never shortens a retention, or replaces a policy that holds or
-    /// halts. Key holds need messages with keys. Needs feature level 8.
+    /// halts. Key holds need messages with keys.
     #[arg(long)]
     pub(super) safe: bool,
     /// A processing stage. Repeat the option for each stage, in order (at most 32).
@@ -29,7 +29,7 @@ pub struct Settings {
     /// `pause_ms_max` (longest pause between retries while a dependency is unavailable; default 5m), `chained` (`true`
     /// lets a worker run it at once on the uncommitted result of the stage before it; not for stages with side effects;
     /// default false), `on_reject` (`final` skips a message that a worker rejects, without a dead letter or a hold; needs
-    /// --keep-payload, --keep-original and feature level 9; default `fail`).
+    /// --keep-payload and --keep-original; default `fail`).
     ///
     /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
     #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<proto::StageConfig>::parse)]
@@ -75,7 +75,7 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT")]
     halt_after_failures: Option<u32>,
     /// Open the circuit breaker once this many messages fail in a stage or at a receiver, across interfaces, while little
-    /// or nothing passes. Messages then wait instead of failing. From 2 to 20. Default: 0 (off). Needs feature level 8.
+    /// or nothing passes. Messages then wait instead of failing. From 2 to 20. Default: 0 (off).
     #[arg(long, value_name = "COUNT")]
     breaker_failures: Option<u32>,
     /// When a message with a key fails, hold only the later messages with the same key. Default: false. On create, this
@@ -87,7 +87,7 @@ pub struct Settings {
     #[arg(long, value_name = "TIME", value_parser = args::hours)]
     keep_payload: Option<u32>,
     /// Keep each payload as it was ingested, beside the one that the stages leave and for as long, for `ordo resend
-    /// --reprocess`. Applies to messages accepted from now on. Default: false. Needs feature level 5.
+    /// --reprocess`. Applies to messages accepted from now on. Default: false.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     keep_original: Option<bool>,
     /// How long to keep the records of finished messages: whole hours or days, from 1d to 90d. Default: 7d.
@@ -95,12 +95,12 @@ pub struct Settings {
     #[arg(long, value_name = "TIME", value_parser = record_hours)]
     keep_records: Option<u32>,
     /// How long a repeat of a finished message is recognized by its id: whole hours or days, from 1d to --keep-records.
-    /// Default: 1d. Needs feature level 7.
+    /// Default: 1d.
     #[arg(long, value_name = "TIME", value_parser = record_hours)]
     keep_ids: Option<u32>,
     /// Keep this header's value with each message's record, as a column of `ordo message list`. The values are contents:
     /// only the role reader sees them, and they live as long as the records. Applies to messages accepted from now on.
-    /// Repeat for up to 8 headers; on update, the given headers replace the current list. Needs feature level 4.
+    /// Repeat for up to 8 headers; on update, the given headers replace the current list.
     #[arg(long = "keep-header", value_name = "NAME", value_parser = args::not_blank)]
     kept_headers: Vec<String>,
     /// Index this header for `ordo message find` and `list`. Applies to messages accepted from now on. Repeat for up to 8
@@ -116,7 +116,7 @@ pub struct Settings {
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     expect_every: Option<Duration>,
     /// Mark the interface as needed by this program, so that `ordo apply --prune` leaves it alone. `jms-bridge` marks the
-    /// lock of a JMS route. Needs feature level 5.
+    /// lock of a JMS route.
     #[arg(long, value_name = "PROGRAM", value_parser = args::not_blank)]
     managed_by: Option<String>,
 }

@@ -40,7 +40,7 @@ pub struct Update {
     #[arg(long, value_name = "NAME", value_parser = args::not_blank, conflicts_with = "no_stages")]
     remove_stage: Vec<String>,
     /// Add, remove or reorder stages even if there are messages or dead letters. Those keep the stages under which they
-    /// were accepted. Needs feature level 6.
+    /// were accepted.
     #[arg(long)]
     live: bool,
     /// Add a destination. It receives the messages that are released from now on. On an interface with the settings of
@@ -61,7 +61,7 @@ pub struct Update {
     #[arg(long)]
     resume: bool,
     /// Set the sequence of the first message, before any other change. It is for one interface that has never had a
-    /// message, and needs feature level 4.
+    /// message.
     #[arg(
         long,
         value_name = "SEQUENCE",
@@ -130,9 +130,6 @@ impl Update {
             }
             return output.card(&Interface::from(current));
         }
-        let options = ChangePlanOptions::default()
-            .for_cluster(&admin, std::slice::from_ref(&current))
-            .await?;
         let request = UpdateInterfaceRequest {
             name: name.to_owned(),
             config_version,
@@ -174,7 +171,7 @@ impl Update {
                 output.remark(&format!("removed kept header {name}"))?;
             }
         }
-        for loss in losses(&current, &config, &options) {
+        for loss in losses(&current, &config) {
             output::note(&format!("warning: {name}: {}", loss.text));
         }
         for warning in

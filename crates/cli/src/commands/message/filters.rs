@@ -22,11 +22,10 @@ pub struct Filters {
     /// Match messages accepted before this time.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp, conflicts_with = "older_than")]
     before: Option<u64>,
-    /// Match messages that were accepted, or completed or failed in a stage, at or after this time. Needs feature level 8.
+    /// Match messages that were accepted, or completed or failed in a stage, at or after this time.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
     processed_from: Option<u64>,
-    /// Match messages that had not been delivered before this time: to --destination, or else to all destinations. Needs
-    /// feature level 8.
+    /// Match messages that had not been delivered before this time: to --destination, or else to all destinations.
     #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp)]
     delivered_from: Option<u64>,
     /// Match messages accepted less than this long ago, such as 2h.

@@ -13,7 +13,6 @@ use ordo_operations::spreadsheet::SpreadsheetFormat;
 
 use super::Filters;
 use crate::args;
-use crate::commands::require_interfaces;
 use crate::commands::shutdown::Signals;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
@@ -79,11 +78,6 @@ impl List {
         let Some(page) = listing.page() else {
             return filled;
         };
-        // Nodes before version 0.4 return an empty list for a prefix that matches no interface, so check the prefix
-        // here.
-        if filled.is_ok() && page.messages_total == 0 && filter.interface.is_empty() {
-            require_interfaces(admin, &filter.prefix).await?;
-        }
         self.print(page, output)?;
         let resume = |cursor: &str| option("cursor", cursor);
         if let Err(error) = filled {

@@ -34,7 +34,7 @@ pub async fn warn_beyond_window(admin: &Admin, interface: &str, sent: u64) {
         return;
     };
     let window = config.dedup_messages;
-    if sent > u64::from(window) && !stores_ids(admin, &config).await {
+    if sent > u64::from(window) && !stores_ids(&config) {
         output::note(&format!(
             "warning: the input has {sent} messages, but the interface remembers only {window} delivered ones \
              (--dedup-messages), so each rerun can deliver messages again; --producer prevents that from the first run on"

@@ -169,13 +169,7 @@ impl ProduceProgress {
                 .collect(),
             digests: vec![Bytes::new(); doubtful.len()],
         };
-        let answer = match self.admin.get_ownership(vec![query]).await {
-            Ok(answer) => answer,
-            // Below feature level 4 the id lookup is unavailable, but the cluster also stores no message ids to check
-            // against.
-            Err(error) if error.refusal().reason == Reason::FeatureLevel => return Ok(()),
-            Err(error) => return Err(error.into()),
-        };
+        let answer = self.admin.get_ownership(vec![query]).await?;
         let known = answer
             .interfaces
             .into_iter()

@@ -61,7 +61,7 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
     let holds = holds.until_preview(expected.id().as_deref());
     let mut plan = HoldPlan::prepare(admin, holds, action).await?;
     expected.check(&plan.plan_id)?;
-    let risks = plan.risks(admin).await?;
+    let risks = plan.risks(admin).await;
     if dry_run || expected.is_given() || plan.risks_to_accept().is_empty() {
         planned::warn(&risks);
     } else {

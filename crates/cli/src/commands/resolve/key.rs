@@ -62,7 +62,7 @@ pub async fn resolve_key(
             return in_order.run(admin, output, selected, edit).await;
         }
         let forecast = RepairPlan::of_plain_redrive(admin, vec![selected], is_from_original);
-        planned::warn(&forecast.await?.risks());
+        planned::warn(&forecast.await.risks());
     }
     let request = ResolveKeyRequest {
         interface: interface.to_owned(),

@@ -85,7 +85,7 @@ impl BlockingMessage {
             .await?;
             planned::warn(
                 &RepairPlan::of_plain_redrive(admin, vec![selected], true)
-                    .await?
+                    .await
                     .risks(),
             );
             return Ok(from_original());

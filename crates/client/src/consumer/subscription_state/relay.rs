@@ -13,8 +13,7 @@ use ordo_wire::v1::{ReceiverReply, RelayReport, RelayUpdate, SubscriptionGranted
 pub struct Standing {
     /// The state of the relay's grant.
     pub grant: GrantState,
-    /// The leader's latest update about the destination, which may be from an earlier grant. Leaders before version 0.6
-    /// send none.
+    /// The leader's latest update about the destination, which may be from an earlier grant.
     pub update: RelayUpdate,
     /// The position of the last message that no longer needs an answer, because it was acknowledged or withdrawn;
     /// `None` without a current grant.

@@ -419,10 +419,10 @@ async fn examine(
 
 async fn read(admin: Admin, name: DeadLetterRef) -> Result<Option<DeadLetter>, PageFailure> {
     let (name, sequence, destination, shown) = name;
-    // Take the instance from the interface, because nodes before version 0.3 do not report it in a dead letter.
     let interface = admin.get_interface(&name).await?;
     require_instance(&shown, &interface)?;
     let dead_letters = dead_letters_of(&admin, &name, sequence).await?;
+    // The action is tied to the instance that was checked, even if the interface was replaced between the two reads.
     let dead_letter = dead_letters
         .into_iter()
         .find(|dead_letter| dead_letter.destination == destination);

@@ -42,7 +42,7 @@ pub(super) async fn prepare(
     }
     let mut plan = HoldPlan::prepare(&visitor.admin(), holds, action).await?;
     let mut preview = preview_of(&plan);
-    preview.order_warnings = plan.risks(&visitor.admin()).await?;
+    preview.order_warnings = plan.risks(&visitor.admin()).await;
     match selected - plan.holds.len() {
         0 => {
             let command = selection.command(action);

@@ -45,9 +45,8 @@ pub(super) async fn hold(
     let state = required_destination(&interface, target)?;
     let name = interface.name.clone();
     let destination = state.name.clone();
-    let already = format!(
-        "The delivery from {name} to {destination} is on hold already for this reason, or below feature level 5 for any."
-    );
+    let already =
+        format!("The delivery from {name} to {destination} is on hold already for this reason.");
     let effects = [
         "Nothing more is sent until an operator ends the hold. Deliveries in flight can still be answered.",
         "Messages are accepted and processed until the backlog is full. The order is kept.",

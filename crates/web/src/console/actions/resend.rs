@@ -7,9 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use axum::http::{StatusCode, Uri};
 use ordo_client::CallError;
 use ordo_client::proto::{RepairKind, RepairReason, Role};
-use ordo_operations::resend::{
-    RepairOptions, RepairPlan, SelectedSequences, Step, has_checked_repairs,
-};
+use ordo_operations::resend::{RepairOptions, RepairPlan, SelectedSequences, Step};
 
 use super::subject::Target;
 use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do};
@@ -42,7 +40,7 @@ pub(super) async fn prepare_one(
     repair
         .destinations
         .extend(destination.map(|destination| destination.name.clone()));
-    repair.repeat_later |= kind == RepairKind::Reprocess && admin.has_repairs().await?;
+    repair.repeat_later |= kind == RepairKind::Reprocess;
     let mut plan = RepairPlan::named(
         &admin,
         vec![SelectedSequences::of(&interface, vec![sequence])],
@@ -70,7 +68,7 @@ pub(super) async fn prepare_selected(
     let ticked = ticked
         .into_iter()
         .map(|(interface, sequences)| SelectedSequences::of(&interface, sequences));
-    let repair = repair_of(visitor, &query, form, kind).await?;
+    let repair = repair_of(&query, form, kind)?;
     let plan =
         RepairPlan::named(&admin_without_contents(visitor), ticked.collect(), repair).await?;
     action_of_form(visitor, plan, &query, form).await
@@ -109,12 +107,10 @@ pub(super) async fn prepare_matching(
     }
     let query: Query = parse_query(uri)?;
     let mut filter = filter_of(visitor, &query)?;
-    if start == TimeRangeBasis::Processing
-        && ordo_operations::resend::has_processing_time_filters(&visitor.admin()).await?
-    {
+    if start == TimeRangeBasis::Processing {
         filter.processed_from_ms = std::mem::take(&mut filter.accepted_from_ms);
     }
-    let repair = repair_of(visitor, &query, form, kind).await?;
+    let repair = repair_of(&query, form, kind)?;
     let _place = places::try_acquire()?;
     let plan = RepairPlan::matching(&visitor.admin(), filter, repair, CALLS_MAX).await?;
     for part in &plan.parts {
@@ -127,14 +123,13 @@ pub(super) async fn prepare_matching(
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimeRangeBasis {
     Acceptance,
-    /// The time at which the message was processed. Below feature level 8, the time of acceptance is used instead.
+    /// The time at which the message was processed.
     Processing,
 }
 
 /// Builds the repair request with its destinations. A resend goes to the destination in the list's filter, and
 /// reprocessing goes to the destinations selected in the form.
-async fn repair_of(
-    visitor: &Visitor,
+fn repair_of(
     query: &Query,
     form: &FormFields,
     kind: RepairKind,
@@ -156,22 +151,18 @@ async fn repair_of(
             "No destination is selected. Go back and tick at least one.",
         ));
     }
-    repair.repeat_later = repeats_later(form) && visitor.admin().has_repairs().await?;
+    repair.repeat_later = repeats_later(form);
     Ok(repair)
 }
 
 /// Plans a redrive as a repair, which keeps the later messages of each key behind the redriven one. Returns `None` if
-/// the caller should use a plain redrive: the messages have no keys and the plan has no risks, or the feature level is
-/// below 7.
+/// the caller should use a plain redrive: the messages have no keys and the plan has no risks.
 pub(super) async fn redrive_plan(
     visitor: &Visitor,
     dead_letters: Vec<SelectedSequences>,
     repair: RepairOptions,
 ) -> Result<Option<RepairPlan>, PageFailure> {
     let admin = admin_without_contents(visitor);
-    if repair.key.is_empty() && !has_checked_repairs(&admin).await? {
-        return Ok(None);
-    }
     let repair = RepairOptions {
         kind: RepairKind::Redrive,
         repeat_later: true,
