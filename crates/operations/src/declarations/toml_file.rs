@@ -21,6 +21,7 @@ const ENTRIES_MAX: usize = 2_000;
 const INTERFACE_ITEMS_MAX: usize = 10_000;
 const OTHER_ITEMS_MAX: usize = 1_000_000;
 
+/// The entries of a TOML table, in the order of the file.
 type Table = Vec<(Spanned<String>, TomlValue)>;
 
 /// A TOML value whose keys carry their source positions. Walking this tree by hand reports all errors, whereas a serde
@@ -353,6 +354,8 @@ impl<'de> Visitor<'de> for NodeVisitor {
         while let Some(key) = access.next_key().map_err(is_date)? {
             table.push((key, access.next_value()?));
         }
+        // The parser yields the keys sorted by name.
+        table.sort_by_key(|(key, _)| key.span().start);
         Ok(TomlValue::Table(table))
     }
 }
@@ -365,6 +368,42 @@ mod tests {
     fn error(text: &str) -> String {
         let errors = declarations::read(text.as_bytes(), Format::Toml, "").unwrap_err();
         errors.to_string()
+    }
+
+    #[test]
+    fn a_template_can_use_one_above_it_whatever_their_names() {
+        for templates in [
+            "[template.ward]\nwindow = 10\n[template.icu]\ntemplate = 'ward'",
+            "template = { ward = { window = 10 }, icu = { template = 'ward' } }",
+            "[template]\nward.window = 10\nicu.template = 'ward'\nward.stages = 's'",
+            "[template.ward]\nwindow = 10\nstages = 's'\n[template.icu]\ntemplate = 'ward'\n\
+             [template.ward.stage.s]\nlease_ms = '5s'",
+        ] {
+            let text = format!("{templates}\n[[interface]]\nname = 'a'\ntemplate = 'icu'");
+            let file = declarations::read(text.as_bytes(), Format::Toml, "").unwrap();
+            assert_eq!(file.interfaces[0].config.window, 10, "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_follow_the_order_of_the_file() {
+        for (text, expected) in [
+            (
+                "[template.ward]\ntemplate = 'icu'\n[template.icu]\nwindow = 10",
+                "line 2, key template: no template \"icu\"",
+            ),
+            (
+                "[[interface]]\nname = 'a'\nsilence_ms = '1h'\nexpect_every = '2h'",
+                "line 4, key expect_every: an earlier key has the same meaning",
+            ),
+            (
+                "[[interface]]\nwindow = 10\nbacklog = 20",
+                "line 2: the interface has no name",
+            ),
+        ] {
+            let error = error(text);
+            assert!(error.starts_with(expected), "{text}: {error}");
+        }
     }
 
     #[test]
