@@ -29,6 +29,7 @@ use crate::settings::{self, SettingKey, preset, value};
 
 /// Maximum number of interfaces in one file.
 const INTERFACES_MAX: usize = 250_000;
+const SAVE_AS_UTF8: &str = "save the file as CSV UTF-8";
 
 /// The format of a file of interfaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema, clap::ValueEnum)]
@@ -98,19 +99,24 @@ fn decode(bytes: &[u8], format: Format) -> Result<String, String> {
     if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
         return Err("the file is a workbook or an archive; save the sheet as CSV".to_owned());
     }
-    let text = match ordo_wire::text::decode(bytes) {
-        // Excel saves plain "CSV" in the Windows code page, so fall back to that. Zero bytes indicate UTF-16 or UTF-32
-        // instead.
-        Err(_) if format == Format::Csv && !bytes.contains(&0) => {
-            let (text, ..) = encoding_rs::WINDOWS_1252.decode(bytes);
-            ordo_wire::text::decode(text.as_bytes())
-        }
-        text => text,
+    let text = match format {
+        Format::Toml => ordo_wire::text::decode(bytes),
+        // Excel saves plain "CSV" in the Windows code page. Names and settings are ASCII, so only titles and comments
+        // are affected. The cells that are used must pass `check_decoded`.
+        Format::Csv => ordo_wire::text::decode_lossy(bytes),
     };
     match text {
         Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
         text => text.map_err(|error| error.to_string()),
     }
+}
+
+/// Refuses a part of a CSV file that could not be decoded.
+fn check_decoded(text: &str) -> Result<(), String> {
+    if text.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(format!("{text:?} is not valid UTF-8; {SAVE_AS_UTF8}"));
+    }
+    Ok(())
 }
 
 fn too_many_interfaces() -> String {

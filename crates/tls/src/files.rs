@@ -118,7 +118,7 @@ impl PemFile {
             return Err(file.error("is not a regular file of at most 4 MiB"));
         }
         let bytes = std::fs::read(path).map_err(unreadable)?;
-        let binary = "is not PEM text; convert DER or PKCS #12 to PEM with openssl";
+        let binary = "is not PEM text; convert DER or PKCS #12 to PEM with openssl, or save the file as UTF-8";
         let text = ordo_wire::text::decode(&bytes).map_err(|_| file.error(binary))?;
         // Put each section on a new line. In concatenated files, a section may follow a byte order mark or an
         // unterminated line, and the parser would skip it.

@@ -54,7 +54,7 @@ impl Secret {
         let file = std::fs::File::open(path);
         let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
         read.map_err(|error| failed(&error))?;
-        let text = crate::text::decode(&bytes).map_err(|_| failed(&"the file is not text"))?;
+        let text = crate::text::decode(&bytes).map_err(|error| failed(&error))?;
         text.parse().map_err(|error| failed(&error))
     }
 

@@ -1,5 +1,6 @@
 //! `ordo produce`: sends lines, files or HL7 messages to an interface.
 
+mod encoding;
 pub(super) mod hl7_file;
 mod id_retention;
 mod item;
@@ -46,7 +47,8 @@ const NUMBERED_ID_NAMESPACE: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6
 #[command(
     after_help = "Without --file, --whole or --hl7-dir, each line of standard input is sent as a message.\n\n\
                   Line input and HL7 files may start with a byte order mark and use LF, CRLF or CR line endings. \
-                  UTF-16 is converted to UTF-8, and blank lines are skipped. HL7 batch files are refused.\n\n\
+                  UTF-16 with a byte order mark is converted to UTF-8, and blank lines are skipped. HL7 batch files \
+                  are refused.\n\n\
                   Without --stop-on-refusal, a refused message does not stop the ones after it. If you send it later, \
                   it arrives after them."
 )]

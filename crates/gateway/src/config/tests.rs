@@ -223,7 +223,6 @@ fn a_file_reads_the_same_however_an_editor_saved_it() {
         marked.clone().into_bytes(),
         utf_16(&marked, u16::to_le_bytes),
         utf_16(&marked, u16::to_be_bytes),
-        utf_16(&windows, u16::to_le_bytes),
     ] {
         std::fs::write(&path, saved).unwrap();
         let loaded = GatewayConfig::load(&path, |_| {});

@@ -125,7 +125,8 @@ fn read_file<T>(
         return Err(invalid("is not a regular file of at most 16 KiB"));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
-    let text = ordo_wire::text::decode(&bytes).map_err(|_| invalid("is not text"))?;
+    let text = ordo_wire::text::decode(&bytes)
+        .map_err(|cause| invalid(&format!("is not text: {cause}")))?;
     parse(&text).map_err(|text| invalid(&text))
 }
 

@@ -6,7 +6,7 @@ use csv::{ReaderBuilder, StringRecord};
 use ordo_wire::units::counted;
 
 use super::stray_rows::{NameStyle, RowFeatures, UsualNameStyles, is_sum, may_be_sum};
-use super::{DeclarationReader, LineIndex, SettingEntry, extend};
+use super::{DeclarationReader, LineIndex, SAVE_AS_UTF8, SettingEntry, check_decoded, extend};
 use crate::settings::{self, SettingKey, identifier};
 
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
@@ -72,7 +72,11 @@ pub(super) fn read(text: &str, reader: &mut DeclarationReader<'_>) -> Vec<String
     };
     let body = &text[start..];
     let Some((separator, above)) = find_header(body, &named) else {
-        let text = format!("none of the first {HEAD_ROWS} rows is a header with a column `name`");
+        let mut text =
+            format!("none of the first {HEAD_ROWS} rows is a header with a column `name`");
+        if body.contains(char::REPLACEMENT_CHARACTER) {
+            text += &format!(", and the text is not valid UTF-8; {SAVE_AS_UTF8}");
+        }
         reader.errors.add(0, "", &text);
         return Vec::new();
     };
@@ -312,7 +316,7 @@ impl CsvColumn {
             text if !text.contains('.') && text.split(|c: char| !c.is_alphabetic()).any(is_comment) => {
                 Ok(Self::Ignored)
             }
-            _ => SettingKey::parse(heading).map(Self::Setting).map_err(|text| {
+            _ => check_decoded(heading).and_then(|()| SettingKey::parse(heading)).map(Self::Setting).map_err(|text| {
                 format!("{text}; to have a column ignored, call it `comment` or begin its heading with #")
             }),
         }
@@ -454,8 +458,8 @@ impl CsvHeader {
         Some(named)
     }
 
-    /// Checks that a row is long enough and has no cell that looks like a placeholder, total or heading. The error is
-    /// `(column label, message)`.
+    /// Checks that a row is long enough, and has no cell that could not be decoded or looks like a placeholder, total or
+    /// heading. The error is `(column label, message)`.
     fn check_row(&self, row: &StringRecord) -> Result<(), (String, String)> {
         let needed = self
             .columns
@@ -468,6 +472,13 @@ impl CsvHeader {
                 row.len()
             );
             return Err((String::new(), text));
+        }
+        for (number, column, cell) in self.cells(row) {
+            if !matches!(column, CsvColumn::Ignored) {
+                check_decoded(cell).map_err(|text| {
+                    (place(&self.headings, number), format!("{text}; {IF_NOTE}"))
+                })?;
+            }
         }
         for (number, column, cell) in self
             .cells(row)

@@ -3,7 +3,7 @@
 use csv::StringRecord;
 
 use super::csv_file::{SEPARATORS, rows, separator_in};
-use super::{FileErrors, Format, INTERFACES_MAX, LineIndex, decode, sql_output};
+use super::{FileErrors, Format, INTERFACES_MAX, LineIndex, check_decoded, decode, sql_output};
 use crate::settings::identifier;
 
 /// Headings that identify the column of interface names, with spaces and underscores removed.
@@ -150,7 +150,10 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> InterfaceListFile {
         errors.add(0, "", "the file names no interface");
     }
     rows.retain(|row| {
-        let valid = ordo_core::validate_interface_name(row.cell(names));
+        let name = row.cell(names);
+        let valid = check_decoded(name).and_then(|()| {
+            ordo_core::validate_interface_name(name).map_err(|error| error.to_string())
+        });
         let report = |error: &_| {
             errors.add(
                 row.line,

@@ -264,6 +264,40 @@ fn csv_is_read_as_spreadsheets_save_it() {
 }
 
 #[test]
+fn a_cell_that_is_not_utf8_is_refused_only_if_it_is_used() {
+    let titled = b"R\xf6ntgen,,\nname,window,# gepr\xfcft\na,5,M\xfcller\n";
+    assert_eq!(
+        configs(titled, Format::Csv),
+        configs("name,window\na,5", Format::Csv)
+    );
+    let cases: [(&[u8], &str); 5] = [
+        (b"name,window\nr\xf6ntgen,5", "line 2, column name: "),
+        (b"name,window\na,1\xa0000", "line 2, column window: "),
+        (
+            b"name,index_headers\na,'gr\xf6\xdfe",
+            "line 2, column index_headers: ",
+        ),
+        (b"name,window\xa0\na,5", "line 1, column window"),
+        (b"name\xa0,window\na,5", "none of the first"),
+    ];
+    for (bytes, start) in cases {
+        let error = read(bytes, Format::Csv, "").unwrap_err().to_string();
+        assert!(
+            error.starts_with(start) && error.contains(SAVE_AS_UTF8),
+            "{error}"
+        );
+    }
+    let mut errors = FileErrors::default();
+    let list = listed::read(b"ward,interface\nR\xf6ntgen,a\nx,r\xf6ntgen", &mut errors);
+    let error = errors.to_string();
+    assert_eq!(list.rows.len(), 1);
+    assert!(
+        error.starts_with("line 3: ") && error.contains(SAVE_AS_UTF8),
+        "{error}"
+    );
+}
+
+#[test]
 fn all_errors_of_a_csv_file_name_their_line_and_column() {
     let text = "name,owner,window,expect_every,silence_ms\n\n\
                 a,x,1.000,,\n\
@@ -449,7 +483,6 @@ fn a_title_a_sum_or_a_note_never_becomes_an_interface() {
 #[test]
 fn an_unusual_name_is_read_with_a_note_unless_the_layout_shows_a_title() {
     for (text, interfaces, noted) in [
-        // As version 0.2 exports them.
         ("name,window\n4711,\nRadiology,\nlab/a,5", 3, "(lines 2, 3)"),
         ("name,index_headers\nTotal-2,name\nsum1,name", 2, ""),
         ("name,window\nadt,5\nRadiology,", 2, "(line 3)"),

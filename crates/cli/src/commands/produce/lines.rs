@@ -2,11 +2,11 @@
 
 use std::io::{BufRead, Read};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde::de::IgnoredAny;
 
-use super::hl7_file;
 use super::item::InputItem;
+use super::{encoding, hl7_file};
 use crate::input::PAYLOAD_BYTES_MAX;
 use crate::output;
 
@@ -17,10 +17,10 @@ pub fn read(
     raw: bool,
     mut give: impl FnMut(InputItem) -> bool,
 ) -> Result<()> {
-    let mut input = if raw {
-        input
+    let (mut input, is_utf16): (Box<dyn BufRead>, _) = if raw {
+        (input, false)
     } else {
-        ordo_wire::text::reader(input)?
+        encoding::reader(input)?
     };
     let mut number = 0_u64;
     let mut blank = 0_u64;
@@ -42,6 +42,12 @@ pub fn read(
                 blank += 1;
                 continue;
             };
+            if !raw && number == blank + 1 {
+                encoding::check_start(line)?;
+            }
+            if is_utf16 {
+                encoding::check_converted(line).with_context(|| format!("line {number}"))?;
+            }
             if warns_of_json && is_unfinished_json(line) {
                 warns_of_json = false;
                 output::note(&format!(
@@ -129,7 +135,7 @@ fn is_unfinished_json(line: &[u8]) -> bool {
 fn check(line: &[u8]) -> Result<(), String> {
     if line.contains(&0) {
         return Err(
-            "it contains a zero byte (UTF-16 or binary data?); use --raw to send it unmodified"
+            "it contains a zero byte (UTF-16 or binary data?); save the file as UTF-8, or use --raw to send it unmodified"
                 .to_owned(),
         );
     }
@@ -172,10 +178,30 @@ mod tests {
             b"\xef\xbb\xbfa\n\xef\xbb\xbfb\n",
             b"\n \r\na\n\nb\n\n\x1a",
             b"\xff\xfea\0\r\0\n\0b\0\r\0\n\0",
-            b"\0a\0\n\0b",
+            b"\xfe\xff\0a\0\n\0b",
         ];
         for file in files {
             assert_eq!(messages(file, false).unwrap(), ["a", "b"], "{file:?}");
+        }
+    }
+
+    #[test]
+    fn no_line_is_given_from_where_the_input_cannot_be_decoded() {
+        let cases: [(&[u8], usize); 4] = [
+            (b"\xff\xfea\0\n\0\x00\xd8\n\0b\0", 1),
+            (b"\xff\xfea\0\n\0b", 1),
+            (b"a\0\n\0\n\x4e\n\0", 0),
+            (b"\n\0\n\x4e\n\0", 0),
+        ];
+        for (file, expected) in cases {
+            let mut given = 0;
+            let read = read(Box::new(file), false, |_| {
+                given += 1;
+                true
+            });
+            let error = format!("{:#}", read.unwrap_err());
+            assert!(error.ends_with("save the file as UTF-8"), "{error}");
+            assert_eq!(given, expected, "{file:?}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! The input sources of `ordo produce`: lines, whole files, or a directory of HL7 files.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -11,7 +11,7 @@ use ordo_hl7::msh::Msh;
 use tokio::sync::mpsc;
 
 use super::item::InputItem;
-use super::{Args, hl7_file, lines};
+use super::{Args, encoding, hl7_file, lines};
 use crate::{input, output};
 
 /// Maximum size of an HL7 input file, in bytes.
@@ -139,15 +139,9 @@ fn label_of(path: &Path) -> String {
         .into_owned()
 }
 
-fn decoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
-    let mut text = Vec::new();
-    let read = ordo_wire::text::reader(bytes).and_then(|mut reader| reader.read_to_end(&mut text));
-    read.map(|_| text).map_err(|error| error.to_string())
-}
-
 fn whole(path: &Path, raw: bool) -> Result<InputItem> {
     let payload = input::file(path, input::PAYLOAD_BYTES_MAX)?;
-    let message = match decoded(&payload).map_or(0, |text| hl7_file::count(&text)) {
+    let message = match encoding::convert(&payload).map_or(0, |text| hl7_file::count(&text)) {
         count @ 2.. if !raw => Err(format!(
             "it contains {count} HL7 messages; use --hl7-dir to split it, or --raw to send it as one"
         )),
@@ -170,7 +164,9 @@ fn hl7(path: &Path, raw: bool) -> Result<Vec<InputItem>> {
             )),
         }
     } else {
-        decoded(&bytes).and_then(|text| hl7_file::split(&text))
+        encoding::convert(&bytes)
+            .map_err(|error| error.to_string())
+            .and_then(|text| hl7_file::split(&text))
     };
     let messages = match messages {
         Ok(messages) => messages,
