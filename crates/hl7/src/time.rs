@@ -33,8 +33,8 @@ impl fmt::Display for Hl7Time {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // A time outside the calendar's range prints as the Unix epoch instead of panicking, since the time is only
         // informational.
-        let time = chrono::DateTime::from_timestamp_millis(self.0).unwrap_or_default();
-        write!(f, "{}", time.format("%Y%m%d%H%M%S%.3f+0000"))
+        let time = jiff::Timestamp::from_millisecond(self.0).unwrap_or_default();
+        write!(f, "{}", time.strftime("%Y%m%d%H%M%S%.3f+0000"))
     }
 }
 

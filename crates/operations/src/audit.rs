@@ -1,7 +1,7 @@
 //! The audit log of operators' actions, and the reconciliation that accounts for every message of an interface.
 
 use anyhow::Result;
-use chrono::{DateTime, SecondsFormat};
+use jiff::Timestamp;
 use ordo_client::proto::{
     AccountForInterfacesRequest, AccountForMessagesRequest, DestinationAccount,
 };
@@ -99,10 +99,10 @@ pub struct ExportedAuditRow {
 impl ExportedAuditRow {
     /// Converts an audit row that was read from a cluster in the given incarnation.
     pub fn new(wire: proto::AuditRow, incarnation: u32) -> Self {
-        let time = DateTime::from_timestamp_millis(wire.at_ms.cast_signed()).unwrap_or_default();
+        let time = Timestamp::from_millisecond(wire.at_ms.cast_signed()).unwrap_or_default();
         Self {
             cursor: AuditCursor::new(incarnation, wire.number),
-            time: time.to_rfc3339_opts(SecondsFormat::Millis, true),
+            time: format!("{time:.3}"),
             hash: wire.hash.iter().map(|byte| format!("{byte:02x}")).collect(),
             row: wire.into(),
         }

@@ -1,10 +1,11 @@
 //! Formats values as human-readable text.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chrono::DateTime;
 use ordo_client::proto;
+
+use crate::typed_time::EPOCH;
 
 /// The placeholder for message contents that the caller may not see.
 pub const WITHHELD: &str = "withheld (needs the role reader)";
@@ -35,12 +36,10 @@ pub fn word(name: &str, prefix: &str) -> String {
 
 /// Formats milliseconds since 1970 as a human-readable UTC time; empty for 0.
 pub fn time(unix_ms: u64) -> String {
-    let time = i64::try_from(unix_ms)
-        .ok()
-        .filter(|ms| *ms > 0)
-        .and_then(DateTime::from_timestamp_millis);
-    time.map(|time| time.format("%Y-%m-%d %H:%M:%S%.3f UTC").to_string())
-        .unwrap_or_default()
+    match EPOCH.checked_add(Duration::from_millis(unix_ms)) {
+        Ok(time) if unix_ms > 0 => time.strftime("%Y-%m-%d %H:%M:%S%.3f UTC").to_string(),
+        _ => String::new(),
+    }
 }
 
 /// Formats milliseconds since 1970 as an RFC 3339 timestamp; empty for 0.

@@ -1,6 +1,12 @@
 //! Parses timestamps that users type. A time zone is required, so that each timestamp denotes exactly one instant.
 
-use chrono::{DateTime, NaiveDateTime, TimeDelta};
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time, datetime};
+use jiff::fmt::strtime::BrokenDownTime;
+
+/// The start of Unix time. It is a `DateTime`, because the range of `Timestamp` ends before 9999-12-31, which users type
+/// for "no limit".
+pub(crate) const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 const FORMATS: [&str; 4] = [
     "%Y-%m-%d %H:%M:%S%.f",
@@ -12,29 +18,25 @@ const FORMATS: [&str; 4] = [
 /// Parses a timestamp with a time zone into milliseconds since 1970. Accepts RFC 3339, and the format that the command
 /// line and the console display.
 pub fn parse_time(text: &str) -> Option<u64> {
-    if let Ok(time) = DateTime::parse_from_rfc3339(text) {
-        return u64::try_from(time.timestamp_millis()).ok();
-    }
-    let parse = |format| NaiveDateTime::parse_and_remainder(text.trim(), format).ok();
-    let (local, zone) = FORMATS.into_iter().find_map(parse)?;
-    let utc = local.checked_sub_signed(offset(zone.trim_start())?)?;
-    u64::try_from(utc.and_utc().timestamp_millis()).ok()
+    let text = text.trim().to_ascii_uppercase();
+    let parse = |format| BrokenDownTime::parse_prefix(format, &text).ok();
+    let (local, length) = FORMATS.into_iter().find_map(parse)?;
+    let local = local.to_datetime().ok()?.duration_since(EPOCH);
+    u64::try_from((local - offset(text[length..].trim_start())?).as_millis()).ok()
 }
 
-/// Parses a UTC offset such as `Z`, `UTC`, `UTC+2`, `UTC-3:30` or `+02:00`.
-fn offset(zone: &str) -> Option<TimeDelta> {
+/// Parses a UTC offset such as `Z`, `UTC`, `UTC+2`, `UTC-3:30` or `+02:00`. The amount is read as a time of day, because
+/// the offsets of `jiff` need two digits for the hours.
+fn offset(zone: &str) -> Option<SignedDuration> {
     if matches!(zone, "Z" | "UTC") {
-        return Some(TimeDelta::zero());
+        return Some(SignedDuration::ZERO);
     }
     let signed = zone.strip_prefix("UTC").unwrap_or(zone);
     let amount = signed.strip_prefix(['+', '-'])?;
-    let (hours, minutes) = amount.split_once(':').unwrap_or((amount, "0"));
-    let below = |limit: u8, digits: &str| {
-        let is_plain = digits.len() <= 2 && !digits.starts_with('+');
-        let number = digits.parse::<u8>().ok()?;
-        (is_plain && number < limit).then_some(i64::from(number))
-    };
-    let ahead = TimeDelta::minutes(below(24, hours)? * 60 + below(60, minutes)?);
+    let format = if amount.len() > 2 { "%H:%M" } else { "%H" };
+    let ahead = Time::strptime(format, amount)
+        .ok()?
+        .duration_since(Time::MIN);
     Some(if signed.starts_with('-') {
         -ahead
     } else {
@@ -58,6 +60,10 @@ mod tests {
             ("2026-10-24 21:00:01 UTC-3:30", FIRST + 1_000),
             ("2026-10-25T02:30+02:00", FIRST),
             ("2026-10-25T00:30:00.123Z", FIRST + 123),
+            ("2026-10-25t00:30:00.123456789z", FIRST + 123),
+            ("2026-10-25 02:30:00 +02:00", FIRST),
+            ("2026-10-25T00:30:00-00:00", FIRST),
+            ("9999-12-31T23:59:59Z", 253_402_300_799_000),
             (&crate::time(FIRST + 5), FIRST + 5),
         ] {
             assert_eq!(parse_time(text), Some(expected), "{text}");
