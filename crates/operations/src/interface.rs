@@ -810,7 +810,7 @@ pub(super) mod tests {
             ),
             (
                 "suspended",
-                "next retry in 4.0 s, 2 retries failed: no answer",
+                "next retry in 4 s, 2 retries failed: no answer",
             ),
             ("keys held", "3"),
             ("retention", "records 30d, payloads 36h"),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_client::proto;
+pub use ordo_wire::units::span;
 
 use crate::typed_time::EPOCH;
 
@@ -45,20 +46,6 @@ pub fn time(unix_ms: u64) -> String {
 /// Formats milliseconds since 1970 as an RFC 3339 timestamp; empty for 0.
 pub fn iso_time(unix_ms: u64) -> String {
     time(unix_ms).replace(" UTC", "Z").replace(' ', "T")
-}
-
-/// Formats a duration in human-readable form: `350 ms`, `4.2 s`, `3 min 20 s`, `2 h 5 min`, `3 d 4 h`.
-pub fn span(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    let minutes = ms / 60_000;
-    let hours = ms / 3_600_000;
-    match ms {
-        0..1_000 => format!("{ms} ms"),
-        1_000..60_000 => format!("{seconds}.{} s", ms % 1_000 / 100),
-        60_000..3_600_000 => format!("{minutes} min {} s", seconds % 60),
-        3_600_000..86_400_000 => format!("{hours} h {} min", minutes % 60),
-        _ => format!("{} d {} h", hours / 24, hours % 24),
-    }
 }
 
 /// Formats a number of bytes in human-readable form, such as `1.5 KiB`.
@@ -107,19 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_and_sizes_are_readable() {
-        let spans = [0, 999, 4_210, 200_000, 7_500_000, 273_600_000].map(span);
-        assert_eq!(
-            spans,
-            [
-                "0 ms",
-                "999 ms",
-                "4.2 s",
-                "3 min 20 s",
-                "2 h 5 min",
-                "3 d 4 h"
-            ]
-        );
+    fn sizes_are_readable() {
         assert_eq!(
             [12, 2_048, 3 << 20].map(bytes),
             ["12 B", "2.0 KiB", "3.0 MiB"]

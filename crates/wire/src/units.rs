@@ -197,6 +197,26 @@ impl Visitor<'_> for NumberOrText {
     }
 }
 
+/// Formats milliseconds for people, rounded down to two units: `350 ms`, `4.2 s`, `3 min 20 s`, `2 h 5 min`, `3 d 4 h`.
+/// A second part that is zero is omitted: `4 s`, `2 h`.
+pub fn span(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    let minutes = ms / 60_000;
+    let hours = ms / 3_600_000;
+    let (count, unit, rest, rest_unit) = match ms {
+        0..1_000 => return format!("{ms} ms"),
+        1_000..60_000 => return format!("{} s", (ms / 100) as f64 / 10.0),
+        60_000..3_600_000 => (minutes, "min", seconds % 60, "s"),
+        3_600_000..86_400_000 => (hours, "h", minutes % 60, "min"),
+        _ => (hours / 24, "d", hours % 24, "h"),
+    };
+    if rest == 0 {
+        format!("{count} {unit}")
+    } else {
+        format!("{count} {unit} {rest} {rest_unit}")
+    }
+}
+
 /// Formats a number with its noun: "1 worker", "2 workers".
 pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", plural(count))
@@ -252,6 +272,25 @@ mod tests {
         ] {
             let error = duration(text).unwrap_err().to_string();
             assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_span_is_rounded_down_to_two_units() {
+        for (ms, text) in [
+            (0, "0 ms"),
+            (999, "999 ms"),
+            (4_290, "4.2 s"),
+            (5_000, "5 s"),
+            (59_999, "59.9 s"),
+            (200_000, "3 min 20 s"),
+            (600_000, "10 min"),
+            (7_199_999, "1 h 59 min"),
+            (7_500_000, "2 h 5 min"),
+            (259_200_001, "3 d"),
+            (273_600_000, "3 d 4 h"),
+        ] {
+            assert_eq!(span(ms), text);
         }
     }
 

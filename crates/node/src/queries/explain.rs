@@ -14,7 +14,7 @@ use ordo_core::{
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
-use ordo_wire::units::counted;
+use ordo_wire::units::{counted, span};
 use ordo_wire::v1;
 
 /// An explanation built from the in-memory state, before the reason for the head's last failure is read from the store.
@@ -274,8 +274,8 @@ fn closed_sentence(interface: &Interface) -> Option<String> {
 fn silence_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     Some(format!(
         "the interface is silent: it has accepted no message for {}, and expects one every {}; check its senders",
-        duration_text(silent_for_ms(interface, view)?),
-        duration_text(interface.config.silence_ms)
+        span(silent_for_ms(interface, view)?),
+        span(interface.config.silence_ms)
     ))
 }
 
@@ -289,7 +289,7 @@ fn restore_holds(interface: &Interface) -> impl Iterator<Item = String> {
 }
 
 /// Describes the interface's key holds, if any. Example: "1 key is held until an operator decides with `ordo resolve`,
-/// since sequence 17 failed 93.0 s ago; 4 messages are parked behind it".
+/// since sequence 17 failed 43.5 s ago; 4 messages are parked behind it".
 fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
     let scope = interface.hold_scopes().next()?;
     let (key, held) = interface.holds(scope).first_key_value()?;
@@ -308,7 +308,7 @@ fn held_keys_sentence(interface: &Interface, view: &LeaderView<'_>) -> Option<St
         "1 key is held{place} until an operator decides with `ordo resolve`, since sequence {} failed {} ago; {} \
          parked behind it",
         held.failed,
-        duration_text(view.age_ms(held.since)),
+        span(view.age_ms(held.since)),
         count_with_verb(parked, "message", "is", "are"),
     ))
 }
@@ -342,7 +342,7 @@ fn head_sentence(
         behind => format!("{behind} behind it, {} of them done", response.behind_ready),
     };
     let since = if message.origin == message.sequence {
-        format!(" for {}", duration_text(response.head_waiting_ms))
+        format!(" for {}", span(response.head_waiting_ms))
     } else {
         String::new()
     };
@@ -377,7 +377,7 @@ worker_text(message)
         Some(ReleaseWait::Until(until_ms)) => {
             let left_ms = until_ms.saturating_sub(interface.time_ms(cluster));
             let failed = failed_text(interface, message, view);
-            let left = duration_text(left_ms);
+            let left = span(left_ms);
             format!(
                 "{failed} and is held for {left} more, unless an operator decides earlier with `ordo resolve`; then \
                  it is skipped"
@@ -400,7 +400,7 @@ Some(ReleaseWait::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
 fn worker_text(message: &v1::Message) -> String {
     let mut text = format!("worker {} has it", message.worker);
     if message.worked_on_ms >= 1_000 {
-        text.push_str(&format!(" for {}", duration_text(message.worked_on_ms)));
+        text.push_str(&format!(" for {}", span(message.worked_on_ms)));
     }
     if message.lease_extensions > 0 {
         let times = counted(message.lease_extensions.into(), "time");
@@ -418,7 +418,7 @@ fn waits_for_worker(
     cluster: ClusterTime,
     view: &LeaderView<'_>,
 ) -> String {
-    let wait = duration_text(message.retry_in_ms);
+    let wait = span(message.retry_in_ms);
     if interface.config.paused {
         "it waits until the interface is no longer paused".to_owned()
     } else if interface.is_delivery_held() {
@@ -443,7 +443,7 @@ fn waits_for_worker(
 }
 
 /// Describes a message's attempts, losses and deferrals as the end of a sentence. Example: ", attempt 2 of 3, 1 of 3
-/// losses, deferred 4 times and for 29 d more at most".
+/// losses, deferred 4 times and for 29 d 23 h more at most".
 fn attempts_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
     let limits = interface.config.stage(slot.stage);
     let (attempts_max, losses_max) =
@@ -454,7 +454,7 @@ fn attempts_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> S
     }
     if message.deferrals > 0 {
         let times = counted(message.deferrals.into(), "time");
-        let left = duration_text(message.deadline_in_ms);
+        let left = span(message.deadline_in_ms);
         text.push_str(&format!(", deferred {times} and for {left} more at most"));
     }
     text
@@ -478,13 +478,13 @@ fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'st
     }
 }
 
-/// Describes when and why a message failed. Example: "it failed 93.0 s ago (no such patient)".
+/// Describes when and why a message failed. Example: "it failed 43.5 s ago (no such patient)".
 fn failed_text(interface: &Interface, message: &v1::Message, view: &LeaderView<'_>) -> String {
     let at = DeadLetterKey::of(Sequence(message.sequence));
     let Some(dead_letter) = view.dead_letter(interface.id, at) else {
         return "it failed".to_owned();
     };
-    let ago = duration_text(view.age_ms(dead_letter.failed_at));
+    let ago = span(view.age_ms(dead_letter.failed_at));
     format!("it failed {ago} ago{}", in_brackets(&dead_letter.reason))
 }
 
@@ -498,7 +498,7 @@ fn indefinite_hold_text(interface: &Interface) -> String {
     }
     match config.on_failure {
         OnFailure::HoldThenHalt { ms } => {
-            format!(", which is expected within {}", duration_text(ms))
+            format!(", which is expected within {}", span(ms))
         }
         OnFailure::Skip | OnFailure::Hold { .. } | OnFailure::Halt | OnFailure::HoldKey => {
             String::new()
@@ -506,8 +506,8 @@ fn indefinite_hold_text(interface: &Interface) -> String {
     }
 }
 
-/// Describes a stage's outage, if it has one. Example: "has been suspended for 93.0 s (connection refused) and is
-/// retried in 12.0 s".
+/// Describes a stage's outage, if it has one. Example: "has been suspended for 43.5 s (connection refused) and is
+/// retried in 12 s".
 fn outage_text(
     interface: &Interface,
     stage: StageNumber,
@@ -515,7 +515,7 @@ fn outage_text(
     view: &LeaderView<'_>,
 ) -> Option<String> {
     let outage = interface.outage(stage)?;
-    let since = duration_text(view.age_ms(outage.since));
+    let since = span(view.age_ms(outage.since));
     let left_ms = outage.until.0.saturating_sub(cluster.0);
     let next = match (interface.probe(stage), left_ms) {
         (Some(probe), _) => format!("is tried with sequence {probe} now"),
@@ -523,7 +523,7 @@ fn outage_text(
             "waits for a probe of the stage to pass".to_owned()
         }
         (None, 0) => "is tried with the next message that is ready".to_owned(),
-        (None, left_ms) => format!("is retried in {}", duration_text(left_ms)),
+        (None, left_ms) => format!("is retried in {}", span(left_ms)),
     };
     let reason = in_brackets(&outage.reason);
     Some(format!("has been suspended for {since}{reason} and {next}"))
@@ -560,7 +560,7 @@ fn operator_hold(
     Some(format!(
         "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
         interface.destination_name(number),
-        duration_text(view.age_ms(hold.since)),
+        span(view.age_ms(hold.since)),
         in_brackets(
             &reasons
                 .filter(|reason| !reason.is_empty())
@@ -649,7 +649,7 @@ fn destination_sentence(
         };
         return format!(
             "destination {name} is suspended for {} more{attempts}{repeats}{reason}; {waits}",
-            duration_text(suspended_ms)
+            span(suspended_ms)
         );
     }
     match &destination.holder {
@@ -699,7 +699,7 @@ fn held_text(
     match interface.held_until_ms(number, refused) {
         None => format!("until an operator decides with `ordo resolve`, {what}"),
         Some(until_ms) => {
-            let left = duration_text(until_ms.saturating_sub(interface.time_ms(cluster)));
+            let left = span(until_ms.saturating_sub(interface.time_ms(cluster)));
             format!(
                 "for {left} more, unless an operator decides earlier with `ordo resolve`, {what}"
             )
@@ -718,19 +718,6 @@ fn in_brackets(reason: &str) -> String {
 fn count_with_verb(count: u64, noun: &str, one: &str, many: &str) -> String {
     let verb = if count == 1 { one } else { many };
     format!("{} {verb}", counted(count, noun))
-}
-
-/// Formats a duration, rounded down: "4.2 s", "15 min", "3 h", "29 d".
-fn duration_text(ms: u64) -> String {
-    const MINUTE_MS: u64 = 60_000;
-    const HOUR_MS: u64 = 60 * MINUTE_MS;
-    const DAY_MS: u64 = 24 * HOUR_MS;
-    match ms {
-        0..600_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
-        600_000..7_200_000 => format!("{} min", ms / MINUTE_MS),
-        7_200_000..172_800_000 => format!("{} h", ms / HOUR_MS),
-        _ => format!("{} d", ms / DAY_MS),
-    }
 }
 
 /// Explains why a relay's delivery is delayed, and which replies the relay is awaiting from its receiver.

@@ -362,7 +362,7 @@ fn a_clock_that_is_far_from_the_leaders_is_a_notice_and_a_slow_answer_is_not() {
             .all(|ms| notice(ms).is_none())
     );
     let sentence = notice(80_000).map(|it| it.sentence).unwrap_or_default();
-    assert!(sentence.starts_with("the leader's clock is 2 min 0 s behind"));
+    assert!(sentence.starts_with("the leader's clock is 2 min behind"));
 }
 
 #[test]

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use ordo_client::proto::ActivitySample;
+use ordo_wire::units::span;
 use serde::Serialize;
 
-use super::filters::{number, rate, span};
+use super::filters::{number, rate};
 
 const MINUTE_MS: u64 = 60_000;
 

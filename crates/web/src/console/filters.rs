@@ -3,7 +3,7 @@
 use minijinja::value::Kwargs;
 use minijinja::{Environment, Error, Value};
 use ordo_operations::command;
-use ordo_wire::units::plural;
+use ordo_wire::units::{plural, span};
 use url::form_urlencoded::Serializer;
 
 use super::typed_time::parse_instant;
@@ -56,23 +56,11 @@ pub(super) fn rate(value: f64) -> String {
     }
 }
 
-/// Formats a duration in milliseconds as the CLI does, but omits a trailing unit that is zero: "5 min 0 s" becomes "5
-/// min".
-pub(super) fn span(ms: u64) -> String {
-    let text = ordo_operations::span(ms).replace(".0 s", " s");
-    let zeros = [" 0 s", " 0 min", " 0 h"];
-    let short = zeros.iter().find_map(|zero| text.strip_suffix(zero));
-    short.unwrap_or(&text).to_owned()
-}
-
 fn ago(unix_ms: u64, now_ms: u64) -> String {
-    let seconds = now_ms.abs_diff(unix_ms) / 1_000;
-    let span = match seconds {
-        0..2 => return "just now".to_owned(),
-        2..60 => format!("{seconds} s"),
-        60..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} d", seconds / 86_400),
+    let span = match now_ms.abs_diff(unix_ms) {
+        0..2_000 => return "just now".to_owned(),
+        ms @ 2_000..60_000 => span(ms - ms % 1_000),
+        ms => span(ms - ms % 60_000),
     };
     if unix_ms < now_ms {
         format!("{span} ago")
@@ -127,8 +115,7 @@ mod tests {
         assert_eq!([0, 999, 1_000].map(number), ["0", "999", "1,000"]);
         assert_eq!(counted(25_000, "interface"), "25,000 interfaces");
         assert_eq!([0.0, 0.2, 1_234.4].map(rate), ["0", "0.2", "1,234"]);
-        assert_eq!([0, 5_000, 600_000].map(span), ["0 ms", "5 s", "10 min"]);
-        assert_eq!(ago(1_000, 721_000), "12 min ago");
+        assert_eq!(ago(1_000, 724_000), "12 min ago");
         assert_eq!(ago(259_200_001, 1), "in 3 d");
     }
 

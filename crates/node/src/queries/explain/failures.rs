@@ -1,11 +1,12 @@
 //! Explains failures that do not have their usual effect: those that a circuit breaker excuses, those that are reported
 //! as an outage although other messages pass, and those that cannot hold a key because the message has none.
 
-use super::{duration_text, in_brackets};
+use super::in_brackets;
 use crate::leader::LeaderView;
 use ordo_core::{
     DeadLetterKey, DeadLetterSummary, DestinationNumber, Interface, OnFailure, UncountedFailure,
 };
+use ordo_wire::units::span;
 use std::collections::BTreeSet;
 
 /// Maximum number of dead letters, and of key holds, that are examined to find a failed message without a key.
@@ -14,7 +15,7 @@ const EXAMINED_MAX: usize = 10_000;
 const READ_MAX: usize = 16;
 
 /// Describes a message whose failures the circuit breaker excuses. Example: "waits for the circuit breaker, which has
-/// excused failures here for 93.0 s (KeyError) because …".
+/// excused failures here for 43.5 s (KeyError) because …".
 pub(super) fn excused(
     trouble: &UncountedFailure,
     dependency: &str,
@@ -23,7 +24,7 @@ pub(super) fn excused(
     format!(
         "waits for the circuit breaker, which has excused failures here for {}{} because the {dependency} fails other \
          messages too; it is retried automatically, and `ordo status` has the command for really bad messages",
-        duration_text(view.age_ms(trouble.since)),
+        span(view.age_ms(trouble.since)),
         in_brackets(&trouble.reason)
     )
 }

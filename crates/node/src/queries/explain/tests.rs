@@ -38,8 +38,8 @@ fn an_outage_says_since_when_why_and_when_the_stage_is_tried_again() {
     state.now_ms = 5_000;
     assert_eq!(
         sentences(&state)[0],
-        "head is sequence 1, in stage work for 4.0 s: its stage has been suspended for 2.0 s (connection refused) and is \
-         retried in 8.0 s, attempt 1 of 1; nothing is behind it"
+        "head is sequence 1, in stage work for 4 s: its stage has been suspended for 2 s (connection refused) and is \
+         retried in 8 s, attempt 1 of 1; nothing is behind it"
     );
     state.now_ms = 13_000;
     assert!(sentences(&state)[0].contains("and is tried with the next message that is ready"));
@@ -62,8 +62,7 @@ fn a_deferral_says_until_when_and_how_much_longer_there_may_be_further_ones() {
     state.report(LAB, 1, defer);
     state.now_ms = 61_000;
     let sentence = &sentences(&state)[0];
-    let expected =
-        "it is deferred for 14 min more, attempt 1 of 1, deferred 1 time and for 29 d more at most";
+    let expected = "it is deferred for 14 min more, attempt 1 of 1, deferred 1 time and for 29 d 23 h more at most";
     assert!(sentence.contains(expected), "{sentence}");
     let view = state.view();
     let interface = view.state.interface_named(LAB).expect("it was created");
@@ -88,7 +87,7 @@ fn a_failure_that_is_held_says_for_how_long_and_who_decides() {
         state.now_ms = 3_000;
         sentences(&state).swap_remove(0)
     };
-    let failed = "it failed 2.0 s ago (no such patient) and is held";
+    let failed = "it failed 2 s ago (no such patient) and is held";
     for (sentence, expected) in [
         (
             held(OnFailure::Halt, 0),
@@ -96,11 +95,11 @@ fn a_failure_that_is_held_says_for_how_long_and_who_decides() {
         ),
         (
             held(OnFailure::Hold { ms: 60_000 }, 0),
-            "for 58.0 s more, unless an operator decides earlier with `ordo resolve`; then it is skipped; nothing",
+            "for 58 s more, unless an operator decides earlier with `ordo resolve`; then it is skipped; nothing",
         ),
         (
             held(OnFailure::HoldThenHalt { ms: 3_600_000 }, 0),
-            "until an operator decides with `ordo resolve`, which is expected within 60 min; nothing",
+            "until an operator decides with `ordo resolve`, which is expected within 1 h; nothing",
         ),
         (
             held(OnFailure::Skip, 1),
@@ -152,7 +151,7 @@ fn a_held_key_says_since_when_and_how_many_wait_behind_it() {
         sentences(&state)[..2],
         [
             "everything through sequence 2 is released",
-            "1 key is held until an operator decides with `ordo resolve`, since sequence 1 failed 2.0 s ago; 1 message \
+            "1 key is held until an operator decides with `ordo resolve`, since sequence 1 failed 2 s ago; 1 message \
              is parked behind it",
         ]
     );
@@ -199,7 +198,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
         sentences(&state),
         [
             "everything through sequence 1 is released",
-            "destination default is held for 60.0 s more, unless an operator decides earlier with `ordo resolve`, \
+            "destination default is held for 1 min more, unless an operator decides earlier with `ordo resolve`, \
              since its receiver refused sequence 1: AR; 1 waits",
         ]
     );
@@ -220,10 +219,4 @@ fn a_closed_interface_says_what_is_left() {
     assert!(paused[1].starts_with("the interface is paused"));
     let draining = "the interface is draining: ingest is refused; remaining: 1 undelivered message";
     assert_eq!(closed(false, true)[1], draining);
-}
-
-#[test]
-fn long_times_are_rounded_down() {
-    let spans = [4_250, 599_999, 7_199_999, 172_799_999, 30 * 86_400_000 - 1].map(duration_text);
-    assert_eq!(spans, ["4.2 s", "599.9 s", "119 min", "47 h", "29 d"]);
 }
