@@ -36,9 +36,7 @@ pub fn key_argument(key: &[u8]) -> String {
 pub fn text_or_hex(bytes: &[u8], fits: impl Fn(char) -> bool) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.starts_with(HEX) && text.chars().all(fits) => text.to_owned(),
-        _ => bytes
-            .iter()
-            .fold(HEX.to_owned(), |text, byte| text + &format!("{byte:02x}")),
+        _ => format!("{HEX}{}", hex::encode(bytes)),
     }
 }
 
@@ -46,19 +44,10 @@ pub fn text_or_hex(bytes: &[u8], fits: impl Fn(char) -> bool) -> String {
 pub fn key(text: &str) -> Result<Bytes, String> {
     let key = match text.strip_prefix(HEX) {
         None => Some(Bytes::copy_from_slice(text.as_bytes())),
-        Some(digits) => from_hex(digits).map(Bytes::from),
+        Some(digits) => hex::decode(digits).ok().map(Bytes::from),
     };
     key.filter(|key| !key.is_empty())
         .ok_or_else(|| "expected text, or hex: followed by pairs of hexadecimal digits".to_owned())
-}
-
-fn from_hex(digits: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16);
-    let pairs = digits.as_bytes().chunks(2).map(|pair| match pair {
-        [high, low] => u8::try_from(16 * digit(*high)? + digit(*low)?).ok(),
-        _ => None,
-    });
-    pairs.collect()
 }
 
 /// Parses a duration with a unit, such as `350ms`, `2H`, `1.5h` or `1h30m`. Only `0` needs no unit.

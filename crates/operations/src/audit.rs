@@ -103,7 +103,7 @@ impl ExportedAuditRow {
         Self {
             cursor: AuditCursor::new(incarnation, wire.number),
             time: format!("{time:.3}"),
-            hash: wire.hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+            hash: hex::encode(&wire.hash),
             row: wire.into(),
         }
     }

@@ -147,10 +147,7 @@ impl InterfaceRepairPlan {
                 )
             });
         }
-        plan.response.preview = planner.digest.finalize()[..12]
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        plan.response.preview = hex::encode(&planner.digest.finalize()[..12]);
         plan
     }
 }

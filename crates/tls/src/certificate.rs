@@ -63,7 +63,7 @@ impl Certificate {
             common_name: common_name.to_owned(),
             names: alternatives.filter_map(host_of).collect(),
             issuer: parsed.issuer().to_string(),
-            serial: Serial::of_digits(&hex(parsed.raw_serial())),
+            serial: Serial::of_digits(&hex::encode(parsed.raw_serial())),
             fingerprint: Fingerprint::of(der),
             not_before_ms: ms(parsed.validity().not_before),
             not_after_ms: ms(parsed.validity().not_after),
@@ -118,10 +118,6 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
 #[must_use]
 pub fn date(ms: u64) -> impl fmt::Display {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX)))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Extracts the lowercase hexadecimal digits from a value in a form that tools print: `AB:CD`, `ab cd`, `0xabcd` or
@@ -184,7 +180,7 @@ impl Fingerprint {
         "a SHA-256 fingerprint: 64 hexadecimal digits, with or without colons";
 
     pub(crate) fn of(der: &[u8]) -> Self {
-        Self(hex(&Sha256::digest(der)))
+        Self(hex::encode(Sha256::digest(der)))
     }
 }
 

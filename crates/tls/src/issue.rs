@@ -157,12 +157,7 @@ impl Authority {
     ) -> Result<(Self, IssuedCertificate), IssueError> {
         let key = KeyPair::generate()?;
         let mut params = params(name, Vec::new(), validity)?;
-        let suffix = params.key_identifier(&key);
-        let suffix: String = suffix
-            .iter()
-            .take(4)
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let suffix = hex::encode(&params.key_identifier(&key)[..4]);
         let names = &mut params.distinguished_name;
         names.push(DnType::OrganizationalUnitName, suffix);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

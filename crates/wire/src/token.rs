@@ -39,8 +39,7 @@ impl Secret {
     /// Creates a secret from random bytes. The secret has a fixed prefix, so that secret scanners can recognize it.
     #[must_use]
     pub fn from_random(bytes: [u8; 32]) -> Self {
-        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        Self(format!("{PREFIX}{digits}"))
+        Self(format!("{PREFIX}{}", hex::encode(bytes)))
     }
 
     /// Reads a file that holds nothing but the secret and white space.
