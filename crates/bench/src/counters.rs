@@ -1,23 +1,20 @@
 //! Reads the nodes' counters of log entries, syncs and written bytes from their `/metrics` endpoints.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use axum::body::{Body, to_bytes};
-use axum::http::Uri;
 use futures_util::future::try_join_all;
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use reqwest::{Client, Url};
 
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
 /// An HTTP client that scrapes the `/metrics` page of each node.
 pub struct MetricsScraper {
-    client: Client<HttpConnector, Body>,
-    pages: Vec<Uri>,
+    client: Client,
+    pages: Vec<Url>,
 }
 
-/// Counter values of all nodes, either summed or per node. A value is `None` if a node runs an older version that lacks
-/// the counter, or if no metrics address was given.
+/// Counter values of all nodes, either summed or per node. A value is `None` if a page lacks the counter, or if
+/// no metrics address was given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeCounterValues {
     /// Number of log entries proposed.
@@ -35,17 +32,16 @@ pub struct NodeCounterValues {
 impl MetricsScraper {
     /// Creates a scraper for the nodes with these HTTP (health and metrics) addresses.
     pub fn at(addresses: &[String]) -> Result<Self> {
-        let pages = addresses.iter().map(|address| {
-            let page: Uri = format!("http://{address}/metrics").parse()?;
-            Ok(page)
-        });
-        // Do not pool connections: they would be idle for a whole benchmark step, and a node closes idle connections.
-        let mut client = Client::builder(TokioExecutor::new());
-        client.pool_max_idle_per_host(0);
+        let pages = addresses
+            .iter()
+            .map(|address| Url::parse(&format!("http://{address}/metrics")));
+        // Plain HTTP needs no CA certificates, and the system may have none to load.
+        let client = Client::builder().no_proxy().tls_certs_only([]);
         Ok(Self {
-            client: client.build_http(),
+            // Do not pool connections: they would be idle for a whole benchmark step, and a node closes idle connections.
+            client: client.pool_max_idle_per_host(0).build()?,
             pages: pages
-                .collect::<Result<_>>()
+                .collect::<Result<_, _>>()
                 .context("the address of a node's metrics")?,
         })
     }
@@ -70,15 +66,10 @@ impl MetricsScraper {
         })
     }
 
-    async fn page(&self, page: &Uri) -> Result<String> {
-        let response = self.client.get(page.clone()).await;
-        let response = response.with_context(|| format!("reading {page}"))?;
-        ensure!(
-            response.status().is_success(),
-            "{page}: {}",
-            response.status()
-        );
-        let text = to_bytes(Body::new(response.into_body()), PAGE_BYTES_MAX).await;
+    async fn page(&self, page: &Url) -> Result<String> {
+        let response = self.client.get(page.clone()).send().await?;
+        let body = reqwest::Body::from(response.error_for_status()?);
+        let text = to_bytes(Body::new(body), PAGE_BYTES_MAX).await;
         let text = text.with_context(|| format!("reading {page}"))?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }

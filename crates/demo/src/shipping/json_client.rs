@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, Request, StatusCode};
-use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::TokioExecutor;
+use axum::http::{Method, StatusCode};
+use reqwest::Client;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,7 +19,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// A JSON-over-HTTP client for one server.
 #[derive(Clone)]
 pub struct JsonClient {
-    client: Client<HttpConnector, Body>,
+    client: Client,
     address: SocketAddr,
     call_timeout: Duration,
 }
@@ -50,8 +48,10 @@ impl CallFailure {
 impl JsonClient {
     /// Creates a client whose calls time out after `patience`.
     pub fn new(address: SocketAddr, patience: Duration) -> Self {
+        // Plain HTTP needs no CA certificates, and the system may have none to load.
+        let client = Client::builder().no_proxy().tls_certs_only([]).build();
         Self {
-            client: Client::builder(TokioExecutor::new()).build_http(),
+            client: client.expect("the settings are valid"),
             address,
             call_timeout: patience,
         }
@@ -94,16 +94,16 @@ impl JsonClient {
         path: &str,
         body: Option<&Value>,
     ) -> Result<T, CallFailure> {
-        let request = Request::builder()
-            .method(method)
-            .uri(format!("http://{}{path}", self.address))
+        let response = self
+            .client
+            .request(method, format!("http://{}{path}", self.address))
             .header(CONTENT_TYPE, "application/json")
-            .body(body.map_or_else(Body::empty, |body| Body::from(body.to_string())))
-            .expect("paths are made of words, numbers and UUIDs");
-        let response = self.client.request(request).await;
+            .body(body.map(Value::to_string).unwrap_or_default())
+            .send()
+            .await;
         let response = response.map_err(|error| CallFailure::Unreachable(error.to_string()))?;
         let status = response.status();
-        let answer = to_bytes(Body::new(response.into_body()), ANSWER_BYTES_MAX).await;
+        let answer = to_bytes(Body::new(reqwest::Body::from(response)), ANSWER_BYTES_MAX).await;
         let answer = answer.map_err(|error| CallFailure::Unreachable(error.to_string()))?;
         if !status.is_success() {
             let text = String::from_utf8_lossy(&answer).into_owned();
