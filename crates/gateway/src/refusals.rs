@@ -3,11 +3,11 @@
 //! A sender that asks for no reply, or ignores the reply, never learns of a refusal. So each refusal adds a row with
 //! the time, interface, sender, control id and reason. The message itself is never recorded here.
 //!
-//! `ordo gateway refusals` reads the file. A background thread writes it without syncing, so a machine crash can lose
+//! `ordo gateway refusals` reads the file. A background thread appends without syncing, so a machine crash can lose
 //! the last rows, but no messages. Rows that arrive faster than the disk can take them are kept only in memory.
 
 use std::collections::VecDeque;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -190,10 +190,12 @@ impl RefusalFileWriter {
     }
 
     fn rewrite(&mut self) -> io::Result<()> {
-        let beside = self.path.with_extension("new");
+        let directory = self
+            .path
+            .parent()
+            .expect("the file is in the state directory");
         let text: Vec<u8> = self.rows.iter().flat_map(line).collect();
-        File::create(&beside)?.write_all(&text)?;
-        fs::rename(&beside, &self.path)?;
+        ordo_wire::file::replace(directory, FILE_NAME, &text)?;
         self.lines = self.rows.len();
         Ok(())
     }

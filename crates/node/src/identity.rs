@@ -11,7 +11,7 @@ use figment::providers::{Format, Toml};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
@@ -274,14 +274,8 @@ pub(crate) fn write(
 
 /// Creates or replaces the file `name` in `directory` atomically and durably.
 pub(crate) fn write_file(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
-    let path = directory.join(name);
-    let fresh = directory.join(format!("{name}.new"));
-    let mut file = File::create(&fresh).map_err(IdentityError::io("create", &fresh))?;
-    file.write_all(bytes)
-        .map_err(IdentityError::io("write", &fresh))?;
-    file.sync_all().map_err(IdentityError::io("sync", &fresh))?;
-    fs::rename(&fresh, &path).map_err(IdentityError::io("write", &path))?;
-    sync_directory(directory)
+    ordo_wire::file::replace(directory, name, bytes)
+        .map_err(IdentityError::io("write", &directory.join(name)))
 }
 
 /// Syncs a directory, so that the creation, renaming and removal of its files are durable.

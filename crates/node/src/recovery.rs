@@ -13,6 +13,8 @@ use std::time::Duration;
 pub const VALID_FOR: Duration = Duration::from_secs(3_600);
 /// Name of the request file in the data directory. The node removes the file once the token is committed.
 const FILE: &str = "RECOVER";
+/// Mode of the request file, which is world-readable because the node may run as another user.
+const MODE: u32 = 0o644;
 
 /// A request for a temporary admin token. Holds only the hash of the token's secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,12 +47,13 @@ impl Request {
             let text = "it is not the data directory of a node";
             return Err(io::Error::new(io::ErrorKind::NotFound, text));
         }
-        let new = path(data_dir).with_extension("new");
+        let json = serde_json::to_vec(self)?;
+        let file = ordo_wire::file::stage(data_dir, FILE, &json, MODE)?;
+        // Undo the umask.
+        file.as_file()
+            .set_permissions(std::fs::Permissions::from_mode(MODE))?;
         let path = path(data_dir);
-        std::fs::write(&new, serde_json::to_vec(self)?)?;
-        // Make the file world-readable, because the node may run as another user.
-        std::fs::set_permissions(&new, std::fs::Permissions::from_mode(0o644))?;
-        std::fs::rename(new, &path)?;
+        file.persist(&path)?;
         Ok(path)
     }
 

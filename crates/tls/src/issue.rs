@@ -4,14 +4,13 @@ use crate::certificate::{Certificate, TIME_MS_MAX};
 use crate::error::LoadError;
 use crate::files::{PemFile, certified};
 use crate::settings::{NODE_NAME_DEFAULT, is_host, node_name};
+use ordo_wire::file::stage;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
 };
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
+use std::io;
 use std::ops::Range;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
@@ -116,25 +115,19 @@ impl IssuedCertificate {
     /// # Errors
     /// A file cannot be written.
     pub fn write(&self, directory: &Path, stem: &str) -> io::Result<()> {
-        let files = [
-            ("key", &self.key_pem, 0o600),
-            ("crt", &self.certificate_pem, 0o644),
-        ];
-        let path =
-            |extension: &str, suffix: &str| directory.join(format!("{stem}.{extension}{suffix}"));
-        for (extension, text, mode) in files {
-            // Remove a temporary file left by an interrupted run, which might have other permissions.
-            let _ = std::fs::remove_file(path(extension, ".new"));
-            let mut options = OpenOptions::new();
-            let options = options.write(true).create_new(true).mode(mode);
-            let mut file = options.open(path(extension, ".new"))?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-        }
-        let rename = |(extension, ..): (&str, &String, u32)| {
-            std::fs::rename(path(extension, ".new"), path(extension, ""))
-        };
-        files.into_iter().try_for_each(rename)
+        let key_name = format!("{stem}.key");
+        let certificate_name = format!("{stem}.crt");
+        // Write both before renaming either, so that a failed write leaves a matching pair.
+        let key = stage(directory, &key_name, self.key_pem.as_bytes(), 0o600)?;
+        let certificate = stage(
+            directory,
+            &certificate_name,
+            self.certificate_pem.as_bytes(),
+            0o644,
+        )?;
+        key.persist(directory.join(key_name))?;
+        certificate.persist(directory.join(certificate_name))?;
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@ pub mod config_errors;
 pub mod convert;
 pub mod encoded;
 pub mod fields;
+pub mod file;
 pub mod gateway_report;
 mod health;
 pub mod incarnation;

@@ -5,7 +5,6 @@ mod tally;
 mod wait;
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::time::Duration;
@@ -326,7 +325,6 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
     }
     let name = format!("{:012}", delivery.sequence());
     let path = directory.join(&name);
-    let unfinished = directory.join(format!(".{name}.part"));
     // An existing file with identical contents is just a repeated delivery, and may be overwritten.
     if std::fs::read(&path).is_ok_and(|existing| existing != *delivery.payload()) {
         bail!(ConflictError(format!(
@@ -334,14 +332,8 @@ fn write(directory: &Path, delivery: &Delivery) -> Result<()> {
             path.display()
         )));
     }
-    let store = || -> io::Result<()> {
-        let mut file = std::fs::File::create(&unfinished)?;
-        file.write_all(delivery.payload())?;
-        file.sync_all()?;
-        std::fs::rename(&unfinished, &path)?;
-        std::fs::File::open(directory)?.sync_all()
-    };
-    store().with_context(|| format!("writing {}", path.display()))
+    ordo_wire::file::replace(directory, &name, delivery.payload())
+        .with_context(|| format!("writing {}", path.display()))
 }
 
 /// Prints one line about a handled delivery, without the payload.

@@ -4,12 +4,12 @@
 //! Both files record a cluster id and a storage id, so a stale file has no effect once the directory has a new
 //! identity.
 
-use super::{IDENTITY, IdentityError, lock, parse, remove, sync_directory};
+use super::{IDENTITY, IdentityError, lock, parse, remove, sync_directory, write_file};
 use crate::config::Config;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::Path;
 use uuid::Uuid;
 
@@ -30,16 +30,8 @@ pub(crate) trait Marker: Serialize + DeserializeOwned {
     }
 
     fn write(&self, directory: &Path) -> Result<(), IdentityError> {
-        let path = directory.join(Self::FILE);
-        let new = path.with_extension("new");
-        let write = || {
-            let mut file = File::create(&new)?;
-            file.write_all(&serde_json::to_vec(self)?)?;
-            file.sync_all()?;
-            fs::rename(&new, &path)
-        };
-        write().map_err(IdentityError::io("write", &path))?;
-        sync_directory(directory)
+        let json = serde_json::to_vec(self).expect("a marker has only ids, numbers and text");
+        write_file(directory, Self::FILE, &json)
     }
 
     fn remove(directory: &Path) -> Result<(), IdentityError> {
