@@ -48,8 +48,7 @@ pub struct BenchScenario {
     #[arg(long)]
     pub own_ids: bool,
     /// Run as the guides recommend: interfaces have the safe preset and final rejections, and each message has a key
-    /// and the producer's own id. Workers reject the messages that --fail-permille selects. Needs nodes of version
-    /// 0.8 or later.
+    /// and the producer's own id. Workers reject the messages that --fail-permille selects.
     #[arg(long, conflicts_with = "tries")]
     pub safe: bool,
     /// Messages per thousand that fail every attempt of the second stage.

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use ordo_cli_support::nodes::create_interface;
 use ordo_client::proto::{InterfaceConfig, OnReject, StageConfig};
@@ -34,17 +34,7 @@ pub async fn create_interfaces(
     let names = workload.names().iter();
     let calls = names.map(|name| create_interface(admin, name, config.clone()));
     let calls = stream::iter(calls).buffer_unordered(CALLS_MAX);
-    calls.try_for_each(|()| ready(Ok(()))).await?;
-    if scenario.chained {
-        // Older nodes silently ignore `chained`, so check that the setting was stored.
-        let stored = admin.get_interface(&workload.names()[0]).await?.config;
-        let stages = stored.unwrap_or_default().stages;
-        ensure!(
-            stages.iter().any(StageConfig::chained),
-            "--chained: these nodes do not chain stages; upgrade them"
-        );
-    }
-    Ok(())
+    calls.try_for_each(|()| ready(Ok(()))).await
 }
 
 /// Deletes all interfaces with this run's prefix, discarding their messages.

@@ -89,8 +89,8 @@ impl ProduceProgress {
         interface: &str,
         message: Message,
     ) -> Message {
-        // Versions before 0.6 left the key out of the digest, and a rerun of their input must still count as a
-        // duplicate, so try the old digest first. This is safe, because a send with a used number stores nothing.
+        // Digests that were stored by versions before 0.6 lack the key, and a rerun of that input must still count as a
+        // duplicate, so try such a digest first. This is safe, because a send with a used number stores nothing.
         if message.producer_sequence <= Some(self.last_used_number)
             && producer.send(interface, message.clone()).await.is_ok()
         {
