@@ -35,7 +35,7 @@ async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
         .says(
             truncated,
             1,
-            "1 accepted messages: standard input: the text is malformed",
+            "1 accepted messages: standard input: line 2: the text is malformed",
         )
         .await;
     let closed = "seq 100000 | { ordo produce I -o json; echo status $? >&2; } | head -1";
