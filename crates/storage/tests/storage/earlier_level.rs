@@ -13,7 +13,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-const RELEASES: [(&str, FeatureLevel); 7] = [
+const RELEASES: [(&str, FeatureLevel); 8] = [
     ("aa2ba34", FeatureLevel::V2),
     ("05bdb0c", FeatureLevel::V3),
     ("765fce11", FeatureLevel::V4),
@@ -21,6 +21,7 @@ const RELEASES: [(&str, FeatureLevel); 7] = [
     ("b641b4f3", FeatureLevel::V6),
     ("29ef98bf", FeatureLevel::V7),
     ("b5ae2d86", FeatureLevel::V8),
+    ("acdc07a4", FeatureLevel::V9),
 ];
 
 /// The data directory, and all entries of its log.
