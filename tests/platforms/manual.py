@@ -21,8 +21,8 @@ def blocks(page, heading):
 
 
 def for_previous(script):
-    """The manual's commands as version 0.7.0 takes them."""
-    return script.replace(VERSION, "0.7.0")
+    """The manual's commands as version 0.8.0 takes them."""
+    return script.replace(VERSION, "0.8.0")
 
 
 def attempt(script):

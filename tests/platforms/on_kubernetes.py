@@ -41,8 +41,8 @@ def first_install():
 
 
 def install_previous():
-    step("install 0.7.0, with the gateway and the console")
-    install("0.7.0")
+    step("install 0.8.0, with the gateway and the console")
+    install("0.8.0")
     values, commands = blocks("kubernetes", "Add the gateway and the console")
     Path("hospital.yaml").write_text(values)
     run("ordo cert client his --dir pki; ordo cert server lab --dir pki --host lab.example.org")
@@ -66,7 +66,7 @@ def mistype():
     step("wrong values")
     files = "kubectl get configmap ordo ordo-gateway -o yaml"
     before = run(files)
-    errors = {"limits.conections=5": "conections", "replicas=1": "is a voter", "image.tag=0.7.0": "needs version"}
+    errors = {"limits.conections=5": "conections", "replicas=1": "is a voter", "image.tag=0.8.0": "needs version"}
     for value, error in errors.items():
         refused(f"{UPGRADE} --set {value}", "pre-upgrade")
         assert error in run("kubectl logs job/ordo-check --all-containers")

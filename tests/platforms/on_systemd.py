@@ -43,10 +43,10 @@ def restart(node):
 
 
 def deploy():
-    step("deploy 0.7.0")
+    step("deploy 0.8.0")
     for machine in *NODES, GATEWAY:
         run(f"machine.sh boot {machine}")
-        install(machine, "0.7.0")
+        install(machine, "0.8.0")
     run(SCP + blocks("deploy", "Create certificates")[0])
     chown, enable, form = blocks("deploy", "Start the cluster")
     for node in NODES:

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Fetches the tools of a platform, packages the programs, and runs the platform's test in sandbox.sh.
-# The artifacts are those in ORDO_TEST_ARTIFACTS, or else made around ORDO. ORDO_TEST_B5AE2D86 is the program of 0.7.0.
+# The artifacts are those in ORDO_TEST_ARTIFACTS, or else made around ORDO. ORDO_TEST_ACDC07A4 is the program of 0.8.0.
 #
 # Usage: run.sh (kubernetes | systemd | compose | keycloak) ORDO [COMMAND...]    a command replaces the test, such as bash
 set -euo pipefail
@@ -96,8 +96,8 @@ else
     if [[ $platform != keycloak ]]; then "package_$platform" "$ordo" "$("$ordo" -V | cut -d' ' -f2)" cluster; fi
 fi
 if [[ $platform =~ kubernetes|systemd ]]; then
-    git archive --prefix old/ b5ae2d86 cluster | tar --extract --directory "$work"
-    "package_$platform" "$ORDO_TEST_B5AE2D86" 0.7.0 "$work/old/cluster"
+    git archive --prefix old/ acdc07a4 cluster | tar --extract --directory "$work"
+    "package_$platform" "$ORDO_TEST_ACDC07A4" 0.8.0 "$work/old/cluster"
 fi
 shift 2
 if (($# == 0)); then set -- "$(python3 -c 'import sys; print(sys.executable)')" -B -u "$PWD/tests/platforms/on_$platform.py"; fi

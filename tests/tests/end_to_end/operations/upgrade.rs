@@ -1,8 +1,9 @@
-//! Clusters of this version and the released ones together. `tests/run long` builds those, and names their programs in
-//! a variable for each commit, such as ORDO_TEST_29EF98BF.
+//! Clusters of this version and the previous release together, and a node that is too old for that. `tests/run upgrade`
+//! builds those releases, and names their programs in a variable for each commit, such as ORDO_TEST_ACDC07A4.
 
 mod gateways;
 
+use ordo_core::FeatureLevel;
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
 use ordo_tests::traffic::Traffic;
@@ -22,35 +23,18 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
-    B4abaac,
-    Aa2ba34,
-    /// Commit 05bdb0c.
-    V0_2,
-    /// Commit 765fce11.
-    V0_3,
-    /// Commit 0d3382e3.
-    V0_4,
-    /// Commit b641b4f3.
-    V0_5,
-    /// Commit 29ef98bf.
-    V0_6,
-    /// Commit b5ae2d86.
-    V0_7,
+    /// The release before the previous one.
+    TooOld,
+    Previous,
     Current,
 }
-use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7};
+use Version::{Current, Previous, TooOld};
 
 impl Version {
     fn program(self) -> PathBuf {
         let variable = match self {
-            B4abaac => "ORDO_TEST_B4ABAAC",
-            Aa2ba34 => "ORDO_TEST_AA2BA34",
-            V0_2 => "ORDO_TEST_05BDB0C",
-            V0_3 => "ORDO_TEST_765FCE11",
-            V0_4 => "ORDO_TEST_0D3382E3",
-            V0_5 => "ORDO_TEST_B641B4F3",
-            V0_6 => "ORDO_TEST_29EF98BF",
-            V0_7 => "ORDO_TEST_B5AE2D86",
+            TooOld => "ORDO_TEST_B5AE2D86",
+            Previous => "ORDO_TEST_ACDC07A4",
             Current => return ordo(),
         };
         let program = std::env::var_os(variable);
@@ -61,15 +45,9 @@ impl Version {
     /// The highest feature level that it supports.
     fn level(self) -> u32 {
         match self {
-            B4abaac => 1,
-            Aa2ba34 => 2,
-            V0_2 => 3,
-            V0_3 => 4,
-            V0_4 => 5,
-            V0_5 => 6,
-            V0_6 => 7,
-            V0_7 => 8,
-            Current => ordo_core::FeatureLevel::LATEST.0,
+            TooOld => FeatureLevel::FLOOR.0 - 1,
+            Previous => FeatureLevel::FLOOR.0,
+            Current => FeatureLevel::LATEST.0,
         }
     }
 }
@@ -119,11 +97,11 @@ async fn says(nodes: &Nodes, place: usize, text: &str) {
     eventually(text, said).await;
 }
 
-/// Uses most features of the earlier version, with its own command.
-async fn populate(nodes: &Nodes, earlier: Version, prefix: &str) {
+/// Uses most features of the previous release, with its own command and gateway.
+async fn populate(nodes: &Nodes, prefix: &str) {
     let mut command = tokio::process::Command::new(POPULATE);
-    let level = earlier.level().to_string();
-    command.arg(earlier.program()).args([prefix, &level]);
+    let level = Previous.level().to_string();
+    command.arg(Previous.program()).args([prefix, &level]);
     command.env("ORDO_CLUSTER", nodes.addresses());
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(10 * ordo_tests::PATIENCE, command.output());
@@ -139,8 +117,8 @@ struct Step {
     to: Version,
     /// The node that leads when that one is stopped. If it is another, it sends it a snapshot.
     leader: usize,
-    /// The node that then leads while most features of an earlier version are used.
-    then: Option<(usize, Version)>,
+    /// The node that then leads while most features of the previous release are used.
+    then: Option<usize>,
 }
 
 /// Carries a step out under load, checks the clients' history, and compares the nodes' state hashes.
@@ -166,9 +144,9 @@ async fn replace(nodes: &mut Nodes, name: &str, step: Step) {
         start(nodes, place, step.to).await;
         says(nodes, place, "the snapshot is installed").await;
     }
-    if let Some((leader, earlier)) = step.then {
+    if let Some(leader) = step.then {
         lead(nodes, leader).await;
-        populate(nodes, earlier, &format!("{name}-more")).await;
+        populate(nodes, &format!("{name}-more")).await;
     }
     traffic.goes_on(50).await;
     traffic.finish().await.unwrap();
@@ -176,104 +154,37 @@ async fn replace(nodes: &mut Nodes, name: &str, step: Step) {
     nodes.agree().await;
 }
 
-/// Upgrades three nodes and rolls them back. Each version leads the other, and sends it a snapshot.
-async fn upgrade_and_roll_back(nodes: &mut Nodes, earlier: Version) {
-    let step = |place, to, leader, then: Option<usize>| Step {
+/// Each version leads the other, and sends it a snapshot.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of acdc07a4"]
+async fn nodes_are_upgraded_and_rolled_back_under_load_whoever_leads() {
+    let mut nodes = cluster_of(&[Previous; 3], 3, SHORT_LOG).await;
+    let step = |place, to, leader, then| Step {
         place,
         to,
         leader,
-        then: then.map(|leader| (leader, earlier)),
+        then,
     };
-    let is_raised = earlier.level() < Current.level();
-    replace(nodes, "one", step(0, Current, 0, Some(0))).await;
-    replace(nodes, "two", step(1, Current, 2, Some(2))).await;
-    if is_raised {
-        fails(nodes, "cluster level raise", "upgrade").await;
-    }
-    replace(nodes, "three", step(2, Current, 2, Some(2))).await;
-    let status = succeeds(nodes, "cluster status").await;
-    assert_eq!(
-        status.contains("ordo cluster level raise"),
-        is_raised,
-        "{status}"
-    );
-    replace(nodes, "four", step(1, earlier, 0, None)).await;
-    replace(nodes, "five", step(2, earlier, 2, Some(2))).await;
-    replace(nodes, "six", step(0, earlier, 0, None)).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 05bdb0c"]
-async fn nodes_of_05bdb0c_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[V0_2; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, V0_2).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 765fce11"]
-async fn nodes_of_765fce11_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[V0_3; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, V0_3).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 0d3382e3"]
-async fn nodes_of_0d3382e3_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[V0_4; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, V0_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b641b4f3"]
-async fn nodes_of_b641b4f3_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[V0_5; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, V0_5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 29ef98bf"]
-async fn nodes_of_29ef98bf_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[V0_6; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, V0_6).await;
-    upgrade_and_raise(nodes, V0_6).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b5ae2d86"]
-async fn nodes_of_b5ae2d86_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[V0_7; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, V0_7).await;
-    upgrade_and_raise(nodes, V0_7).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 0d3382e3"]
-async fn nodes_of_0d3382e3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
-    transfer_leadership_and_change_voters(V0_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b641b4f3"]
-async fn nodes_of_b641b4f3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
-    transfer_leadership_and_change_voters(V0_5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 29ef98bf"]
-async fn nodes_of_29ef98bf_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
-    transfer_leadership_and_change_voters(V0_6).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b5ae2d86"]
-async fn nodes_of_b5ae2d86_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
-    transfer_leadership_and_change_voters(V0_7).await;
+    replace(&mut nodes, "one", step(0, Current, 0, Some(0))).await;
+    replace(&mut nodes, "two", step(1, Current, 2, Some(2))).await;
+    fails(&nodes, "cluster level raise", "upgrade").await;
+    replace(&mut nodes, "three", step(2, Current, 2, Some(2))).await;
+    let status = succeeds(&nodes, "cluster status").await;
+    assert!(status.contains("raised automatically in"), "{status}");
+    replace(&mut nodes, "four", step(1, Previous, 0, None)).await;
+    // The rollback of one node ends the countdown on the others.
+    assert_eq!(nodes.wait_status(0).await.level_raise_in_ms, None);
+    replace(&mut nodes, "five", step(2, Previous, 2, Some(2))).await;
+    replace(&mut nodes, "six", step(0, Previous, 0, None)).await;
+    upgrade_and_raise(nodes).await;
 }
 
 /// A transfer that is not understood would still end in an election, but not with its target as the next term's leader.
-async fn transfer_leadership_and_change_voters(earlier: Version) {
-    for third in [earlier, Current] {
-        let mut nodes = cluster_of(&[earlier, Current, third], 3, STABLE_LEADER).await;
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of acdc07a4"]
+async fn nodes_of_both_versions_transfer_leadership_and_change_voters_under_load() {
+    for third in [Previous, Current] {
+        let mut nodes = cluster_of(&[Previous, Current, third], 3, STABLE_LEADER).await;
         lead(&mut nodes, 0).await;
         let cluster = nodes.cluster().unwrap();
         let traffic = Traffic::start(&cluster, &["lab"], PAUSE).await.unwrap();
@@ -315,42 +226,8 @@ async fn all_is_well(nodes: &mut Nodes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 05bdb0c"]
-async fn nodes_of_05bdb0c_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
-    share_tls_elections_and_a_repository(V0_2).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 765fce11"]
-async fn nodes_of_765fce11_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
-    share_tls_elections_and_a_repository(V0_3).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 0d3382e3"]
-async fn nodes_of_0d3382e3_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
-    share_tls_elections_and_a_repository(V0_4).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b641b4f3"]
-async fn nodes_of_b641b4f3_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
-    share_tls_elections_and_a_repository(V0_5).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 29ef98bf"]
-async fn nodes_of_29ef98bf_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
-    share_tls_elections_and_a_repository(V0_6).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b5ae2d86"]
-async fn nodes_of_b5ae2d86_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
-    share_tls_elections_and_a_repository(V0_7).await;
-}
-
-async fn share_tls_elections_and_a_repository(earlier: Version) {
+#[ignore = "needs the program of acdc07a4"]
+async fn nodes_of_both_versions_share_tls_elections_and_an_encrypted_repository() {
     let mut nodes = Nodes::configure(3, "").unwrap();
     let [repository, identity] =
         ["repository", "identity"].map(|name| nodes.directory().join(name));
@@ -359,7 +236,7 @@ async fn share_tls_elections_and_a_repository(earlier: Version) {
     let recipients = nodes.directory().join("recipients");
     std::fs::write(&recipients, nodes.ordo(&keygen).await.unwrap().stdout).unwrap();
     for node in &mut nodes.nodes {
-        node.program = Some(earlier.program());
+        node.program = Some(Previous.program());
         let backup = format!(
             "[backup]\nto = {repository:?}\nrecipients_file = {recipients:?}\narchive_interval_ms = 200\n"
         );
@@ -402,7 +279,7 @@ async fn share_tls_elections_and_a_repository(earlier: Version) {
             succeeds(&nodes, &command).await;
         }
         all_is_well(&mut nodes).await;
-        for version in [earlier, Current] {
+        for version in [Previous, Current] {
             let mut verify = tokio::process::Command::new(version.program());
             verify.args(format!("backup verify --from {from} --identity-file {key}").split(' '));
             let output = verify.output().await.unwrap();
@@ -411,15 +288,7 @@ async fn share_tls_elections_and_a_repository(earlier: Version) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of aa2ba34"]
-async fn nodes_are_upgraded_and_rolled_back_under_load_whoever_leads() {
-    let mut nodes = cluster_of(&[Aa2ba34; 3], 3, SHORT_LOG).await;
-    upgrade_and_roll_back(&mut nodes, Aa2ba34).await;
-    upgrade_and_raise(nodes, Aa2ba34).await;
-}
-
-async fn upgrade_and_raise(mut nodes: Nodes, earlier: Version) {
+async fn upgrade_and_raise(mut nodes: Nodes) {
     let cluster = nodes.cluster().unwrap();
     let traffic = Traffic::start(&cluster, &["last"], PAUSE).await.unwrap();
     for place in 0..3 {
@@ -431,16 +300,18 @@ async fn upgrade_and_raise(mut nodes: Nodes, earlier: Version) {
     assert!(
         succeeds(&nodes, "cluster level raise")
             .await
-            .contains(&format!("from {} to {}", earlier.level(), Current.level()))
+            .contains(&format!("from {} to {}", Previous.level(), Current.level()))
     );
     traffic.goes_on(50).await;
     traffic.finish().await.unwrap();
     all_run(&mut nodes);
     nodes.agree().await;
 
+    populate(&nodes, "raised").await;
+
     // Now the earlier version stops, and leaves the data as it is.
     nodes.nodes[0].stop().await.unwrap();
-    nodes.nodes[0].program = Some(earlier.program());
+    nodes.nodes[0].program = Some(Previous.program());
     nodes.nodes[0].start().unwrap();
     assert!(!nodes.nodes[0].ended().await.success());
     println!("{}", nodes.nodes[0].said());
@@ -453,15 +324,15 @@ fn add(nodes: &Nodes, place: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of aa2ba34"]
+#[ignore = "needs the program of acdc07a4"]
 async fn an_earlier_member_keeps_a_new_cluster_at_its_level_and_none_joins_after_the_raise() {
-    let mut nodes = cluster_of(&[Current, Aa2ba34, Aa2ba34, Aa2ba34], 2, "").await;
+    let mut nodes = cluster_of(&[Current, Previous, Previous, Previous], 2, "").await;
     lead(&mut nodes, 0).await;
     succeeds(&nodes, &add(&nodes, 2)).await;
     nodes.nodes[1].stop().await.unwrap();
     start(&mut nodes, 1, Current).await;
     lead(&mut nodes, 0).await;
-    assert_eq!(nodes.wait_status(0).await.feature_level, 2);
+    assert_eq!(nodes.wait_status(0).await.feature_level, Previous.level());
     // Only a learner is left.
     let cluster = ordo_client::Cluster::connect([nodes.nodes[0].public.to_string()]).unwrap();
     let admin = cluster.admin().timeout(ordo_tests::PATIENCE);
@@ -480,9 +351,9 @@ async fn an_earlier_member_keeps_a_new_cluster_at_its_level_and_none_joins_after
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of aa2ba34"]
+#[ignore = "needs the program of acdc07a4"]
 async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_is_upgraded() {
-    let mut nodes = cluster_of(&[Aa2ba34; 3], 3, "").await;
+    let mut nodes = cluster_of(&[Previous; 3], 3, "").await;
     for place in 0..3 {
         nodes.leader().await;
         nodes.nodes[place].stop().await.unwrap();
@@ -505,11 +376,12 @@ async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_
         start(&mut nodes, place, version).await;
     }
     let leader = nodes.leader().await;
-    start(&mut nodes, 2, Aa2ba34).await;
+    start(&mut nodes, 2, Previous).await;
 
+    let previous = Previous.level();
     let level = Current.level();
     let refusal = &format!(
-        "node 3 supports feature levels up to 2, and level {level} is needed: upgrade node 3"
+        "node 3 supports feature levels up to {previous}, and level {level} is needed: upgrade node 3"
     );
     says(&nodes, leader, refusal).await;
     eventually("the status to say so", async || {
@@ -528,32 +400,86 @@ async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of b4abaac"]
-async fn an_upgraded_node_stops_no_node_of_the_first_release() {
-    let mut nodes = cluster_of(&[B4abaac; 3], 3, "").await;
+#[ignore = "needs the programs of acdc07a4 and b5ae2d86"]
+async fn a_cluster_that_was_never_raised_reaches_the_floor_and_is_rolled_back_under_load() {
+    let mut nodes = cluster_of(&[TooOld; 3], 3, STABLE_LEADER).await;
+    let cluster = nodes.cluster().unwrap();
+    let traffic = Traffic::start(&cluster, &["lab"], PAUSE).await.unwrap();
+    let steps = [
+        ([0, 1, 2].as_slice(), Previous, TooOld.level()),
+        // A follower leaves the level as it is.
+        (&[1], Current, TooOld.level()),
+        (&[0, 2], Current, Previous.level()),
+        (&[0, 1, 2], Previous, Previous.level()),
+    ];
+    for (places, version, level) in steps {
+        for &place in places {
+            traffic.fault(format!("node {} gets {version:?}", place + 1));
+            assert!(nodes.nodes[place].stop().await.unwrap().success());
+            start(&mut nodes, place, version).await;
+            traffic.goes_on(50).await;
+        }
+        lead(&mut nodes, 0).await;
+        traffic.goes_on(50).await;
+        assert_eq!(nodes.wait_status(0).await.feature_level, level);
+    }
+    traffic.finish().await.unwrap();
+    all_run(&mut nodes);
+    nodes.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of b5ae2d86"]
+async fn a_node_below_the_floor_is_refused_and_its_data_stays_unchanged() {
+    let mut nodes = cluster_of(&[TooOld; 3], 3, "").await;
     let cluster = nodes.cluster().unwrap();
     let admin = cluster.admin().timeout(ordo_tests::PATIENCE);
     admin.create_interface("lab", staged(&[])).await.unwrap();
     send(&cluster, 1, 10).await.unwrap();
+
+    // One upgraded node takes no part, names both ways to go on, and can be rolled back.
     nodes.nodes[0].stop().await.unwrap();
     start(&mut nodes, 0, Current).await;
-    says(&nodes, 0, "stop all nodes").await;
+    let paths = "first upgrade all nodes to 0.8.0, one at a time, or stop all nodes";
+    says(&nodes, 0, paths).await;
     send(&cluster, 11, 20).await.unwrap();
-    // It asks them for no votes, so one of them leads again.
-    assert_ne!(admin.transfer_leadership(Some(1)).await.ok(), Some(1));
-    send(&cluster, 21, 30).await.unwrap();
-    all_run(&mut nodes);
+    let (_, status) = nodes.run("status").await;
+    assert!(status.contains(paths), "{status}");
+    nodes.nodes[0].stop().await.unwrap();
+    start(&mut nodes, 0, TooOld).await;
+    nodes.agree().await;
 
-    nodes.nodes[1].stop().await.unwrap();
-    start(&mut nodes, 1, Current).await;
-    lead(&mut nodes, 1).await;
-    send(&cluster, 31, 40).await.unwrap();
+    // Two upgraded nodes go on without the third.
+    for node in &mut nodes.nodes {
+        node.stop().await.unwrap();
+    }
+    start(&mut nodes, 2, TooOld).await;
+    let stored = async |nodes: &Nodes| {
+        let status = nodes.status_with_hash(2, ordo_tests::PATIENCE).await;
+        status.map(|status| {
+            (
+                status.last_log_index,
+                status.state_hash,
+                status.feature_level,
+            )
+        })
+    };
+    let before = eventually("the old node's state", async || stored(&nodes).await).await;
+    for place in 0..2 {
+        start(&mut nodes, place, Current).await;
+    }
+    send(&cluster, 21, 30).await.unwrap();
+    eventually("the status to name the old node", async || {
+        let (_, status) = nodes.run("status").await;
+        status.contains("upgrade node 3 to version").then_some(())
+    })
+    .await;
     all_run(&mut nodes);
+    assert_eq!(stored(&nodes).await, Some(before));
 
     nodes.nodes[2].stop().await.unwrap();
     start(&mut nodes, 2, Current).await;
-    succeeds(&nodes, "cluster level raise").await;
     let (_consumer, arrivals) = consume(&cluster, &["lab"]).unwrap();
-    until("all messages", || arrivals.count("lab") == 40).await;
+    until("all messages", || arrivals.count("lab") == 30).await;
     nodes.agree().await;
 }

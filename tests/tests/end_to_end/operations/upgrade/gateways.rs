@@ -1,6 +1,6 @@
-//! An older gateway and a current one share a laboratory, while the cluster is upgraded too.
+//! A gateway of the previous release and a current one share a laboratory, while the cluster is upgraded too.
 
-use super::{Current, V0_6, Version, cluster_of, start, succeeds};
+use super::{Current, Previous, Version, cluster_of, start, succeeds};
 use ordo_client::Message;
 use ordo_client::proto::ListClientsRequest;
 use ordo_demo::lab::{Lab, LabConfig};
@@ -9,9 +9,9 @@ use ordo_tests::{Process, eventually, signal, until};
 use std::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of 29ef98bf"]
-async fn only_one_of_an_older_and_a_current_gateway_writes_to_the_laboratory() {
-    let mut nodes = cluster_of(&[V0_6], 1, "").await;
+#[ignore = "needs the program of acdc07a4"]
+async fn only_one_of_a_previous_and_a_current_gateway_writes_to_the_laboratory() {
+    let mut nodes = cluster_of(&[Previous], 1, "").await;
     let cluster = nodes.cluster().unwrap();
     let lab = Lab::start(LabConfig::default()).await.unwrap();
     let file = nodes.directory().join("gateway.toml");
@@ -60,7 +60,7 @@ async fn only_one_of_an_older_and_a_current_gateway_writes_to_the_laboratory() {
     succeeds(&nodes, "cluster level raise").await;
     let before = open_ward("C").await;
 
-    let older = run(V0_6);
+    let older = run(Previous);
     eventually("the older gateway to stand by", &both_subscribe).await;
     assert_eq!(open_ward("D").await, before);
     signal(current.id(), "TERM").unwrap();
