@@ -15,7 +15,7 @@ if [[ -z $status ]]; then
     echo "the cluster could not be checked; correct the jobs' client certificate, or set check.enabled=false"
     exit 1
 fi
-# Every minor version has a feature level of its own.
+# Every minor version has a feature level of its own, and runs only beside the previous and the next one.
 errors=$(jq --raw-output --arg image "$(ordo -V)" '
     def minor: [scan("[0-9]+") | tonumber][:2];
     .feature_level as $level | .nodes[] |
@@ -23,6 +23,8 @@ errors=$(jq --raw-output --arg image "$(ordo -V)" '
         "replicas is \(env.REPLICAS), but node \(.node_id) is a voter; first run: ordo cluster remove \(.node_id)"
     elif .version and (.version | minor) > ($image | minor) and .feature_level_max == $level then
         "the image has \($image), but feature level \($level) on node \(.node_id) needs version \(.version)"
+    elif .version and (.version | minor | .[1] += 1) < ($image | minor) then
+        "the image has \($image), but node \(.node_id) runs version \(.version); upgrade one minor version at a time"
     else empty end' <<<"$status") || exit 1
 echo "${errors:-replicas and the version of the image fit the cluster}"
 [[ -z $errors ]]

@@ -163,6 +163,14 @@ groups:
           summary: "The nodes differ in settings that must agree."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#settings-differ
 
+      - alert: OrdoFeatureLevelHeldBack
+        expr: max by (job) (ordo_feature_level_held_back) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The feature level is held back, so the cluster lacks the fixes of the version that it runs."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#the-feature-level-is-held-back
+
       - alert: OrdoNodeWouldNotRestart
         expr: ordo_configuration_unusable == 1
         for: 5m
@@ -572,11 +580,8 @@ groups:
           summary: "The cluster refuses the credentials of the gateway at {{ $labels.instance }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-request-is-denied
 
-      # In the next two rules, the series by interface are for gateways before 0.3.0. They miss an interface's first event.
       - alert: OrdoGatewayRefusesMessages
-        expr: >-
-          sum by (job, instance) (rate(ordo_gateway_all_refusals_total[5m])) > 0
-          or sum by (job, instance) (rate(ordo_gateway_refusals_total[5m])) > 0
+        expr: sum by (job, instance) (rate(ordo_gateway_all_refusals_total[5m])) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
@@ -584,9 +589,7 @@ groups:
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-message-does-not-arrive
 
       - alert: OrdoReceiverDoesNotAnswer
-        expr: >-
-          sum by (job, instance) (rate(ordo_gateway_all_repeats_total[15m])) > 0
-          or sum by (job, instance) (rate(ordo_gateway_repeats_total[15m])) > 0
+        expr: sum by (job, instance) (rate(ordo_gateway_all_repeats_total[15m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -307,6 +307,7 @@ fn timing(rng: &mut StdRng) -> RaftTiming {
         batch_delay_ms: [0, 5, 20, 20][election_ms_min as usize % 4],
         // The function `machines` applies this setting only to node 1, which is also the first leader.
         avoid_leadership: election_ms_min % 5 == 0,
+        auto_raise_level: true,
     }
 }
 

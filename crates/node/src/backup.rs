@@ -57,8 +57,6 @@ pub(crate) enum BackupError {
     TimedOut(Duration),
     #[error("it cannot reach a leader with a quorum: {0}")]
     NoLeader(String),
-    #[error("{0}")]
-    OldLeader(String),
     #[error("it lags behind the leader, which is at log index {index}")]
     Behind { index: u64 },
     #[error("its state differs from that of the other nodes; run `ordo cluster rebuild`")]
@@ -89,15 +87,6 @@ pub(crate) enum BackupError {
 }
 
 impl BackupError {
-    /// Converts the status of a failed call to the leader. `Unimplemented` means that the leader runs an older version.
-    pub(crate) fn from_forward_failure(status: &tonic::Status) -> Self {
-        let text = status.message().to_owned();
-        match status.code() {
-            tonic::Code::Unimplemented => Self::OldLeader(text),
-            _ => Self::NoLeader(text),
-        }
-    }
-
     /// Returns the error message followed by its chain of causes, omitting causes that the text already contains.
     fn text_with_causes(&self) -> String {
         let mut text = self.to_string();

@@ -285,19 +285,9 @@ impl BackupStatus {
     pub(crate) fn is_chosen_for_backup(&self) -> bool {
         let state = self.lock();
         let last = state.report.last_backup.map(|backup| backup.node_id);
-        // Nodes of older versions do not know about repository damage, forked histories or requested backups, so they
-        // are not eligible in those cases.
-        let is_replacement = state.needs_replacement();
-        let wanted =
-            state.report.backup_wanted_index > state.report.last_backup.map(|backup| backup.index);
-        let needs_history = state.report.history > 1 || wanted;
         let able = state.reports(self.node_id).filter(|(node_id, report)| {
             let is_apart = *node_id == self.node_id && state.checks.sees_other_repository;
-            report.is_connected
-                && !report.is_backing_off
-                && !is_apart
-                && (report.can_check || !is_replacement)
-                && (report.history > 0 || !needs_history)
+            report.is_connected && !report.is_backing_off && !is_apart
         });
         let best = able
             .map(|(node_id, _)| node_id)

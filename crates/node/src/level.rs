@@ -1,21 +1,48 @@
 //! The cluster's feature level, cached for code that runs outside the machine thread.
 //!
-//! Every state begins at level 2, and only a command raises the level. A cluster that is created at a higher level has
-//! that level encoded in its id, which all members store before the first election. Whichever member becomes leader
-//! puts the command to raise the level into the first entry of its term. Clients therefore never see the lower level,
-//! even if the node that ran `ordo cluster init` dies.
+//! Every state begins at level 2, and only a command raises the level. A node serves only from [`FLOOR`] on. A cluster
+//! that is created at a higher level has that level encoded in its id, which all members store before the first
+//! election. Whichever member becomes leader puts the raise to the higher of the two into the first entry of its term.
+//! Clients therefore never see a lower level, even if the node that ran `ordo cluster init` dies.
 
 use crate::identity::NodeIdentity;
 use ordo_core::FeatureLevel;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 use uuid::{Builder, Uuid, Version};
 
-/// The feature level of a new state, which is also the highest level that version 0.1.0 supports. The current version
-/// writes no log entries of a lower level.
-pub(crate) const BASE: u32 = FeatureLevel::BASE.0;
+/// The feature level of a new state. No log entry of a lower level is written.
+const BASE: u32 = FeatureLevel::BASE.0;
+/// The lowest feature level at which this node serves, and that it requires of its peers.
+pub(crate) const FLOOR: u32 = FeatureLevel::FLOOR.0;
+/// The release that introduced [`FLOOR`].
+pub(crate) const FLOOR_VERSION: &str = "0.8.0";
 /// The highest feature level that this node supports.
 pub(crate) const SUPPORTED: u32 = FeatureLevel::LATEST.0;
+
+/// This node's position on raising the cluster to [`SUPPORTED`] without an operator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum AutoRaise {
+    /// The cluster has that level already, or not every member is known to support it.
+    #[default]
+    NotPossible,
+    /// Every member supports the level, but this node has `raft.auto_raise_level = false`.
+    HeldBack,
+    /// This node agrees to the raise after this time.
+    DueIn(Duration),
+}
+
+impl AutoRaise {
+    /// Returns the time until this node agrees to the raise, in milliseconds, unless it never will as things are.
+    pub(crate) fn due_in_ms(self) -> Option<u64> {
+        match self {
+            Self::DueIn(time) => Some(time.as_millis() as u64),
+            Self::NotPossible | Self::HeldBack => None,
+        }
+    }
+}
 
 /// The cluster's feature level.
 #[derive(Debug, Default)]
@@ -23,13 +50,14 @@ pub struct ClusterLevel {
     /// The feature level of this node's applied state, or 0 until the state is loaded.
     applied: AtomicU32,
     identity: Option<Arc<NodeIdentity>>,
+    auto_raise: Mutex<AutoRaise>,
 }
 
 impl ClusterLevel {
     pub(crate) fn new(identity: Arc<NodeIdentity>) -> Self {
         Self {
-            applied: AtomicU32::new(0),
             identity: Some(identity),
+            ..Self::default()
         }
     }
 
@@ -39,28 +67,40 @@ impl ClusterLevel {
     }
 
     /// Returns the cluster's feature level. The result can be too low only on a node that has not yet applied a raise
-    /// of the level.
+    /// of the level. It is below [`FLOOR`] until a node of this version has led a cluster that was never raised.
     #[must_use]
     pub fn get(&self) -> FeatureLevel {
-        let applied = || FeatureLevel(self.applied.load(Ordering::Acquire).max(BASE));
-        self.unapplied_first_level().unwrap_or_else(applied)
+        let cluster_id = self.identity.as_ref().and_then(|own| own.cluster_id());
+        FeatureLevel(cluster_id.map_or(BASE, first_level).max(self.applied()))
     }
 
-    /// Returns the level at which the cluster was created, if this node's applied state has not reached that level yet.
-    pub(crate) fn unapplied_first_level(&self) -> Option<FeatureLevel> {
-        let first = first_level(self.identity.as_ref()?.cluster_id()?);
-        (first > self.applied.load(Ordering::Acquire).max(BASE)).then_some(FeatureLevel(first))
+    /// Returns the level to which a leader's first entry must raise the state, if this node's applied state is below it.
+    pub(crate) fn unapplied_opening_level(&self) -> Option<FeatureLevel> {
+        let level = self.get().max(FeatureLevel::FLOOR);
+        (level.0 > self.applied()).then_some(level)
+    }
+
+    fn applied(&self) -> u32 {
+        self.applied.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn auto_raise(&self) -> AutoRaise {
+        if self.get() < FeatureLevel::LATEST {
+            *self.auto_raise.lock()
+        } else {
+            AutoRaise::NotPossible
+        }
+    }
+
+    pub(crate) fn set_auto_raise(&self, position: AutoRaise) {
+        *self.auto_raise.lock() = position;
     }
 }
 
-/// Builds the id of a cluster that is created at `level`. At [`BASE`] the id is `random` unchanged. Above that, it is a
-/// version 8 UUID whose last byte is the level.
+/// Builds the id of a cluster that is created at `level`: a version 8 UUID whose last byte is the level.
 pub(crate) fn cluster_id(random: Uuid, level: u32) -> Uuid {
-    let Ok(level @ 3..) = u8::try_from(level) else {
-        return random;
-    };
     let mut bytes = random.into_bytes();
-    bytes[15] = level;
+    bytes[15] = u8::try_from(level).expect("a supported level is below 256");
     Builder::from_custom_bytes(bytes).into_uuid()
 }
 
@@ -82,7 +122,6 @@ mod tests {
         for byte in 0..=u8::MAX {
             let random = Builder::from_random_bytes([byte; 16]).into_uuid();
             assert_eq!(first_level(random), BASE);
-            assert_eq!(cluster_id(random, BASE), random);
             assert_eq!(first_level(cluster_id(random, SUPPORTED)), SUPPORTED);
         }
     }

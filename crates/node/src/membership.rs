@@ -10,6 +10,8 @@ mod rebuild;
 mod redirects;
 mod transfer;
 
+pub(crate) use raise::RaiseTime;
+
 use crate::config::{Config, PeerConfig};
 use crate::identity::NodeIdentity;
 use crate::leader::Event;
@@ -108,7 +110,7 @@ impl MembershipManager {
         // times out.
         let level = &self.peers.levels.cluster;
         self.wait(|metrics| {
-            metrics.current_leader.is_some() && level.unapplied_first_level().is_none()
+            metrics.current_leader.is_some() && level.unapplied_opening_level().is_none()
         })
         .await;
         Ok(cluster_id)

@@ -2,6 +2,7 @@
 
 mod access;
 mod activity;
+mod auto_raise;
 mod checks;
 mod compact;
 mod compare;

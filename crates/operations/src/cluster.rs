@@ -6,7 +6,6 @@ mod can_stop;
 mod level;
 mod overview;
 mod reclaimed;
-mod reported;
 mod rivals;
 mod security;
 mod voters;
@@ -22,7 +21,6 @@ pub use voters::Tolerance;
 
 use std::collections::BTreeMap;
 
-use level::LEVEL_OF_0_1;
 use ordo_client::proto::{self, ClusterProblem, ClusterProblemKind, NodeRole};
 use ordo_format::escape::one_line;
 use ordo_format::{Card, Row, table};
@@ -31,7 +29,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{bytes, span, unless_zero, uuid, word};
-use crate::now_ms;
 
 /// Each queried node's status response or error text, by address.
 pub type StatusResponses = BTreeMap<String, Result<proto::GetClusterStatusResponse, String>>;
@@ -133,7 +130,7 @@ pub struct Member {
     /// True if it reaches voters that do not reach each other.
     #[serde(skip)]
     pub joins_split_voters: bool,
-    /// `None` if it did not answer, runs version 0.1, or does not show this to the caller.
+    /// `None` if it did not answer, or does not show this to the caller.
     pub security: Option<NodeSecurity>,
 }
 
@@ -152,9 +149,12 @@ pub struct Own {
     /// Its version.
     #[schema(required = false)]
     pub version: String,
-    /// The cluster's level as this node has applied it; 0 from version 0.1.
+    /// The cluster's level as this node has applied it.
     #[serde(skip)]
     applied_level: u32,
+    /// Time until it agrees to an automatic raise of the level.
+    #[serde(skip)]
+    level_raise_in_ms: Option<u64>,
     /// Its sentences about clients that reach it but not the leader.
     #[serde(skip)]
     pub(crate) cut_off_clients: Vec<String>,
@@ -206,9 +206,8 @@ impl Status {
     /// Builds the status from the nodes' responses, preferring the view of a leader that a quorum confirms. `named`
     /// holds the addresses that the caller supplied.
     pub fn new(named: &[String], answers: StatusResponses) -> Self {
-        let answers = reported::with_typed_problems(&answers);
         // Use only the newest incarnation that is not superseded, because nodes from before a restore may still form a
-        // quorum. Nodes of version 0.1 report no incarnation.
+        // quorum.
         let all = || answers.values().flatten();
         let members = all().filter(|answer| !answer.nodes.is_empty());
         let foremost = members.max_by_key(|answer| precedence(answer));
@@ -247,7 +246,7 @@ impl Status {
                 }
             })
             .collect();
-        problems.extend(reported::problems(&whole));
+        problems.extend(whole.typed_problems.iter().cloned());
         problems.extend(different_hashes(&nodes));
         problems.extend(rivals::problems(&answers, &whole));
         let examine = |leader| voters::examine(leader, &answers, &mut nodes, &mut problems);
@@ -257,8 +256,7 @@ impl Status {
         } else {
             None
         };
-        // If an older and a newer node report a problem with the same text, keep the problem that has a kind.
-        problems.sort_by(|a, b| a.text.cmp(&b.text).then(b.kind.cmp(&a.kind)));
+        problems.sort_by(|a, b| a.text.cmp(&b.text));
         problems.dedup_by(|a, b| a.text == b.text);
         let applied = nodes.iter().filter_map(|node| node.own.as_ref());
         let level = applied.fold(whole.feature_level, |level, own| {
@@ -401,8 +399,7 @@ impl Member {
                 role = "elsewhere".to_owned();
                 (None, None)
             }
-            // Older versions do not report a storage id, and are assumed to have the right data directory.
-            Ok(own) if !own.storage_id.is_empty() && own.storage_id != node.storage_id => {
+            Ok(own) if own.storage_id != node.storage_id => {
                 let first = if own.nodes.is_empty() {
                     "Run"
                 } else {
@@ -417,24 +414,17 @@ impl Member {
                 (None, None)
             }
             Ok(mut own) => {
-                // Judge certificate expiry by the node's own clock, if it reports one.
-                let at_ms = Some(own.wall_clock_ms).filter(|ms| *ms > 0);
+                // Judge certificate expiry by the node's own clock.
                 security = own
                     .security
                     .take()
-                    .map(|wire| NodeSecurity::new(id, wire, at_ms.unwrap_or_else(now_ms)));
-                problems.extend(reported::problems(&own));
+                    .map(|wire| NodeSecurity::new(id, wire, own.wall_clock_ms));
+                problems.extend(own.typed_problems.iter().cloned());
                 // Prefer the node's own response, which is fresher than what other nodes have heard from it.
                 let itself = own.nodes.iter().find(|node| node.node_id == id);
                 capacity = itself.and_then(|node| node.room).or(capacity);
                 diverged_index = itself.map_or(diverged_index, |node| node.diverged_index);
-                level_max = match (own.feature_level_max, level_max) {
-                    // A node of version 0.1 reports no maximum level. Only its peers can tell the first release, which
-                    // supports level 1, from later 0.1 releases.
-                    (0, 1) => 1,
-                    (0, _) => LEVEL_OF_0_1,
-                    (reported, _) => reported,
-                };
+                level_max = own.feature_level_max;
                 (Some(Own::from(own)), None)
             }
             Err(error) => (None, Some(error)),
@@ -514,20 +504,16 @@ impl Room {
 
 impl From<proto::GetClusterStatusResponse> for Own {
     fn from(wire: proto::GetClusterStatusResponse) -> Self {
-        let hash = wire
-            .state_hash
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
         let problems = wire.typed_problems.into_iter();
         let cut_off =
             problems.filter(|problem| problem.kind() == ClusterProblemKind::ClientsCutOff);
         Self {
             applied_index: wire.applied_index,
             snapshot_index: wire.snapshot_index,
-            state_hash: hash,
+            state_hash: hex::encode(&wire.state_hash),
             version: wire.version,
             applied_level: wire.feature_level,
+            level_raise_in_ms: wire.level_raise_in_ms,
             cut_off_clients: cut_off.map(|problem| problem.text).collect(),
         }
     }
@@ -915,27 +901,50 @@ mod tests {
 
     #[test]
     fn a_raise_is_due_when_all_members_answer_and_support_a_higher_level() {
-        let at = |node_id, feature_level, feature_level_max| {
+        let at = |node_id, feature_level, feature_level_max, hours: Option<u64>| {
             Ok(proto::GetClusterStatusResponse {
                 feature_level,
                 feature_level_max,
+                level_raise_in_ms: hours.map(|hours| hours * 3_600_000),
                 ..answer(node_id, node_id == 1)
             })
         };
         let silent = Err("connection refused".to_owned());
         let cases = [
-            (at(1, 0, 0), at(2, 0, 0), None, "2 at most"),
-            (at(1, 0, 0), at(2, 2, 3), Some(2), "once node 1 is upgraded"),
-            (at(1, 2, 3), silent, Some(2), "once node 2 is reachable"),
-            (at(1, 2, 3), at(2, 2, 3), Some(2), "cluster level raise"),
-            (at(1, 3, 3), at(2, 2, 3), Some(3), "feature level  3\n"),
+            (
+                at(1, 9, 9, None),
+                at(2, 9, 10, None),
+                9,
+                "once node 1 is upgraded",
+            ),
+            (at(1, 9, 10, Some(0)), silent, 9, "once node 2 is reachable"),
+            (
+                at(1, 9, 10, Some(0)),
+                at(2, 9, 10, None),
+                9,
+                "10: run `ordo cluster level raise`",
+            ),
+            (
+                at(1, 9, 10, Some(2)),
+                at(2, 9, 10, Some(5)),
+                9,
+                "raised automatically in 5 h",
+            ),
+            (
+                at(1, 10, 10, None),
+                at(2, 9, 10, Some(0)),
+                10,
+                "feature level  10\n",
+            ),
         ];
         for (one, two, level, says) in cases {
             let (status, text) = status([("n1", one), ("n2", two)]);
             let json = serde_json::to_value(&status).unwrap();
             let due = says.contains("raise");
-            assert_eq!(json["feature_level"].as_u64(), level, "{text}");
+            assert_eq!(json["feature_level"], level, "{text}");
             assert_eq!(json["feature_level_raise_due"], due, "{text}");
+            let raise_in_ms = says.contains("automatically").then_some(5 * 3_600_000);
+            assert_eq!(json["feature_level_raise_in_ms"].as_u64(), raise_in_ms);
             assert!(
                 text.contains(says) && text.contains("raise") == due,
                 "{text}"

@@ -3,13 +3,12 @@
 //!
 //! `ordo status`, `ordo cluster can-stop`, the console, the leader's metrics and membership changes all use [`assess`].
 //! The leader's status is sufficient input, since it relays what the other nodes report. The nodes' own statuses are
-//! optional: they are more recent, and include what earlier versions report only about themselves.
+//! optional: they are more recent.
 
 #[cfg(test)]
 mod tests;
 
 use crate::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse as Status, Node, NodeRole};
-use ordo_core::FeatureLevel;
 use std::collections::BTreeMap;
 
 /// Maximum number of committed entries by which a healthy node may lag, however recent those entries are.
@@ -416,12 +415,10 @@ fn worst_connected(voters: &[MemberEvidence<'_>]) -> Option<MemberFlaw> {
     })
 }
 
-/// Returns true if node `from` has had no response from node `to` since the check began. Always false if `from` runs a
-/// version before 0.3, which does not report this.
+/// Returns true if node `from` has had no response from node `to` since the check began.
 fn is_silent(from: &Status, to: u64, proof: LivenessProof) -> bool {
     let silent_ms = entry(from, to).and_then(|node| node.silent_ms);
-    from.feature_level_max >= FeatureLevel::PEER_SILENCE.0
-        && silent_ms.is_none_or(|ms| ms > proof.age_ms)
+    silent_ms.is_none_or(|ms| ms > proof.age_ms)
 }
 
 /// Returns the entry for the member `node_id` in a node's status.

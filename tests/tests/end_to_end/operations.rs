@@ -3,6 +3,7 @@
 mod earlier_version;
 mod http_api;
 mod large_state;
+mod levels;
 mod membership;
 mod operate;
 mod packaging;

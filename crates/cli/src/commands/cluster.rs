@@ -14,7 +14,6 @@ use ordo_operations::cluster::status;
 use ordo_wire::status::STATE_NOT_COMPARED;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
 
 use crate::args::Global;
 use crate::exit::{ConflictError, Exit, NotFoundError};
@@ -98,7 +97,7 @@ enum LevelChange {
     /// Enable the features of the version that the nodes run. This cannot be undone.
     ///
     /// Every member, learners included, must be running and upgraded. Afterwards no node can be rolled back to an
-    /// earlier version.
+    /// earlier version. Without this command, the leader raises the level 24 hours after the last node was upgraded.
     Raise,
 }
 
@@ -303,11 +302,7 @@ fn warn(warning: &str) {
 }
 
 async fn raise(admin: &Admin, named: &[String], output: Output) -> Result<()> {
-    let raised = admin.raise_feature_level().await.map_err(|error| {
-        let text =
-            "the feature level was not raised: a node runs version 0.1; upgrade all nodes first";
-        explain_unimplemented(error, text)
-    })?;
+    let raised = admin.raise_feature_level().await?;
     let previous = raised.previous_level;
     let level = raised.level;
     // An unchanged level may mean that the leader is not upgraded yet, although other nodes support a higher level.
@@ -344,12 +339,7 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
             continue;
         }
         let reclaimed = match address {
-            Ok(address) => admin.reclaim_disk(address).await.map_err(|error| {
-                explain_unimplemented(
-                    error,
-                    "version 0.1 does not support this command; upgrade the node",
-                )
-            }),
+            Ok(address) => admin.reclaim_disk(address).await.map_err(Error::from),
             Err(why) => Err(anyhow!("{why}")),
         };
         match reclaimed {
@@ -388,15 +378,6 @@ impl RetryPacer {
             self.reason = reason;
         }
         sleep(RETRY_DELAY).await;
-    }
-}
-
-/// Converts an `Unimplemented` error, which a version 0.1 node returns for a newer RPC, into a conflict with the
-/// message `text`. Other errors pass through.
-fn explain_unimplemented(error: CallError, text: &str) -> Error {
-    match error.refusal().code {
-        Code::Unimplemented => ConflictError(text.to_owned()).into(),
-        _ => error.into(),
     }
 }
 

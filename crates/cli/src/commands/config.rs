@@ -93,6 +93,7 @@ struct Raft {
     compare_interval_ms: u64,
     batch_delay_ms: u64,
     avoid_leadership: bool,
+    auto_raise_level: bool,
 }
 
 #[derive(Serialize)]
@@ -149,6 +150,7 @@ impl From<Config> for Checked {
                 compare_interval_ms: raft.compare_interval_ms,
                 batch_delay_ms: raft.batch_delay_ms,
                 avoid_leadership: raft.avoid_leadership,
+                auto_raise_level: raft.auto_raise_level,
             },
             storage: Storage {
                 erase_within_ms: config.storage.erase_within_ms,

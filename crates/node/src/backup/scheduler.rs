@@ -124,7 +124,7 @@ impl<'a> Scheduler<'a> {
         let began = Instant::now();
         // The backup must reach past any gap, so this node first catches up with the leader.
         let index = context.forwarder().forward(Vec::new()).await;
-        let index = index.map_err(|status| BackupError::from_forward_failure(&status))?;
+        let index = index.map_err(|status| BackupError::NoLeader(status.message().to_owned()))?;
         let mut snapshot = BackupSnapshot::take(context, index).await?;
         let archived = self.status.archive_next_index().unwrap_or(0);
         let options = BackupOptions {

@@ -40,14 +40,11 @@ pub(super) struct RepositoryDamage {
 }
 
 impl BackupStatus {
-    /// Returns true if this node is the one that checks the repository. That is the leader if it supports checks, and
-    /// otherwise the node with the lowest id that does.
+    /// Returns true if this node is the one that checks the repository. That is the leader if it has a `[backup]`
+    /// section, and otherwise the node with the lowest id that has one.
     pub(crate) fn is_checking_node(&self) -> bool {
         let state = self.lock();
-        let able = state
-            .reports(self.node_id)
-            .filter(|(_, report)| report.can_check);
-        let able = able.map(|(node_id, _)| node_id);
+        let able = state.reports(self.node_id).map(|(node_id, _)| node_id);
         able.min_by_key(|id| (Some(*id) != state.leader, *id)) == Some(self.node_id)
     }
 

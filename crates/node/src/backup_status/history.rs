@@ -45,7 +45,7 @@ impl State {
         if self.report.fork.is_empty() {
             self.report.fork.clone_from(&report.fork);
         }
-        let is_same = report.history.max(1) == self.report.history;
+        let is_same = report.history == self.report.history;
         report.check.take_if(|_| !is_same);
         is_same
     }

@@ -37,6 +37,14 @@ impl Actor {
         })
     }
 
+    /// Returns the actor for a change that the cluster makes by itself.
+    pub(crate) fn system(name: &str, why: &str) -> Self {
+        Self {
+            actor: format!("system:{name}"),
+            why: why.to_owned(),
+        }
+    }
+
     /// Returns the request's actor if the caller's reads are audited, and otherwise `None`.
     pub(crate) fn if_audited<T>(request: &Request<T>) -> Result<Option<Self>, Failure> {
         let is_audited = Caller::of(request).is_audited();

@@ -149,6 +149,8 @@ pub struct RaftTiming {
     /// Whether this voter transfers leadership to a healthy voter without this setting. If there is no such voter, this
     /// node remains the leader.
     pub avoid_leadership: bool,
+    /// Whether this node agrees to raising the feature level once every member has supported a higher one for 24 hours.
+    pub auto_raise_level: bool,
 }
 
 /// The `[storage]` section: how long dropped message contents may remain on disk.
@@ -244,6 +246,7 @@ impl Default for RaftTiming {
             compare_interval_ms: 3_600_000,
             batch_delay_ms: 20,
             avoid_leadership: false,
+            auto_raise_level: true,
         }
     }
 }

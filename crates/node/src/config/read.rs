@@ -140,6 +140,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
     let compare_interval_ms = table.duration("compare_interval_ms", 0..=30 * 24 * 3_600_000);
     let batch_delay_ms = table.duration("batch_delay_ms", 0..=100);
     let avoid_leadership = table.get("avoid_leadership", "true or false");
+    let auto_raise_level = table.get("auto_raise_level", "true or false");
     table.finish();
     let default = RaftTiming::default();
     RaftTiming {
@@ -152,6 +153,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
         compare_interval_ms: compare_interval_ms.unwrap_or(default.compare_interval_ms),
         batch_delay_ms: batch_delay_ms.unwrap_or(default.batch_delay_ms),
         avoid_leadership: avoid_leadership.unwrap_or(default.avoid_leadership),
+        auto_raise_level: auto_raise_level.unwrap_or(default.auto_raise_level),
     }
 }
 

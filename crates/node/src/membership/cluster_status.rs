@@ -2,7 +2,7 @@
 
 use super::{MembershipManager, matched_index};
 use crate::checks::cut_off_clients::LiveLeader;
-use crate::level::SUPPORTED;
+use crate::level::{AutoRaise, SUPPORTED};
 use crate::raft::{NodeName, bytes_of};
 use crate::resources::cluster::NodeResources;
 use openraft::{RaftMetrics, ServerState};
@@ -65,6 +65,13 @@ impl MembershipManager {
         let unsupported = members.filter_map(|(node_id, _)| levels.check(*node_id).err());
         let mut problems = self.resources.problems();
         problems.extend(unsupported.map(|error| Kind::NodeTooOld.problem(error.to_string())));
+        let auto_raise = levels.cluster.auto_raise();
+        if auto_raise == AutoRaise::HeldBack {
+            problems.push(Kind::LevelHeldBack.problem(format!(
+                "node {} has raft.auto_raise_level = false, so the feature level is not raised to {SUPPORTED}",
+                self.own_id()
+            )));
+        }
         let no_leader = self.leader_problem(&metrics, leader_confirmed);
         problems.extend(no_leader.map(|text| Kind::PeerConnection.problem(text)));
         problems.extend(liveness.problems());
@@ -164,6 +171,7 @@ impl MembershipManager {
             typed_problems: problems,
             feature_level: levels.cluster.get().0,
             feature_level_max: SUPPORTED,
+            level_raise_in_ms: auto_raise.due_in_ms(),
             security: Some(self.security.status()),
             not_ready: String::new(),
             membership_changing: is_joint || !is_committed,

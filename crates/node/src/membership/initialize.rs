@@ -2,7 +2,7 @@
 
 use super::{MembershipManager, refused, unreachable, unsupported};
 use crate::ids::draw_uuid;
-use crate::level::{self, SUPPORTED};
+use crate::level::{self, FLOOR, SUPPORTED};
 use crate::raft::{NodeName, ask_resources, check_level};
 use ordo_storage::Member;
 use ordo_wire::status::Failure;
@@ -50,14 +50,14 @@ impl MembershipManager {
             members.insert(peer.node_id, member);
         }
         let (supported, node_id) = lowest;
-        let cluster_id =
-            cluster_id.unwrap_or_else(|| level::cluster_id(draw_uuid(&self.rng), supported));
+        let cluster_id = cluster_id
+            .unwrap_or_else(|| level::cluster_id(draw_uuid(&self.rng), supported.max(FLOOR)));
         check_level(node_id, supported, level::first_level(cluster_id)).map_err(unsupported)?;
         Ok((members, cluster_id))
     }
 
-    /// Fails if the node does not support the cluster's feature level. Must run after the node has adopted the cluster
-    /// id, because only a call that requires the id can tell Ordo's first release from later ones.
+    /// Fails if a node that has adopted the cluster id refuses this node's calls, or does not support the cluster's
+    /// feature level.
     pub(super) async fn check_adopted(&self, node_id: u64, member: &Member) -> Result<(), Failure> {
         if node_id == self.own_id() {
             return Ok(());

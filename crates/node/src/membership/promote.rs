@@ -6,7 +6,6 @@ use super::{
 };
 use crate::raft::ask_resources;
 use openraft::ChangeMembers;
-use ordo_core::FeatureLevel;
 use ordo_storage::Member;
 use ordo_wire::status::{Failure, STATE_NOT_COMPARED};
 use ordo_wire::tolerance::{NodeStatusResults, PlannedMemberChange};
@@ -26,8 +25,7 @@ impl MembershipManager {
     }
 
     /// Promotes a learner to voter. If the state hashes cannot be compared in time, the call fails if
-    /// `requires_comparison` is true, and otherwise promotes anyway. The latter serves clients before version 0.6,
-    /// which do not retry a refused promotion.
+    /// `requires_comparison` is true, and otherwise promotes anyway.
     pub(crate) async fn promote_with(
         &self,
         node_id: u64,
@@ -90,9 +88,6 @@ impl MembershipManager {
         member: &Member,
         is_required: bool,
     ) -> Result<bool, Failure> {
-        if self.peers.levels.cluster.get() < FeatureLevel::REPLICA_COMPARISON {
-            return Ok(false);
-        }
         let divergence = &self.peers.divergence;
         let began = Instant::now();
         let mut has_waited = false;

@@ -78,15 +78,16 @@ impl MembershipManager {
                 Err(_) => {}
             }
         }
-        if let Some(before) = found.public_connections {
-            if self.has_accepted(&node, before + CONNECTIONS).await? {
-                return Ok(None);
-            }
-            // A TLS-terminating proxy does not forward the test connections, which make no handshake. So with TLS or
-            // access control, an address that matches the member's own configuration only gets a warning.
-            if may_ask || *public != found.public {
-                return Err(wrong("something else answers there"));
-            }
+        if self
+            .has_accepted(&node, found.public_connections + CONNECTIONS)
+            .await?
+        {
+            return Ok(None);
+        }
+        // A TLS-terminating proxy does not forward the test connections, which make no handshake. So with TLS or
+        // access control, an address that matches the member's own configuration only gets a warning.
+        if may_ask || *public != found.public {
+            return Err(wrong("something else answers there"));
         }
         Ok(warning("the leader cannot tell what answers"))
     }
@@ -97,7 +98,7 @@ impl MembershipManager {
         let began = Instant::now();
         loop {
             let is_last = began.elapsed() >= ANSWER_WITHIN;
-            let has_accepted = self.identify(node).await?.public_connections >= Some(connections);
+            let has_accepted = self.identify(node).await?.public_connections >= connections;
             if has_accepted || is_last {
                 return Ok(has_accepted);
             }

@@ -169,9 +169,6 @@ impl MembershipManager {
         let node_id = node.node_id;
         let sent = send_rebuild_record(&self.peers, node_id, &node.peer, record).await;
         sent.map_err(|status| match status.code() {
-            Code::Unimplemented => refused(format!(
-                "node {node_id} runs version 0.1, which cannot be rebuilt: upgrade it first"
-            )),
             Code::Internal | Code::FailedPrecondition => {
                 let text = format!("node {node_id} cannot be rebuilt now: {}", status.message());
                 refused(text).retry_after(super::RETRY_DELAY)

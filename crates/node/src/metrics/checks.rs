@@ -20,8 +20,7 @@ ordo_server::metrics! {
         configuration_unusable: Gauge,
         #[metric("clock_difference_seconds",
             "Greatest difference between this node's wall clock and another node's, after allowing for network delay, \
-             in seconds. A leader below feature level 4 also counts how far the log's timestamps are ahead of its \
-             clock")]
+             in seconds")]
         clock_difference_seconds: Gauge<f64, AtomicU64>,
         #[metric("erasure_overdue",
             "1 if this node's files have kept dropped contents for longer than storage.erase_within_ms, otherwise 0")]
@@ -35,6 +34,9 @@ ordo_server::metrics! {
         #[metric("gateway_warnings",
             "Number of lines that the status shows about senders and certificates of gateways. It is 0 on followers")]
         gateway_warnings: Gauge,
+        #[metric("feature_level_held_back",
+            "1 if every member supports a higher feature level and this node has raft.auto_raise_level = false, otherwise 0")]
+        pub(crate) feature_level_held_back: Gauge,
         /// This gauge and `erasures` are updated by the erasure task instead of on each scrape.
         #[metric("erased_index",
             "Log index through which all dropped contents are erased from this node's files; 0 without storage.erase_within_ms")]

@@ -374,8 +374,15 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
                 if self.shared.quorum.is_valid() || now >= opens_by =>
             {
                 self.leadership = Leadership::Opening { lead, opens_by };
-                // A new cluster's first entry sets its feature level, before any other command.
-                let level = self.shared.level.unapplied_first_level();
+                // The first entry sets the level of a new cluster, and raises an older one to the floor, before any other
+                // command.
+                let level = self.shared.level.unapplied_opening_level();
+                if let Some(level) = level {
+                    tracing::info!(
+                        level = level.0,
+                        "this leader raises the feature level first"
+                    );
+                }
                 let raise = level.map(|level| Command::RaiseLevel(RaiseLevel { level }));
                 self.submit(raise.into_iter().collect::<Vec<_>>(), Vec::new(), 0)
                     .await;
@@ -643,8 +650,7 @@ impl<R: Replicate, L: LoopsLink> ProposerCore<R, L> {
         // The next leader resumes from the last cluster time in the log, so an idle leader records the time in empty
         // entries. Retention is measured in cluster time too, so one entry per retention interval is needed even when
         // no other deadline is pending.
-        let is_retention_due =
-            idle >= retention_interval() && self.shared.level.get() >= FeatureLevel::IDLE_RETENTION;
+        let is_retention_due = idle >= retention_interval();
         let due = idle >= ENTRY_EVERY
             && (is_retention_due || self.shared.needs_cluster_time.load(Ordering::Relaxed));
         let may = self.in_flight.is_empty() && self.shared.quorum.is_valid();

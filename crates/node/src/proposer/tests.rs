@@ -145,6 +145,7 @@ async fn started() -> Node {
         Arc::default(),
         Arc::default(),
     );
+    proposer.level_applied(FeatureLevel::FLOOR);
     let raft = Fake::default();
     let stop = CancellationToken::new();
     tokio::spawn(task.run(raft.clone(), raft.clone(), WorkDriver::Tasks, stop.clone()));
@@ -441,11 +442,23 @@ async fn a_leader_that_no_quorum_acknowledges_lets_go_of_its_streams_and_leads_a
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_raises_the_level_to_the_floor_before_it_serves() {
+    let node = started().await;
+    node.proposer.level_applied(FeatureLevel::BASE);
+    node.raft.elect(Some(node.leader));
+    let (first, _outcome) = node.raft.next().await;
+    let level = FeatureLevel::FLOOR;
+    assert_eq!(first.level, level);
+    assert!(matches!(&first.commands[..], [Command::RaiseLevel(raise)] if raise.level == level));
+    assert_eq!(node.proposer.run(), None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn entries_have_the_clusters_level_and_one_with_a_raise_has_the_new_one() {
     let (node, _) = leading().await;
     let _before = node.proposer.propose(vec![command(1)]);
-    assert_eq!(node.raft.apply().await.level, FeatureLevel::V2);
-    let level = FeatureLevel::V3;
+    assert_eq!(node.raft.apply().await.level, FeatureLevel::FLOOR);
+    let level = FeatureLevel::LATEST;
     let _raise = node
         .proposer
         .propose(vec![Command::Operate(ordo_core::Operate {

@@ -7,11 +7,11 @@ use crate::limits::RESOURCE_POLL_TIMEOUT;
 use ordo_storage::Member;
 use ordo_wire::internal::v1 as proto;
 use proto::peer_service_client::PeerServiceClient;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 /// Polls a cluster member with a timeout, records the log history, feature level and state hashes from the response,
-/// and returns the response. The response has no memory and disk figures if the member's version does not report them.
+/// and returns the response.
 pub(crate) async fn ask_resources(
     peers: &Peers,
     node_id: u64,
@@ -39,7 +39,6 @@ pub(super) async fn ask_resources_with(
     to: NodeName,
 ) -> Result<proto::GetRoomResponse, Status> {
     let mut answer = exchange_histories(client, peers, to).await?;
-    answer.rules = answer.rules.max(1);
     peers.levels.record_supported(to.node_id, answer.rules);
     let hashes = answer.state_hashes.take();
     peers
@@ -57,14 +56,9 @@ pub(super) async fn exchange_histories(
 ) -> Result<proto::GetRoomResponse, Status> {
     let history = peers.histories.report_for(to);
     let request = addressed_request(proto::GetRoomRequest { history }, &peers.identity, to)?;
-    let answer = match client.get_room(request).await {
-        Ok(answer) => answer.into_inner(),
-        Err(status) if status.code() == Code::Unimplemented => proto::GetRoomResponse::default(),
-        Err(status) => {
-            peers.reconnect_if_refused(to.node_id, &status);
-            return Err(status);
-        }
-    };
+    let answer = client.get_room(request).await;
+    let answer = answer.inspect_err(|status| peers.reconnect_if_refused(to.node_id, status))?;
+    let answer = answer.into_inner();
     if let Some(history) = &answer.history {
         peers.histories.process_poll_response(to, history);
     }

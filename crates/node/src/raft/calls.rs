@@ -16,7 +16,7 @@ use crate::config::PeerConfig;
 use crate::divergence::{Divergence, LocalRebuild};
 use crate::identity::NodeIdentity;
 use crate::identity::markers::RebuildRecord;
-use crate::level::{BASE, ClusterLevel};
+use crate::level::ClusterLevel;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::transport::keep_alive::{KeepAliveIo, PING_AFTER, PING_TIMEOUT, ReceivedBytes};
 use crate::transport::net::Io;
@@ -338,8 +338,9 @@ pub(crate) async fn identify(
         initialized: response.initialized,
         rebuild: response.rebuild.map(convert::rebuild_record).transpose()?,
         public: response.public_address,
-        public_connections: response.public_connections,
-        level_max: response.feature_level_max.max(BASE),
+        public_connections: response.public_connections.unwrap_or(0),
+
+        level_max: response.feature_level_max,
         process_id: response.process_id,
         predecessors: response.predecessors,
     })
@@ -372,9 +373,8 @@ pub(crate) struct PeerIdentity {
     /// The node's rebuild record, present while the node is being rebuilt.
     pub(crate) rebuild: Option<RebuildRecord>,
     pub(crate) public: String,
-    pub(crate) public_connections: Option<u64>,
-    /// The highest feature level that the node supports. Ordo's first release, which supports only level 1, appears as
-    /// level 2, because this call cannot tell the two apart.
+    pub(crate) public_connections: u64,
+    /// The highest feature level that the node supports.
     pub(crate) level_max: u32,
     pub(crate) process_id: u64,
     /// The marks of the clusters that the node's cluster has superseded.

@@ -1,7 +1,7 @@
 //! Tracks the latest moment at which a quorum has confirmed this node as the leader.
 //!
-//! The leader lease cannot prove leadership: a follower ignores the lease during a leadership transfer, and in version
-//! 0.4.0 also after a restart, and each node has its own `election_ms_max`. The network layer therefore records here
+//! The leader lease cannot prove leadership: a follower ignores the lease during a leadership transfer, and each
+//! node has its own `election_ms_max`. The network layer therefore records here
 //! when each acknowledged request was sent. If a quorum acknowledges requests that were sent after some moment, no
 //! other leader was elected before that moment. This argument involves no timeout.
 

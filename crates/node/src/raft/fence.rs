@@ -195,10 +195,9 @@ impl PeerFence {
         state.answering_process = Some(process_id);
     }
 
-    /// Returns true if `process_id` is the process that answers at the peer's address, and so not a clone. Also true
-    /// for 0, because versions before 0.6 send no process id.
+    /// Returns true if `process_id` is the process that answers at the peer's address, and so not a clone.
     pub(crate) fn is_at_its_address(&self, process_id: u64) -> bool {
-        process_id == 0 || self.state.lock().answering_process == Some(process_id)
+        self.state.lock().answering_process == Some(process_id)
     }
 
     /// Returns the highest log position that any of the peer's processes has shown.

@@ -13,8 +13,8 @@ use ordo_wire::internal::v1 as proto;
 use proto::peer_service_client::PeerServiceClient;
 use std::time::Duration;
 use tokio::time::Instant;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 /// Initial value of the adaptive deadline for a call that is forwarded to the leader.
 const FORWARD_WITHIN: Duration = Duration::from_secs(2);
@@ -44,8 +44,7 @@ impl Forwarder {
         }
         let (to, mut client) = self.leader()?;
         let request = addressed_request(self.encode(commands), &self.peers.identity, to)?;
-        let response = deadline.run(client.forward(request)).await;
-        let response = response.map_err(|status| explain_unimplemented(to.node_id, status))?;
+        let response = deadline.run(client.forward(request)).await?;
         Ok(response.into_inner().applied_index)
     }
 
@@ -127,18 +126,6 @@ impl Forwarder {
     }
 }
 
-/// Replaces the `Unimplemented` status of a version 0.1 leader, which lacks the `Forward` call, with advice for the
-/// operator.
-fn explain_unimplemented(leader: u64, status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::unimplemented(format!(
-            "the leader, node {leader}, runs version 0.1; move leadership to an upgraded node with `ordo cluster \
-             transfer`"
-        )),
-        _ => status,
-    }
-}
-
 fn may_be_forwarded(command: &Command) -> bool {
     match command {
         Command::RecordAction(_) => true,
@@ -147,25 +134,5 @@ fn may_be_forwarded(command: &Command) -> bool {
             Command::ChangeAccess(access) if matches!(access.change, AccessChange::Recover { .. })
         ),
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backup::BackupError;
-
-    #[test]
-    fn a_backup_says_that_the_leader_is_too_old() {
-        let text = |status| {
-            BackupError::from_forward_failure(&explain_unimplemented(2, status)).to_string()
-        };
-        let too_old = text(Status::unimplemented(""));
-        assert!(too_old.starts_with("the leader, node 2, runs version 0.1; move leadership"));
-        let unavailable = text(Status::unavailable("timeout"));
-        assert_eq!(
-            unavailable,
-            "it cannot reach a leader with a quorum: timeout"
-        );
     }
 }

@@ -5,7 +5,7 @@ use super::handle::Raft;
 use super::levels::{PeerLevels, check_level};
 use crate::config::TlsConfig;
 use crate::identity::NodeIdentity;
-use crate::level::{BASE, SUPPORTED};
+use crate::level::SUPPORTED;
 use ordo_storage::{Member, Membership, StoredMembership, Vote};
 use ordo_tls::{Certificate, Mode};
 use serde::{Deserialize, Serialize};
@@ -18,15 +18,14 @@ use uuid::Uuid;
 const CLUSTER: &str = "ordo-cluster";
 const FROM: &str = "ordo-from";
 const TO: &str = "ordo-to";
-/// Metadata key for the highest feature level that the caller supports. Version 0.1.0 does not send it.
+/// Metadata key for the highest feature level that the caller supports.
 const LEVEL_MAX: &str = "ordo-level-max";
-/// Metadata key for the process id of the sender of a call or response. Versions before 0.6 do not send it.
+/// Metadata key for the process id of the sender of a call or response.
 const PROCESS: &str = "ordo-process";
 /// Metadata flag on a vote request: the candidate's own membership, by which the votes are counted, lists the candidate
 /// with its current storage id.
 const MEMBER: &str = "ordo-member";
-/// Metadata flag on an append stream that carries a single heartbeat. Without the flag, version 0.4.0 responds only
-/// after its disk has synced.
+/// Metadata flag on an append stream that carries a single heartbeat, whose response need not wait for the disk.
 pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
 /// Metadata flag on an append stream: the leader understands the `Arriving` responses with which a follower reports
 /// progress on a long request.
@@ -201,7 +200,8 @@ pub(super) fn check_vote(from: NodeName, vote: &Vote) -> Result<(), Status> {
     }
 }
 
-/// Records the highest feature level that the caller supports, and fails if that is below the cluster's level.
+/// Records the highest feature level that the caller supports, and fails if that is below the cluster's level or
+/// the floor.
 pub(super) fn check_caller_level(
     from: NodeName,
     metadata: &MetadataMap,
@@ -209,10 +209,9 @@ pub(super) fn check_caller_level(
 ) -> Result<(), Status> {
     let said = metadata.get(LEVEL_MAX);
     let said = said.and_then(|value| value.to_str().ok()?.parse().ok());
-    if let Some(supported) = said {
-        levels.record_supported(from.node_id, supported);
-    }
-    check_level(from.node_id, said.unwrap_or(BASE), levels.cluster.get().0)
+    let supported = said.unwrap_or(0);
+    levels.record_supported(from.node_id, supported);
+    check_level(from.node_id, supported, levels.cluster.get().0)
         .map_err(|error| refused(error.to_string()))
 }
 
@@ -316,12 +315,12 @@ mod tests {
     }
 
     #[test]
-    fn a_caller_of_version_0_1_0_is_refused_once_the_level_is_raised() {
+    fn a_caller_of_the_previous_version_is_refused_once_the_level_is_raised() {
         let (_directory, one) = node(1, 11, Some(9));
         let from = NodeName::of(&one);
         let current = addressed_request((), &one, from).unwrap();
         let mut earlier = current.metadata().clone();
-        earlier.remove(LEVEL_MAX);
+        earlier.insert(LEVEL_MAX, crate::level::FLOOR.into());
         let levels = PeerLevels::new(std::sync::Arc::default());
         assert!(check_caller_level(from, &earlier, &levels).is_ok());
         levels.cluster.set_applied(ordo_core::FeatureLevel::LATEST);

@@ -1,11 +1,11 @@
-//! Keeps nodes that do not support the cluster's feature level out of consensus (guarantee 16).
+//! Keeps nodes that do not support the cluster's feature level, or the floor, out of consensus (guarantee 16).
 //!
-//! Version 0.1.0 accepts any entry, and stops when it cannot apply one. So the sender does the checking: before each
-//! append stream and each snapshot, the leader asks the follower for its highest level, and sends nothing of a higher
-//! level. An unsupported node also gets neither heartbeats nor vote requests, so that a quorum of such nodes elects a
-//! leader that they can follow.
+//! A node stops when it cannot apply an entry. So the sender does the checking: before each append stream and each
+//! snapshot, the leader asks the follower for its highest level, and sends nothing of a higher level. An unsupported
+//! node also gets neither heartbeats nor vote requests, so that a quorum of such nodes elects a leader that they can
+//! follow. Whoever follows a leader of this version therefore supports the floor, and that raise needs no negotiation.
 
-use crate::level::{BASE, ClusterLevel, SUPPORTED};
+use crate::level::{ClusterLevel, FLOOR, FLOOR_VERSION, SUPPORTED};
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::entry::rules_of;
 use ordo_storage::{EntryPayload, LeaderId, TypeConfig};
@@ -13,16 +13,20 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
 /// Error for a node that does not support a required feature level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum UnsupportedLevel {
+    /// The cluster itself is still below the floor, so other members may be as old as this one.
     #[error(
-        "node {node_id} runs the first release of Ordo (feature level 1), which cannot follow a leader of this version: \
-         stop all nodes, then start them with this version"
+        "node {node_id} runs a version before {FLOOR_VERSION}, which cannot be in one cluster with version {VERSION}: \
+         first upgrade all nodes to {FLOOR_VERSION}, one at a time, or stop all nodes and start them all with {VERSION}"
     )]
-    FirstRelease { node_id: u64 },
+    BelowFloor { node_id: u64 },
     #[error(
-        "node {node_id} supports feature levels up to {supported}, and level {needed} is needed: upgrade node {node_id}"
+        "node {node_id} supports feature levels up to {supported}, and level {needed} is needed: upgrade node {node_id} \
+         to version {VERSION}"
     )]
     Level {
         node_id: u64,
@@ -31,20 +35,22 @@ pub(crate) enum UnsupportedLevel {
     },
 }
 
-/// Fails if `supported`, the highest feature level of `node_id`, is below `needed`.
+/// Fails if `supported`, the highest feature level of `node_id`, is below `needed` or the floor.
 pub(crate) fn check_level(
     node_id: u64,
     supported: u32,
     needed: u32,
 ) -> Result<(), UnsupportedLevel> {
-    match supported {
-        _ if supported >= needed => Ok(()),
-        ..BASE => Err(UnsupportedLevel::FirstRelease { node_id }),
-        _ => Err(UnsupportedLevel::Level {
+    if supported >= needed.max(FLOOR) {
+        Ok(())
+    } else if needed < FLOOR {
+        Err(UnsupportedLevel::BelowFloor { node_id })
+    } else {
+        Err(UnsupportedLevel::Level {
             node_id,
             supported,
             needed,
-        }),
+        })
     }
 }
 
@@ -173,22 +179,22 @@ mod tests {
     #[test]
     fn a_node_is_refused_from_the_moment_the_cluster_is_above_its_level_until_it_is_upgraded() {
         let levels = PeerLevels::new(Arc::default());
-        levels.record_supported(2, 1);
-        levels.record_supported(3, 2);
+        levels.record_supported(2, FLOOR - 1);
+        levels.record_supported(3, FLOOR);
         assert_eq!(
             levels.check(2),
-            Err(UnsupportedLevel::FirstRelease { node_id: 2 })
+            Err(UnsupportedLevel::BelowFloor { node_id: 2 })
         );
         assert_eq!((levels.check(3), levels.check(4)), (Ok(()), Ok(())));
-        levels.cluster.set_applied(FeatureLevel(3));
+        levels.cluster.set_applied(FeatureLevel::LATEST);
         assert_eq!(
             levels.check(3).map_err(|error| error.to_string()),
-            Err(
-                "node 3 supports feature levels up to 2, and level 3 is needed: upgrade node 3"
-                    .to_owned()
-            )
+            Err(format!(
+                "node 3 supports feature levels up to {FLOOR}, and level {SUPPORTED} is needed: upgrade node 3 to \
+                 version {VERSION}"
+            ))
         );
-        levels.record_supported(3, 3);
+        levels.record_supported(3, SUPPORTED);
         assert_eq!(levels.check(3), Ok(()));
     }
 
@@ -198,16 +204,23 @@ mod tests {
         let levels = PeerLevels::new(Arc::default());
         let leader = LeaderId::new(5, 1);
         let later = LeaderId::new(7, 1);
-        levels.record_supported(2, 2);
-        assert_eq!(levels.check_entries(2, 2, &request(5, 2)), Ok(()));
+        levels.record_supported(2, FLOOR);
+        assert_eq!(levels.check_entries(2, FLOOR, &request(5, FLOOR)), Ok(()));
         assert_eq!(levels.check_follower(2, leader), Ok(()));
-        assert!(levels.check_entries(2, 2, &request(5, 3)).is_err());
-        levels.record_supported(2, 2);
+        assert!(
+            levels
+                .check_entries(2, FLOOR, &request(5, SUPPORTED))
+                .is_err()
+        );
+        levels.record_supported(2, FLOOR);
         assert!(levels.check_follower(2, leader).is_err());
         // By then the raise may be gone from the log.
         assert_eq!(levels.check_follower(2, later), Ok(()));
-        levels.record_supported(2, 3);
+        levels.record_supported(2, SUPPORTED);
         assert_eq!(levels.check_follower(2, leader), Ok(()));
-        assert_eq!(levels.check_entries(2, 3, &request(5, 3)), Ok(()));
+        assert_eq!(
+            levels.check_entries(2, SUPPORTED, &request(5, SUPPORTED)),
+            Ok(())
+        );
     }
 }

@@ -105,9 +105,8 @@ struct State {
 /// The probe results and replication progress of one peer.
 #[derive(Default)]
 struct PeerHealth {
-    /// The time and contents of the last response to a small probe. The contents are `None` if the peer's version does
-    /// not implement probes.
-    response: Option<(Instant, Option<ProbeResponse>)>,
+    /// The time and contents of the last response to a small probe.
+    response: Option<(Instant, ProbeResponse)>,
     small_failures: u32,
     /// The round-trip times of recent small probes.
     round_trips: RecentDurations,
@@ -223,12 +222,11 @@ impl Liveness {
         self.lock().damage = damage;
     }
 
-    /// Records the result of a small probe. `response` is `None` if the probe failed or is overdue, and `Some(None)` if
-    /// the peer's version does not implement probes.
+    /// Records the result of a small probe. `response` is `None` if the probe failed or is overdue.
     pub(crate) fn record_small_probe(
         &self,
         node_id: u64,
-        response: Option<Option<ProbeResponse>>,
+        response: Option<ProbeResponse>,
         took: Duration,
     ) {
         self.update(node_id, |link| match response {
@@ -404,13 +402,12 @@ impl PeerHealth {
         }
     }
 
-    /// Returns the peer's last probe response, or `None` if the response is stale or had no contents.
+    /// Returns the peer's last probe response, or `None` if the response is stale.
     fn report(&self) -> Option<&ProbeResponse> {
         if !self.responds() {
             return None;
         }
-        let (_, report) = self.response.as_ref()?;
-        report.as_ref()
+        self.response.as_ref().map(|(_, report)| report)
     }
 
     const fn is_broken(&self) -> bool {

@@ -501,6 +501,7 @@ impl proto::peer_service_server::PeerService for PeerService {
             room: Some(self.resources.own().to_proto()),
             state_hashes: self.forwarder.peers.divergence.report(),
             rules: SUPPORTED,
+            level_raise_in_ms: self.levels.cluster.auto_raise().due_in_ms(),
             settings: self.forwarder.peers.checks.settings(),
             wall_clock_ms: self.forwarder.proposer.wall_ms(),
             predecessors: self.forwarder.peers.marks.predecessors(),

@@ -7,7 +7,7 @@ use super::liveness::{LARGE_BYTES, LARGE_PROBE_EVERY, SMALL_PROBE_EVERY};
 use bytes::Bytes;
 use ordo_storage::Member;
 use ordo_wire::internal::v1::{ProbeRequest, ProbeResponse};
-use tonic::{Code, Status};
+use tonic::Status;
 
 /// Pseudo-random padding for large probes. Zeros would not do, because a tunnel might compress them into a small
 /// packet.
@@ -23,14 +23,13 @@ static PADDING: [u8; LARGE_BYTES] = {
     padding
 };
 
-/// Sends a small or large probe to a member, and returns the member's health report, or `None` if the member's version
-/// does not implement probes.
+/// Sends a small or large probe to a member, and returns the member's health report.
 pub(crate) async fn probe(
     peers: &Peers,
     node_id: u64,
     member: &Member,
     is_large: bool,
-) -> Result<Option<ProbeResponse>, Status> {
+) -> Result<ProbeResponse, Status> {
     let (purpose, call, base, padding) = if is_large {
         (
             ChannelPurpose::LargeProbe,
@@ -51,12 +50,7 @@ pub(crate) async fn probe(
     let request = addressed_request(ProbeRequest { padding }, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, purpose)?;
     let deadline = peers.deadlines.of(node_id, call, base);
-    match deadline.run(client.probe(request)).await {
-        Ok(response) => Ok(Some(response.into_inner())),
-        Err(status) if status.code() == Code::Unimplemented => Ok(None),
-        Err(status) => {
-            peers.reconnect_if_refused(node_id, &status);
-            Err(status)
-        }
-    }
+    let response = deadline.run(client.probe(request)).await;
+    let response = response.inspect_err(|status| peers.reconnect_if_refused(node_id, status))?;
+    Ok(response.into_inner())
 }

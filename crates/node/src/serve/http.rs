@@ -2,6 +2,7 @@
 
 use super::health::Readiness;
 use crate::context::Context;
+use crate::level::AutoRaise;
 use crate::metrics::{Metrics, MetricsSurvey, StorageMetrics, gauge_of};
 use crate::transport::net::LimitedConnection;
 use axum::Router;
@@ -118,6 +119,9 @@ impl HttpEndpoints {
             .metrics
             .checks
             .show(checks, leader, leading_term);
+        let auto_raise = self.context.peers.levels.cluster.auto_raise();
+        let held_back = &self.context.metrics.checks.feature_level_held_back;
+        held_back.set((auto_raise == AutoRaise::HeldBack).into());
         self.context.security.update_metrics((self.context.wall)());
         // With many interfaces, rendering takes some milliseconds. Do it on another thread, so that no stream is
         // delayed.

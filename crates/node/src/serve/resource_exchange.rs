@@ -72,7 +72,7 @@ pub(super) async fn poll_members(
             // Only a response from a voter shows that other nodes should be polling this one, because a learner that
             // has not received the membership yet would not poll this node in return.
             let votes = raft.voter_ids().any(|voter| voter == node_id);
-            reached |= votes && matches!(&answer, Ok(answer) if answer.room.is_some());
+            reached |= votes && answer.is_ok();
             if let (Some(backups), Ok(answer)) = (&backups, &answer) {
                 backups.receive(node_id, answer);
             }
@@ -104,7 +104,7 @@ pub(super) fn every(period: Duration) -> tokio::time::Interval {
 }
 
 /// Waits for the next tick. Returns false if `stop` is canceled first.
-async fn next_tick(ticks: &mut tokio::time::Interval, stop: &CancellationToken) -> bool {
+pub(super) async fn next_tick(ticks: &mut tokio::time::Interval, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,

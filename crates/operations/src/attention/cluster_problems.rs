@@ -64,7 +64,12 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
         Kind::NodeTooOld => (
             Warning,
             "a node does not support the cluster's feature level",
-            "a-node-is-down",
+            "a-node-is-too-old",
+        ),
+        Kind::LevelHeldBack => (
+            Warning,
+            "the feature level is held back, so the cluster lacks the fixes of the version that it runs",
+            "the-feature-level-is-held-back",
         ),
         Kind::SettingsDiffer => (
             Warning,
@@ -203,7 +208,7 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
     }
     promote_stalls(status, &mut problems);
     problems.extend(too_few_voters(status));
-    problems.extend(notices(status));
+    problems.extend(level_notice(status));
     // Hide all other problems of a superseded cluster, because their remedies, such as starting more nodes, would be
     // wrong.
     if status.is_superseded() {
@@ -389,6 +394,9 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     if kind == Kind::TokenExpires {
         return vec![Remedy::new("See all tokens", "ordo token list")];
     }
+    if kind == Kind::LevelHeldBack {
+        return vec![raise_level()];
+    }
     if gateway_report::KINDS.contains(&kind) {
         return Vec::new();
     }
@@ -520,38 +528,34 @@ pub(super) fn clock_skew_notice(
     })
 }
 
-/// Returns notices about changes that an operator has begun but not finished, such as an upgrade.
-fn notices(status: &Status) -> Vec<Problem> {
-    let notice = |kind, sentence| problem(kind, Severity::Notice, sentence, "troubleshooting");
-    let mut notices = Vec::new();
-    if status.level.feature_level_raise_due {
-        notices.push(Problem {
-            commands: vec![Remedy::new(
-                "Enable the new features (this rules out a rollback)",
-                "ordo cluster level raise",
-            )],
-            ..notice(
-                "feature_level",
-                "all nodes are upgraded, but the feature level is not raised",
-            )
-        });
+/// Returns a notice if an upgrade is finished except for the raise of the feature level, and no node holds that back.
+fn level_notice(status: &Status) -> Option<Problem> {
+    let mut reported = status.typed_problems.iter();
+    if !status.level.feature_level_raise_due
+        || reported.any(|problem| problem.kind() == Kind::LevelHeldBack)
+    {
+        return None;
     }
-    // Nodes before version 0.3 do not compare their TLS and access modes, so the client does. Drop the client's warning
-    // if a node reports the same setting. Both texts begin with the setting's key.
-    let is_reported = |warning: &String| {
-        let mut reported = status.typed_problems.iter();
-        let key = warning.split(' ').next();
-        reported.any(|problem| {
-            problem.kind() == Kind::SettingsDiffer && problem.text.split(' ').next() == key
-        })
+    let sentence = match status.level.automatic_raise() {
+        Some(when) => format!(
+            "all nodes are upgraded; the feature level is {when}, and a rollback is possible until then"
+        ),
+        None => "all nodes are upgraded, but the feature level is not raised".to_owned(),
     };
-    let mut warnings = status.security.warnings.clone();
-    warnings.retain(|warning| !is_reported(warning));
-    if !warnings.is_empty() {
-        notices.push(Problem {
-            details: warnings,
-            ..notice("security_settings", "the nodes' TLS or access modes differ")
-        });
-    }
-    notices
+    Some(Problem {
+        commands: vec![raise_level()],
+        ..problem(
+            "feature_level",
+            Severity::Notice,
+            &sentence,
+            "troubleshooting",
+        )
+    })
+}
+
+fn raise_level() -> Remedy {
+    Remedy::new(
+        "Enable the new features now (this rules out a rollback)",
+        "ordo cluster level raise",
+    )
 }

@@ -217,58 +217,6 @@ fn the_kind_that_a_node_sends_counts_whatever_its_sentence_says() {
 }
 
 #[test]
-fn the_sentences_of_older_nodes_are_classified() {
-    use Severity::{Critical, Warning};
-    for (text, kind, severity) in [
-        (
-            "node 1 cannot archive the log: the certificate has expired",
-            "backup",
-            Warning,
-        ),
-        (
-            "a full backup has been due for more than an hour",
-            "backup",
-            Warning,
-        ),
-        (
-            "node 1, TLS (public): the certificate has expired; replace its file",
-            "certificate_expired",
-            Critical,
-        ),
-        (
-            "node 1, TLS (peer): a trusted CA has expired; rotate it",
-            "certificate",
-            Warning,
-        ),
-        (
-            "ingest is refused: no quorum has capacity: its limits.memory_bytes is 1",
-            "ingest_refused",
-            Critical,
-        ),
-        (
-            "node 2 lacks capacity: it uses 2 bytes of memory, and its limits.memory_bytes is 1",
-            "memory",
-            Warning,
-        ),
-        (
-            "the states of nodes 1 and 2 differ at log index 9",
-            "diverged",
-            Critical,
-        ),
-        ("something that a later version reports", "cluster", Warning),
-    ] {
-        let status = status(3, |answer| answer.problems = vec![text.to_owned()]);
-        let attention = attention(status, Vec::new());
-        assert_eq!(
-            (kinds(&attention), attention.severity),
-            (vec![kind], Some(severity)),
-            "{text}"
-        );
-        assert_eq!(attention.problems[0].details, [text]);
-    }
-}
-
-#[test]
 fn a_lagging_node_is_a_warning_and_an_unraised_level_only_a_notice() {
     let lagging = status(3, |answer| {
         answer.committed_index = 5_000;
@@ -298,6 +246,21 @@ fn a_lagging_node_is_a_warning_and_an_unraised_level_only_a_notice() {
         ["ordo cluster level raise"]
     );
     assert_eq!(MonitoringCheck::from(&upgraded).state, CheckState::Ok);
+}
+
+#[test]
+fn a_level_that_is_held_back_is_one_warning() {
+    let held_back = status(3, |answer| {
+        answer.feature_level = 2;
+        answer.typed_problems = vec![proto::ClusterProblemKind::LevelHeldBack.problem("it is off")];
+    });
+    let held_back = attention(held_back, Vec::new());
+    assert_eq!(kinds(&held_back), ["level_held_back"]);
+    assert_eq!(
+        commands(&held_back.problems[0]),
+        ["ordo cluster level raise"]
+    );
+    assert_eq!(MonitoringCheck::from(&held_back).state, CheckState::Warning);
 }
 
 #[test]

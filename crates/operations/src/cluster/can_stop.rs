@@ -13,7 +13,7 @@ use ordo_wire::tolerance::{LivenessProof, Obstacle, PlannedMemberChange, assess,
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::{Status, StatusResponses, ask, reported, voters};
+use super::{Status, StatusResponses, ask, voters};
 
 /// Time allowed for the other voters to store and apply the log that the leader had when the check began, and to
 /// respond to each other.
@@ -116,8 +116,7 @@ fn judge(
         return refuse(StopVerdict::NotMember, "the cluster is not initialized");
     }
     let members = || status.nodes.iter();
-    let typed = reported::with_typed_problems(answers);
-    let own = voters::own_answers(&status.nodes, &typed, true);
+    let own = voters::own_answers(&status.nodes, answers, true);
     let answered = own
         .iter()
         .filter_map(|(id, answer)| Some((*id, *answer.as_ref().ok()?)));
@@ -134,12 +133,8 @@ fn judge(
         );
         return refuse(StopVerdict::NotMember, &why);
     }
-    // Detect a node that hides its details from the caller. Nodes of version 0.1 report no feature level, and hide
-    // nothing because they have no access control.
-    let hides = |answer: &&GetClusterStatusResponse| {
-        answer.feature_level_max > 0 && answer.security.is_none()
-    };
-    if answered.values().any(hides) {
+    // Detect a node that hides its details from the caller.
+    if answered.values().any(|answer| answer.security.is_none()) {
         let why = "this needs the role viewer on all interfaces";
         return refuse(StopVerdict::Hidden, why);
     }
@@ -157,11 +152,7 @@ fn judge(
     let problems = flaws
         .map(|flaw| one_line(&flaw.text).into_owned())
         .collect();
-    // A leader of an older version does not report a membership change in progress, but its followers may.
-    let mut answers_of_healthy = healthy.iter().filter_map(|id| answered.get(id));
-    let is_changing =
-        leader.membership_changing || answers_of_healthy.any(|answer| answer.membership_changing);
-    let (verdict, why) = if is_changing {
+    let (verdict, why) = if leader.membership_changing {
         let why = "a change of the membership is in progress";
         (StopVerdict::NotNow, why.to_owned())
     } else if assessed.obstacle == Some(Obstacle::TooFewVoters) {

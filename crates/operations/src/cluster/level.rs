@@ -5,25 +5,25 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{Member, Status};
-
-/// The highest feature level that a node of version 0.1 can support. Such nodes do not report a level.
-pub(super) const LEVEL_OF_0_1: u32 = 2;
+use crate::span;
 
 /// The cluster's feature level.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct Level {
-    /// `None` if only nodes of version 0.1 answer.
+    /// `None` if no member of a cluster answers.
     pub feature_level: Option<u32>,
     /// True if all members answer and support a higher level.
     pub feature_level_raise_due: bool,
+    /// Time until the leader raises the level by itself, which ends the possibility of a rollback. `None` if no raise
+    /// is due, or a node has turned the automatic raise off.
+    pub feature_level_raise_in_ms: Option<u64>,
     /// What to do about it, as the end of a sentence.
     #[serde(skip)]
     pub advice: String,
 }
 
 impl Level {
-    /// Determines whether the feature level can be raised. `level` is the highest level that any member has applied, or
-    /// 0 if no member reports one.
+    /// Determines whether the feature level can be raised. `level` is the highest level that any member has applied.
     pub(super) fn new(level: u32, nodes: &[Member]) -> Self {
         let supported = || nodes.iter().filter_map(|node| node.feature_level_max);
         let highest = supported().max().unwrap_or(0);
@@ -35,30 +35,44 @@ impl Level {
                 (None, _) => Some(format!("node {} is reachable", node.node_id)),
             })
             .collect();
-        let is_below = level > 0 && level < highest;
-        let advice = match (is_below, obstacles.is_empty()) {
-            (false, _) => String::new(),
-            (true, true) => {
-                format!("; all nodes support level {highest}: run `ordo cluster level raise`")
-            }
-            (true, false) => format!(
-                "; level {highest} is possible once {}",
-                obstacles.join(" and ")
-            ),
+        let is_due = level < highest && obstacles.is_empty();
+        let raise_in_ms = nodes.iter().try_fold(0, |longest, node| {
+            Some(longest.max(node.own.as_ref()?.level_raise_in_ms?))
+        });
+        let mut this = Self {
+            feature_level: Some(level),
+            feature_level_raise_due: is_due,
+            feature_level_raise_in_ms: if is_due { raise_in_ms } else { None },
+            advice: String::new(),
         };
-        Self {
-            feature_level: (level > 0).then_some(level),
-            feature_level_raise_due: is_below && obstacles.is_empty(),
-            advice,
+        if is_due {
+            this.advice = match this.automatic_raise() {
+                Some(when) => format!(
+                    "; all nodes support level {highest}: it is {when}, or at once by `ordo cluster level raise`"
+                ),
+                None => {
+                    format!("; all nodes support level {highest}: run `ordo cluster level raise`")
+                }
+            };
+        } else if level < highest {
+            let obstacles = obstacles.join(" and ");
+            this.advice = format!("; level {highest} is possible once {obstacles}");
         }
+        this
+    }
+
+    /// Says when the leader raises the level by itself, as in "raised automatically in 5 h".
+    pub(crate) fn automatic_raise(&self) -> Option<String> {
+        Some(match self.feature_level_raise_in_ms? {
+            0 => "raised automatically in a moment".to_owned(),
+            ms => format!("raised automatically in {}", span(ms)),
+        })
     }
 
     /// Formats the feature level, with advice on raising it if a higher level is available.
     pub fn sentence(&self) -> String {
-        match self.feature_level {
-            Some(level) => format!("{level}{}", self.advice),
-            None => format!("{LEVEL_OF_0_1} at most: the reachable nodes run version 0.1"),
-        }
+        self.feature_level
+            .map_or_else(String::new, |level| format!("{level}{}", self.advice))
     }
 }
 

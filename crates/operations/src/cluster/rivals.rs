@@ -29,9 +29,7 @@ pub(super) fn problems(
     rivals.collect()
 }
 
-/// Returns true if the membership of `node` includes `other` with the same data directory. Older versions report no
-/// storage id, and are assumed to match.
+/// Returns true if the membership of `node` includes `other` with the same data directory.
 fn knows(node: &GetClusterStatusResponse, other: &GetClusterStatusResponse) -> bool {
-    entry(node, other.node_id)
-        .is_some_and(|member| other.storage_id.is_empty() || member.storage_id == other.storage_id)
+    entry(node, other.node_id).is_some_and(|member| member.storage_id == other.storage_id)
 }

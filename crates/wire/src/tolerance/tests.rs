@@ -53,7 +53,6 @@ fn status(members: &[State]) -> Status {
     Status {
         node_id: 1,
         nodes: nodes.collect(),
-        feature_level_max: FeatureLevel::LATEST.0,
         ..Status::default()
     }
 }

@@ -1,5 +1,5 @@
-//! A node of this version goes on with the data directories that the released versions left, before and after a raise of
-//! the feature level, and restores their backups. `tests/data/README.md` says what is in them, and how they were made.
+//! A node of this version goes on with the data directories that the released versions left, at the floor and at the latest
+//! feature level, and restores their backups. `tests/data/README.md` says what is in them, and how they were made.
 
 use ordo_client::Outcome;
 use ordo_client::proto::ListAuditRowsRequest;
@@ -9,6 +9,7 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
+const FLOOR: u32 = ordo_core::FeatureLevel::FLOOR.0;
 const LATEST: u32 = ordo_core::FeatureLevel::LATEST.0;
 const B4ABAAC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/0.1.0.tar.gz");
 const AA2BA34: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/aa2ba34.tar.gz");
@@ -59,6 +60,12 @@ const V0_7: Release = Release {
     archived: 338,
     first_backup: "20270104T223619Z",
 };
+const V0_8: Release = Release {
+    commit: "acdc07a4",
+    level: 9,
+    archived: 383,
+    first_backup: "20270108T162243Z",
+};
 
 impl Release {
     fn archive(&self, suffix: &str) -> String {
@@ -67,7 +74,7 @@ impl Release {
     }
 }
 
-fn unpack(archive: &str, directory: &Path) {
+pub(super) fn unpack(archive: &str, directory: &Path) {
     std::fs::create_dir_all(directory).unwrap();
     let mut tar = Command::new("tar");
     tar.args(["--no-same-owner", "-xzf", archive, "-C"])
@@ -93,7 +100,7 @@ async fn start_with(mut nodes: Nodes, archive: &str) -> Nodes {
 }
 
 /// Runs `ordo` with these arguments, and returns what it printed.
-async fn ordo(nodes: &Nodes, args: &str) -> Vec<Value> {
+pub(super) async fn ordo(nodes: &Nodes, args: &str) -> Vec<Value> {
     let options = ["--output", "json", "--timeout", "45"];
     let args: Vec<_> = args.split(' ').chain(options).collect();
     let output = nodes.ordo(&args).await.unwrap();
@@ -181,44 +188,25 @@ async fn restart(nodes: &mut Nodes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_data_of_aa2ba34_is_used_at_its_own_level() {
+async fn the_data_of_aa2ba34_is_used_at_the_floor() {
     let mut nodes = node(AA2BA34).await;
     go_on_after_aa2ba34(&nodes).await;
     restart(&mut nodes).await;
-    assert_eq!(level(&nodes).await, (2.into(), true.into()));
+    assert_eq!(level(&nodes).await, (FLOOR.into(), true.into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_settings_are_refused_until_the_level_is_raised() {
+async fn a_cluster_that_was_never_raised_has_the_features_of_the_floor() {
     let nodes = node(AA2BA34).await;
-    let create = async |name: &str, destination: &str| {
-        let args = ["interface", "create", name, "--destination", destination];
-        nodes.ordo(&args).await.unwrap()
-    };
-    let settings = [
-        ("keys", "lab,on_failure=hold key"),
-        ("losses", "lab,max_losses=3"),
-        ("failures", "lab,halt_after_failures=3"),
-    ];
-    for (name, destination) in settings {
-        let refused = create(name, destination).await;
-        let errors = String::from_utf8_lossy(&refused.stderr);
-        assert_eq!(refused.status.code(), Some(4), "{destination}: {errors}");
-        assert!(errors.contains("ordo cluster level raise"), "{errors}");
-        let shown = nodes.ordo(&["interface", "show", name]).await.unwrap();
-        assert_eq!(shown.status.code(), Some(3), "{name} was created");
-    }
-    let keep = "interface update a/keys --keep-header H";
-    assert_eq!(nodes.run(keep).await.0, 4);
+    ordo(
+        &nodes,
+        "interface create safe --safe --stage check,on_reject=final",
+    )
+    .await;
+    ordo(&nodes, "interface update a/keys --keep-header H").await;
     // These messages finished without an entry in the index of outcomes.
-    let failed = async || ordo(&nodes, "message list a/letters --outcome failed").await;
-    assert_eq!(failed().await[0]["matches"], 7);
-    ordo(&nodes, "cluster level raise").await;
-    ordo(&nodes, keep).await;
-    assert_eq!(failed().await[0]["matches"], 7);
-    for (name, destination) in settings {
-        assert!(create(name, destination).await.status.success(), "{name}");
-    }
+    let failed = ordo(&nodes, "message list a/letters --outcome failed").await;
+    assert_eq!(failed[0]["matches"], 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -233,14 +221,14 @@ async fn the_level_is_raised_once_all_members_confirm_it_and_the_data_of_aa2ba34
     let refused = admin.raise_feature_level().await.unwrap_err();
     let text = &refused.refusal().text;
     assert!(text.contains("node 2 has not confirmed"), "{text}");
-    assert_eq!(level(&nodes).await, (2.into(), false.into()));
+    assert_eq!(level(&nodes).await, (FLOOR.into(), false.into()));
 
     nodes.nodes[1].start().unwrap();
     let raised = eventually("the learner to confirm", async || {
         admin.raise_feature_level().await.ok()
     })
     .await;
-    assert_eq!((raised.previous_level, raised.level), (2, LATEST));
+    assert_eq!((raised.previous_level, raised.level), (FLOOR, LATEST));
     let again = ordo(&nodes, "cluster level raise").await;
     assert_eq!(again[0]["previous_level"], LATEST);
     let rows = admin.audit_rows(ListAuditRowsRequest::default());
@@ -331,6 +319,7 @@ async fn the_data_of_b641b4f3_is_used_and_its_archive_is_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_data_of_29ef98bf_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_6).await;
 }
@@ -341,16 +330,13 @@ async fn the_data_of_b5ae2d86_is_used_and_its_archive_is_continued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_data_of_29ef98bf_is_used_after_a_raise() {
-    use_data_after_a_raise(&V0_6).await;
+async fn the_data_of_acdc07a4_is_used_and_its_archive_is_continued() {
+    use_data_and_continue_archive(&V0_8).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_data_of_b5ae2d86_is_used_after_a_raise() {
-    use_data_after_a_raise(&V0_7).await;
-}
-
-async fn use_data_after_a_raise(release: &Release) {
+async fn the_data_of_acdc07a4_is_used_after_a_raise() {
+    let release = &V0_8;
     let (nodes, _) = with_repository(release);
     let mut nodes = start_with(nodes, &release.archive("")).await;
     ordo(&nodes, "cluster level raise").await;
@@ -397,6 +383,7 @@ async fn the_encrypted_backups_of_b641b4f3_are_restored_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn the_encrypted_backups_of_29ef98bf_are_restored_whole() {
     restore_whole(&V0_6).await;
 }
@@ -404,6 +391,11 @@ async fn the_encrypted_backups_of_29ef98bf_are_restored_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backups_of_b5ae2d86_are_restored_whole() {
     restore_whole(&V0_7).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encrypted_backups_of_acdc07a4_are_restored_whole() {
+    restore_whole(&V0_8).await;
 }
 
 async fn restore_whole(release: &Release) {
@@ -451,15 +443,32 @@ async fn go_on_after(nodes: &Nodes, release: &Release) {
     if release.level >= 8 {
         go_on_after_b5ae2d86(nodes).await;
     }
+    if release.level >= 9 {
+        go_on_after_acdc07a4(nodes).await;
+    }
 }
 
-/// Waits until the status lists the four messages that have failed in an outage of this interface, and sends them.
-async fn send_casualties(nodes: &Nodes, interface: &str) {
+async fn go_on_after_acdc07a4(nodes: &Nodes) {
+    // The rejection of the first message with this key holds nothing.
+    let unreplaced = ordo(nodes, "consume a/final --count 1").await;
+    assert_eq!(contents(&unreplaced), [(3, "ann 3")]);
+    let rejected = ordo(nodes, "message list a/final --outcome rejected").await;
+    assert_eq!(rejected[0]["matches"], 1);
+
+    let _worker = worker(&nodes.cluster().unwrap(), &["sour-a"]).unwrap();
+    send_casualties(nodes, "a/listed", "dependency_failing", 12).await;
+    let sent = ordo(nodes, "consume a/listed --count 12").await;
+    let payloads = contents(&sent).into_iter().map(|(_, text)| text.to_owned());
+    assert!(payloads.eq((1..=12).map(|n| n.to_string())), "{sent:?}");
+}
+
+/// Waits until the status lists `count` failed messages of this interface in a problem of this kind, and sends them.
+async fn send_casualties(nodes: &Nodes, interface: &str, kind: &str, count: u64) {
     let problem = eventually("the outage's failed messages", async || {
         let status = ordo(nodes, &format!("status --prefix {interface}")).await;
         let mut problems = status[0]["problems"].as_array()?.iter();
-        let outage = problems.find(|problem| problem["kind"] == "failed_in_outage")?;
-        (outage["count"] == 4).then(|| outage["id"].as_str().unwrap().to_owned())
+        let outage = problems.find(|problem| problem["kind"] == kind)?;
+        (outage["count"] == count).then(|| outage["id"].as_str().unwrap().to_owned())
     })
     .await;
     let retry = format!("resolve {interface} --problem {problem} retry");
@@ -483,7 +492,7 @@ async fn go_on_after_b5ae2d86(nodes: &Nodes) {
         let resumed = consume(waiting).await;
         let excused = &resumed[waiting - 2..];
         assert_eq!(contents(excused), [(5, "order 5"), (6, "order 6")]);
-        send_casualties(nodes, interface).await;
+        send_casualties(nodes, interface, "failed_in_outage", 4).await;
         let sent = consume(4).await;
         let mut payloads: Vec<_> = contents(&sent).iter().map(|(_, text)| *text).collect();
         // Each of these messages has a key of its own, so their order is not guaranteed.

@@ -9,7 +9,7 @@ use ordo_client::{Admin, CallError};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{RetryPacer, explain_unimplemented};
+use super::RetryPacer;
 use crate::exit::{Exit, UnavailableError};
 use crate::output::Output;
 
@@ -84,8 +84,7 @@ async fn poll_until_rebuilt(
             Err(error) => {
                 let is_unknown = matches!(error, CallError::OutcomeUnknown(_));
                 let text = error.refusal().text.clone();
-                let error =
-                    explain_unimplemented(error, "the leader runs version 0.1; upgrade it first");
+                let error = anyhow::Error::from(error);
                 let may_pass = is_unknown || Exit::of(&error) == Exit::Unavailable;
                 if !may_pass || Instant::now() >= retry_until {
                     return Err(error);

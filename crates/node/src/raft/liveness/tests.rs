@@ -71,7 +71,7 @@ impl Nodes {
                     let is_up = !self.down.contains(&to);
                     node.record_small_probe(
                         to,
-                        is_up.then(|| Some(self.nodes[&to].report())),
+                        is_up.then(|| self.nodes[&to].report()),
                         self.round_trip,
                     );
                     node.record_large_request(to, is_up && !self.lossy.contains(&(*id, to)));

@@ -145,7 +145,7 @@ classify! {
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
         state_agreement not_ready membership_changing due_index log_sync_age_ms configured_voters
-        is_at_new_address
+        is_at_new_address level_raise_in_ms
         incarnation held_interfaces typed_problems wall_clock_ms
         cluster_id node_id leader_id term last_log_index committed_index applied_index snapshot_index nodes state_hash
         backup

@@ -247,17 +247,6 @@ fn nothing_is_safe_without_a_leader_a_settled_membership_and_the_nodes_problems(
 }
 
 #[test]
-fn an_older_leader_is_judged_by_what_it_reports() {
-    let nodes = Nodes::new(3, 0).with(1, |it| {
-        it.feature_level_max = 3;
-        it.nodes.iter_mut().for_each(|node| node.silent_ms = None);
-    });
-    assert_eq!(nodes.verdicts([1, 2, 3]), [Safe; 3]);
-    let behind = nodes.with(3, |it| it.applied_index = 0);
-    assert_eq!(behind.stop(2).verdict, NotNow);
-}
-
-#[test]
 fn what_may_keep_the_node_from_starting_is_a_warning() {
     let nodes = Nodes::new(3, 0).with(2, |it| {
         it.typed_problems = vec![

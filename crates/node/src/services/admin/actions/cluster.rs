@@ -3,6 +3,7 @@
 use super::OperatorActions;
 use crate::calls::leadership::{not_leader, require_leadership};
 use crate::config::PeerConfig;
+use crate::membership::RaiseTime;
 use ordo_core::{Command, FeatureLevel, RaiseLevel};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -13,7 +14,7 @@ impl OperatorActions {
         // A leader that accepts client calls has already applied any earlier command that raised the feature level.
         require_leadership(context).await?;
         let raise = |level| self.change(Command::RaiseLevel(RaiseLevel { level }));
-        let previous = context.cluster.raise_level(raise).await?;
+        let previous = context.cluster.raise_level(RaiseTime::Now, raise).await?;
         Ok(v1::RaiseFeatureLevelResponse {
             previous_level: previous.0,
             level: FeatureLevel::LATEST.0,
