@@ -4,8 +4,8 @@ use crate::v1::{self, FailureAction, SkipReason};
 use bytes::Bytes;
 pub use ordo_core::AuditHash;
 use ordo_core::{
-    AuditRow, ConfigError, DestinationConfig, FailCause, FeatureLevel, Header, InterfaceConfig,
-    MessageKey, OnFailure, OnReject, StageConfig, Status, WallTime, limits,
+    AuditRow, ConfigError, DestinationConfig, FailCause, Header, InterfaceConfig, MessageKey,
+    OnFailure, OnReject, StageConfig, Status, WallTime, limits,
 };
 
 pub use ordo_core::{TRACE_HEADERS, digest};
@@ -130,15 +130,6 @@ pub fn interface_config_from_proto(
     }
     filled.validate()?;
     Ok(filled)
-}
-
-/// Returns the highest feature level that a configuration needs, and the name of the setting that needs it; `None` if
-/// level 2 is enough.
-#[must_use]
-pub fn needed_level(config: &v1::InterfaceConfig) -> Option<(FeatureLevel, &'static str)> {
-    config_from_proto(config.clone(), ZeroMeaning::Zero)
-        .needed_levels()
-        .last()
 }
 
 fn on_reject_from_proto(on_reject: Option<i32>) -> OnReject {

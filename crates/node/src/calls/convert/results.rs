@@ -40,8 +40,8 @@ pub(crate) struct NotedReply<'a> {
     is_rejection: bool,
 }
 
-/// Returns true for the HL7 codes that refuse a message. A consumer of version 0.3 marks a late rejection only by such
-/// a code.
+/// Returns true for the HL7 codes that refuse a message. Such a code marks a late rejection even without
+/// `is_rejection`, and is the only mark in old records.
 pub(crate) fn is_rejection_code(code: &str) -> bool {
     matches!(code, "AE" | "AR" | "CE" | "CR")
 }
