@@ -31,8 +31,6 @@ pub mod tolerance;
 pub mod unary;
 pub mod units;
 
-pub use ordo_core::FeatureLevel;
-
 /// Pushes a large value by building it in place. `Vec::push` would build the value on the stack and then copy it,
 /// because the vector may have to grow first.
 #[inline]
