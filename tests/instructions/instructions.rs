@@ -24,9 +24,8 @@ fn config() -> BinaryBenchmarkConfig {
         "--trace-children-skip=*/vgdb,*/kill",
         "--trace-children-skip-by-arg=init",
         "--cache-sim=no",
-        // The machine thread does all of its work in this function. The second name is that of version 0.7.0.
+        // The machine thread does all of its work in this function.
         "--toggle-collect=*MachineLoop<O>::drain_queue",
-        "--toggle-collect=*MachineLoop<O>::burst",
     ]);
     callgrind.entry_point(EntryPoint::None);
     let mut config = BinaryBenchmarkConfig::default();

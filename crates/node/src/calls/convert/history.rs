@@ -100,7 +100,7 @@ fn convert_rows(rows: Vec<EventRow>) -> Vec<v1::MessageEvent> {
         let code = row.code().to_owned();
         let mut reason = row.reason;
         if row.kind == EventKind::RejectedLate {
-            // Also emit a note with the text, for older clients that know notes but not late rejections.
+            // Clients show the receiver's text from a note event.
             let text = std::mem::take(&mut reason);
             events.push(v1::MessageEvent {
                 code: code.clone(),

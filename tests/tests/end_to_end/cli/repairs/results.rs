@@ -298,7 +298,7 @@ async fn a_redrive_that_fails_again_is_only_a_dead_letter_and_a_plan_outlasts_ot
             "corrected message, lis gets that after 1 later message of the same key (LAB #7)",
         )
         .await;
-    // A script of version 0.5.0 may have a terminal, and nobody to answer.
+    // A script may have a terminal, and nobody to answer.
     shell
         .says(
             "echo n | script -qec 'ordo dlq redrive LAB 6' /dev/null",
