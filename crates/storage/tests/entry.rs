@@ -1153,11 +1153,11 @@ fn another_version_is_named_and_nothing_is_refused() {
 fn an_entry_names_its_feature_level_and_a_higher_one_is_refused() {
     use ordo_core::FeatureLevel;
     let with_rules = |rules| decode(Bytes::copy_from_slice(&[ENTRY_VERSION, 7 << 3, rules]));
-    let levels = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]
+    let levels = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]
         .map(|rules| with_rules(rules).expect("a supported level").level);
-    assert_eq!(levels, [1, 2, 2, 3, 4, 5, 6, 7, 8, 9].map(FeatureLevel));
-    let refused = with_rules(10).expect_err("a later level").to_string();
-    assert!(refused.contains("feature level 10"), "{refused}");
+    assert_eq!(levels, [1, 2, 2, 3, 4, 5, 6, 7, 8, 9, 10].map(FeatureLevel));
+    let refused = with_rules(11).expect_err("a later level").to_string();
+    assert!(refused.contains("feature level 11"), "{refused}");
     assert!(refused.contains("upgrade this node"), "{refused}");
     // Version 0.1 reads the first and stops at the second.
     for level in [2, 3] {

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paging_advances_over_rows_that_are_left_out_and_with_old_nodes() {
+    fn paging_advances_over_rows_that_are_left_out() {
         let after = |rows: &[u64], through_number| {
             let row = |&number| ordo_client::proto::AuditRow {
                 number,
@@ -194,15 +194,7 @@ mod tests {
             });
             pages.after_number
         };
-        assert_eq!(
-            [
-                after(&[], 9),
-                after(&[6], 9),
-                after(&[6, 7], 0),
-                after(&[], 0)
-            ],
-            [9, 9, 7, 5]
-        );
+        assert_eq!([after(&[], 9), after(&[6], 9), after(&[], 0)], [9, 9, 5]);
     }
 
     #[test]

@@ -172,7 +172,10 @@ fn what_follows_from_a_lost_quorum_is_not_listed_separately() {
         "node 1 cannot connect to node 2 at p2: refused",
     ];
     let status = status(1, |answer| {
-        answer.problems = reports.map(str::to_owned).into()
+        answer.typed_problems = reports
+            .map(|text| proto::ClusterProblemKind::PeerConnection.problem(text))
+            .into();
+        answer.typed_problems[1].unreachable_node_id = 2;
     });
     let attention = attention(status, Vec::new());
     assert_eq!(kinds(&attention), ["no_quorum"]);

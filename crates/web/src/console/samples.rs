@@ -98,7 +98,10 @@ pub(super) fn status(has_leader: bool) -> Status {
         node_id: 1,
         leader_confirmed: has_leader,
         nodes: [1, 2, 3].map(node).into(),
-        problems: vec![format!("{MARKUP} `{MARKUP}`")],
+        typed_problems: vec![
+            proto::ClusterProblemKind::Unspecified.problem(format!("{MARKUP} `{MARKUP}`")),
+        ],
+        wall_clock_ms: 2_000,
         backup: Some(proto::BackupStatus {
             location: MARKUP.to_owned(),
             backup_error: MARKUP.to_owned(),

@@ -187,7 +187,7 @@ fn every_key_is_compared_or_may_differ() {
         limits.disk_free_bytes limits.proposal_bytes limits.cache_bytes raft.snapshot_entries raft.log_bytes \
         raft.batch_delay_ms raft.keep_entries tls.public.certificate tls.public.key tls.peer.certificate \
         tls.peer.key tls.http.certificate tls.http.key backup.archive_bytes backup.rate_bytes backup.s3.credentials_file \
-        backup.s3.ca backup.s3.allow_http raft.avoid_leadership status.late_after_ms";
+        backup.s3.ca backup.s3.allow_http raft.avoid_leadership raft.auto_raise_level status.late_after_ms";
     // `[tls]` only has defaults for its subtables.
     const TABLES: [&str; 12] = [
         "",

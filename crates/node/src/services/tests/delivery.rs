@@ -30,7 +30,8 @@ async fn a_lab_that_is_down_is_tried_again_with_the_head_alone() {
     let explained = node.explain("a").await;
     let sentence = explained.sentences.last().unwrap();
     assert!(
-        sentence.contains("suspended for 0.")
+        sentence.contains("suspended for ")
+            && sentence.contains(" ms more")
             && sentence.contains("sequence 1 may have reached its receiver 1 time")
             && sentence.contains("connection refused; 2 wait"),
         "{sentence}"

@@ -127,7 +127,7 @@ fn a_voter_that_answers_counts_only_if_it_is_healthy() {
         (1, |it| it.nodes[2].silent_ms = None, "to the leader"),
         (
             3,
-            |it| it.problems = vec!["node 3 knows no leader".into()],
+            |it| it.typed_problems = vec![Kind::PeerConnection.problem("node 3 knows no leader")],
             "knows no leader",
         ),
         (
@@ -161,13 +161,11 @@ fn a_voter_that_answers_counts_only_if_it_is_healthy() {
 
 #[test]
 fn the_remaining_voters_must_reach_each_other_in_both_directions() {
-    let old = "node 2 cannot connect to node 3 at p3: the certificate is unknown";
     for nodes in [
         Nodes::new(3, 0).with(2, |it| it.nodes[2].room = None),
         Nodes::new(3, 0).with(2, |it| it.nodes[2].silent_ms = Some(201)),
         Nodes::new(3, 0).with(3, |it| it.nodes[1].silent_ms = None),
         Nodes::new(3, 0).with(3, |it| it.typed_problems = vec![cannot_connect(2)]),
-        Nodes::new(3, 0).with(2, |it| it.problems = vec![old.to_owned()]),
     ] {
         assert_eq!(nodes.verdicts([1, 2, 3]), [NotNow, Safe, Safe]);
     }
@@ -233,10 +231,8 @@ fn nothing_is_safe_without_a_leader_a_settled_membership_and_the_nodes_problems(
     let three = || Nodes::new(3, 0);
     let unconfirmed = three().with(1, |it| it.leader_confirmed = false);
     assert_eq!(unconfirmed.verdicts([1, 2, 9]), [NotNow; 3]);
-    for teller in [1, 2] {
-        let joint = three().with(teller, |it| it.membership_changing = true);
-        assert_eq!(joint.stop(3).verdict, NotNow);
-    }
+    let joint = three().with(1, |it| it.membership_changing = true);
+    assert_eq!(joint.stop(3).verdict, NotNow);
     let scoped = three().with(2, |it| it.security = None);
     assert_eq!(scoped.stop(3).verdict, Hidden);
     let new = (1..=3).fold(three(), |nodes, id| {
