@@ -45,7 +45,7 @@ async fn nodes_that_flushed_one_old_log_at_different_indexes_reach_one_hash_at_t
         let level = nodes.wait_status(place).await.feature_level;
         assert_eq!(level, FeatureLevel::FLOOR.0);
     }
-    for prefix in ["a", "b", "c"] {
+    for prefix in ["a", "b", "c", "d"] {
         let booked = ordo(&nodes, &format!("consume {prefix}/till --count 1")).await;
         assert_eq!(booked[0]["payload"], "receipt 111");
     }
