@@ -7,6 +7,7 @@
 
 use crate::identity::NodeIdentity;
 use ordo_core::FeatureLevel;
+use ordo_wire::v1::{ClusterProblem, ClusterProblemKind};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,21 +26,46 @@ pub(crate) const SUPPORTED: u32 = FeatureLevel::LATEST.0;
 /// This node's position on raising the cluster to [`SUPPORTED`] without an operator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum AutoRaise {
-    /// The cluster has that level already, or not every member is known to support it.
+    /// The cluster has that level already, or not every member is known to support it and to allow the raise.
     #[default]
     NotPossible,
-    /// Every member supports the level, but this node has `raft.auto_raise_level = false`.
-    HeldBack,
+    /// The raise needs an operator.
+    HeldBack(HoldCause),
     /// This node agrees to the raise after this time.
     DueIn(Duration),
 }
 
+/// Why the feature level is not raised without an operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HoldCause {
+    /// Every member supports the level, but this node has `raft.auto_raise_level = false`.
+    Setting,
+    /// This member still runs the previous version, a day after this node was upgraded.
+    NotUpgraded { node_id: u64 },
+}
+
 impl AutoRaise {
+    /// Returns the status problem of the node `own_id`, if the level is held back.
+    pub(crate) fn problem(self, own_id: u64) -> Option<ClusterProblem> {
+        let Self::HeldBack(cause) = self else {
+            return None;
+        };
+        Some(ClusterProblemKind::LevelHeldBack.problem(match cause {
+            HoldCause::Setting => format!(
+                "node {own_id} has raft.auto_raise_level = false, so the feature level is not raised to {SUPPORTED}"
+            ),
+            HoldCause::NotUpgraded { node_id } => format!(
+                "node {node_id} has run an older version than other nodes for more than a day: upgrade it, so that the \
+                 feature level is raised to {SUPPORTED}"
+            ),
+        }))
+    }
+
     /// Returns the time until this node agrees to the raise, in milliseconds, unless it never will as things are.
     pub(crate) fn due_in_ms(self) -> Option<u64> {
         match self {
             Self::DueIn(time) => Some(time.as_millis() as u64),
-            Self::NotPossible | Self::HeldBack => None,
+            Self::NotPossible | Self::HeldBack(_) => None,
         }
     }
 }

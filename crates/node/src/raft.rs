@@ -36,7 +36,7 @@ pub use handle::Raft;
 pub(crate) use handshake::{NodeName, membership};
 pub use histories::Exclusion;
 pub(crate) use histories::Findings;
-pub(crate) use levels::{UnsupportedLevel, check_level};
+pub(crate) use levels::{PeerSupport, UnsupportedLevel, check_level};
 pub(crate) use liveness::{
     LARGE_PROBE_EVERY, LivenessSample, SMALL_PROBE_EVERY, reports_no_faults, reports_working_disk,
 };

@@ -52,6 +52,7 @@ use crate::raft::{AppendBatching, PeerNetwork, Peers, Raft, RaftConsensus};
 use crate::transport::peer_dialer::PeerDialer;
 use crate::transport::security::TransportSecurity;
 use consensus::{refuse_rollback, start_raft};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use machine::{ServiceHandles, start_machine};
 use ordo_core::Production;
@@ -178,6 +179,11 @@ pub async fn start_with<P: Components>(
     refuse_rollback(&peers, &mut storage, &mut started.machine).await?;
     let log = storage.log;
     let store = storage.store;
+    // A simulation must not depend on real files.
+    let raise_count = started
+        .threads
+        .is_some()
+        .then(|| auto_raise::stored::load(&config.data_dir, log.bounds().next, (basis.wall)()));
     let network = PeerNetwork::new(peers, log.clone(), store.clone(), &config.raft);
     let raft_log = components.log(storage.raft_log);
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
@@ -197,6 +203,10 @@ pub async fn start_with<P: Components>(
         seams.resources,
         &mut servers,
     );
+    if let Some(count) = raise_count {
+        let raise = auto_raise::run(Arc::clone(&context), count, servers.closing.clone());
+        servers.tasks.spawn(raise.map(Ok));
+    }
     let backups = crate::backup::run(Arc::clone(&context), log.clone(), seams.repository);
     servers.tasks.spawn(backups);
     context.raft.run();

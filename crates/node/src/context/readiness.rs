@@ -6,6 +6,7 @@ use crate::membership::NOT_A_MEMBER;
 use crate::raft::NodeName;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
+use ordo_core::FeatureLevel;
 use ordo_storage::TypeConfig;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,6 +35,15 @@ impl Context {
         let metrics = metrics.borrow_watched();
         if metrics.membership_config.nodes().next().is_none() {
             return Err(NOT_A_MEMBER.to_owned());
+        }
+        // Until a node of this version has led, an older member may be the reason why this node follows no leader.
+        if self.peers.levels.cluster.get() < FeatureLevel::FLOOR {
+            for (node_id, _) in metrics.membership_config.nodes() {
+                self.peers
+                    .levels
+                    .check(*node_id)
+                    .map_err(|error| error.to_string())?;
+            }
         }
         if metrics.current_leader.is_none() {
             return Err("no leader is known".to_owned());

@@ -2,7 +2,7 @@
 
 use super::{MembershipManager, matched_index};
 use crate::checks::cut_off_clients::LiveLeader;
-use crate::level::{AutoRaise, SUPPORTED};
+use crate::level::SUPPORTED;
 use crate::raft::{NodeName, bytes_of};
 use crate::resources::cluster::NodeResources;
 use openraft::{RaftMetrics, ServerState};
@@ -66,12 +66,7 @@ impl MembershipManager {
         let mut problems = self.resources.problems();
         problems.extend(unsupported.map(|error| Kind::NodeTooOld.problem(error.to_string())));
         let auto_raise = levels.cluster.auto_raise();
-        if auto_raise == AutoRaise::HeldBack {
-            problems.push(Kind::LevelHeldBack.problem(format!(
-                "node {} has raft.auto_raise_level = false, so the feature level is not raised to {SUPPORTED}",
-                self.own_id()
-            )));
-        }
+        problems.extend(auto_raise.problem(self.own_id()));
         let no_leader = self.leader_problem(&metrics, leader_confirmed);
         problems.extend(no_leader.map(|text| Kind::PeerConnection.problem(text)));
         problems.extend(liveness.problems());
@@ -135,7 +130,7 @@ impl MembershipManager {
                 feature_level_max: if *node_id == self.own_id() {
                     SUPPORTED
                 } else {
-                    levels.supported(*node_id).unwrap_or(0)
+                    levels.support_of(*node_id).map_or(0, |peer| peer.level)
                 },
             }
         });

@@ -35,7 +35,8 @@ ordo_server::metrics! {
             "Number of lines that the status shows about senders and certificates of gateways. It is 0 on followers")]
         gateway_warnings: Gauge,
         #[metric("feature_level_held_back",
-            "1 if every member supports a higher feature level and this node has raft.auto_raise_level = false, otherwise 0")]
+            "1 if the feature level is held back by this node's raft.auto_raise_level = false, or by a member that has \
+             run an older version for a day, otherwise 0")]
         pub(crate) feature_level_held_back: Gauge,
         /// This gauge and `erasures` are updated by the erasure task instead of on each scrape.
         #[metric("erased_index",

@@ -40,6 +40,9 @@ pub(super) async fn ask_resources_with(
 ) -> Result<proto::GetRoomResponse, Status> {
     let mut answer = exchange_histories(client, peers, to).await?;
     peers.levels.record_supported(to.node_id, answer.rules);
+    peers
+        .levels
+        .record_hold(to.node_id, answer.holds_level_back);
     let hashes = answer.state_hashes.take();
     peers
         .divergence

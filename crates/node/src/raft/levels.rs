@@ -61,9 +61,19 @@ pub(crate) struct PeerLevels {
     nodes: Arc<Mutex<BTreeMap<u64, NodeLevel>>>,
 }
 
+/// What a peer has last reported about feature levels.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerSupport {
+    /// The highest level that the peer supports.
+    pub(crate) level: u32,
+    /// True if the peer has turned the automatic raise to that level off.
+    pub(crate) holds_back: bool,
+}
+
 #[derive(Clone, Copy)]
 struct NodeLevel {
     supported: u32,
+    holds_back: bool,
     /// Set if this node could not send the peer an entry that raises the feature level and is not committed yet. Holds
     /// this node's leader id at the time, and the entry's level.
     withheld: Option<(LeaderId, u32)>,
@@ -88,6 +98,7 @@ impl PeerLevels {
             node_id,
             NodeLevel {
                 supported,
+                holds_back: false,
                 withheld,
             },
         );
@@ -97,15 +108,25 @@ impl PeerLevels {
         }
     }
 
-    /// Returns the highest feature level that a peer supports, or `None` if the peer has not reported one.
-    pub(crate) fn supported(&self, node_id: u64) -> Option<u32> {
-        self.nodes.lock().get(&node_id).map(|node| node.supported)
+    /// Records whether a peer whose level is known has turned the automatic raise off.
+    pub(super) fn record_hold(&self, node_id: u64, holds_back: bool) {
+        if let Some(node) = self.nodes.lock().get_mut(&node_id) {
+            node.holds_back = holds_back;
+        }
+    }
+
+    /// Returns what a peer has last reported, or `None` if the peer has reported nothing.
+    pub(crate) fn support_of(&self, node_id: u64) -> Option<PeerSupport> {
+        self.nodes.lock().get(&node_id).map(|node| PeerSupport {
+            level: node.supported,
+            holds_back: node.holds_back,
+        })
     }
 
     /// Fails if the peer is known not to support the cluster's feature level.
     pub(crate) fn check(&self, node_id: u64) -> Result<(), UnsupportedLevel> {
-        self.supported(node_id).map_or(Ok(()), |supported| {
-            check_level(node_id, supported, self.cluster.get().0)
+        self.support_of(node_id).map_or(Ok(()), |peer| {
+            check_level(node_id, peer.level, self.cluster.get().0)
         })
     }
 
@@ -121,6 +142,7 @@ impl PeerLevels {
             Some(&NodeLevel {
                 supported,
                 withheld: Some((by, needed)),
+                ..
             }) if by == leader => check_level(node_id, supported, needed),
             _ => Ok(()),
         }

@@ -17,7 +17,7 @@ use super::{convert, rebuild, snapshot};
 use crate::backup_status::BackupStatus;
 use crate::config::TlsConfig;
 use crate::identity::{IdentityError, NodeIdentity};
-use crate::level::SUPPORTED;
+use crate::level::{AutoRaise, HoldCause, SUPPORTED};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::log_throttle::LogThrottle;
 use crate::resources::cluster::ClusterResources;
@@ -495,13 +495,15 @@ impl proto::peer_service_server::PeerService for PeerService {
         if history.is_none() {
             self.resources.note_member_call();
         }
+        let auto_raise = self.levels.cluster.auto_raise();
         Ok(Response::new(proto::GetRoomResponse {
             history: history.and_then(|history| histories.answer_poll(from, &history)),
             backup: self.backups.as_ref().map(|backups| backups.report()),
             room: Some(self.resources.own().to_proto()),
             state_hashes: self.forwarder.peers.divergence.report(),
             rules: SUPPORTED,
-            level_raise_in_ms: self.levels.cluster.auto_raise().due_in_ms(),
+            level_raise_in_ms: auto_raise.due_in_ms(),
+            holds_level_back: auto_raise == AutoRaise::HeldBack(HoldCause::Setting),
             settings: self.forwarder.peers.checks.settings(),
             wall_clock_ms: self.forwarder.proposer.wall_ms(),
             predecessors: self.forwarder.peers.marks.predecessors(),

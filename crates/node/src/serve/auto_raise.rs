@@ -2,25 +2,26 @@
 //!
 //! Each node counts that time for itself, and reports the remainder when it is polled. The leader raises when no member
 //! has any time left, so neither an election nor a new member shortens the period in which an upgrade can be rolled back.
-//! A node counts on its monotonic clock, because a wrong wall clock must not cause a change that cannot be undone. It
-//! keeps the count in the file UPGRADE, so that regular restarts do not postpone the raise forever.
+//! A node counts on its monotonic clock, because a wrong wall clock must not cause a change that cannot be undone.
+
+pub(super) mod stored;
 
 use super::resource_exchange::{every, members, next_tick};
 use crate::calls::audit::Actor;
 use crate::calls::change::propose;
 use crate::context::Context;
-use crate::identity::markers::Marker;
-use crate::level::{AutoRaise, SUPPORTED};
+use crate::level::{AutoRaise, HoldCause, SUPPORTED};
 use crate::membership::RaiseTime;
+use crate::raft::PeerSupport;
 use ordo_core::{Command, FeatureLevel, RaiseLevel};
 use ordo_wire::status::Failure;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Time for which every member must have supported a higher level before the leader raises to it.
+/// Time for which every member must have supported a higher level before the leader raises to it. An upgrade that stays
+/// unfinished for as long is reported.
 const RAISE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 const COUNT_EVERY: Duration = Duration::from_millis(500);
 /// Interval at which the count is saved, and so the most that a crash takes from it.
@@ -28,80 +29,81 @@ const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// Interval at which a leader without time left asks the other members whether the raise is due.
 const TRY_EVERY: Duration = Duration::from_secs(5);
 
-/// The file UPGRADE, which records how long this node has run while every member supported `level`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct SupportTime {
-    level: u32,
-    supported_ms: u64,
+#[derive(Debug, Default)]
+struct Countdown {
+    /// The time for which every member has supported the level, and none has held it back.
+    supported_for: Duration,
+    /// The time for which this process has seen a member that does not support the level.
+    unfinished_for: Duration,
 }
 
-impl Marker for SupportTime {
-    const FILE: &'static str = "UPGRADE";
-}
-
-impl SupportTime {
-    const NONE: Self = Self {
-        level: SUPPORTED,
-        supported_ms: 0,
-    };
-
-    /// Counts the time `elapsed`, and returns this node's position on the raise. `levels` has the highest level that each
-    /// other member supports, or `None` if the member has not reported one since this node started.
-    fn count(&mut self, elapsed: Duration, levels: &[Option<u32>], is_enabled: bool) -> AutoRaise {
-        if levels.iter().flatten().any(|level| *level < SUPPORTED) {
-            // The upgrade is unfinished, or is being rolled back.
-            *self = Self::NONE;
-            return AutoRaise::NotPossible;
+impl Countdown {
+    /// Counts the time `elapsed`, and returns this node's position on the raise. `others` has what each other member has
+    /// last reported, or `None` if the member has not answered since this node started.
+    fn count(
+        &mut self,
+        elapsed: Duration,
+        others: &[(u64, Option<PeerSupport>)],
+        is_enabled: bool,
+    ) -> AutoRaise {
+        let known = || others.iter().filter_map(|(id, peer)| Some((*id, (*peer)?)));
+        if let Some((node_id, _)) = known().find(|(_, peer)| peer.level < SUPPORTED) {
+            self.supported_for = Duration::ZERO;
+            self.unfinished_for += elapsed;
+            return if self.unfinished_for < RAISE_AFTER {
+                AutoRaise::NotPossible
+            } else {
+                AutoRaise::HeldBack(HoldCause::NotUpgraded { node_id })
+            };
         }
-        if levels.contains(&None) {
-            return AutoRaise::NotPossible;
+        self.unfinished_for = Duration::ZERO;
+        // Time under a hold does not count. Otherwise the first step of a rollback, which removes the setting, would
+        // raise the level.
+        let is_held = !is_enabled || known().any(|(_, peer)| peer.holds_back);
+        if is_held {
+            self.supported_for = Duration::ZERO;
         }
-        self.supported_ms = self.supported_ms.saturating_add(elapsed.as_millis() as u64);
-        if is_enabled {
-            AutoRaise::DueIn(RAISE_AFTER.saturating_sub(Duration::from_millis(self.supported_ms)))
+        if known().count() < others.len() {
+            AutoRaise::NotPossible
+        } else if !is_enabled {
+            AutoRaise::HeldBack(HoldCause::Setting)
+        } else if is_held {
+            AutoRaise::NotPossible
         } else {
-            AutoRaise::HeldBack
+            self.supported_for += elapsed;
+            AutoRaise::DueIn(RAISE_AFTER.saturating_sub(self.supported_for))
         }
     }
 }
 
-/// Counts down to the raise, and makes it on the leader. Ends when the cluster has this node's highest level, or when
-/// `stop` is canceled.
-pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
+/// Counts down to the raise from the stored count `supported_for`, and makes the raise on the leader. Ends when the
+/// cluster has this node's highest level, or when `stop` is canceled.
+pub(super) async fn run(context: Arc<Context>, supported_for: Duration, stop: CancellationToken) {
     let levels = &context.peers.levels;
-    let directory = context.identity.data_dir();
-    let stored = SupportTime::read(directory).unwrap_or_else(|error| {
-        tracing::warn!("the time until the feature level is raised starts again: {error}");
-        None
-    });
-    let stored = stored.filter(|stored| stored.level == SUPPORTED);
-    let mut time = stored.unwrap_or(SupportTime::NONE);
-    let mut saved = time;
+    let mut countdown = Countdown {
+        supported_for,
+        ..Countdown::default()
+    };
+    let mut saved = save(&context, supported_for).await;
     let mut obstacle = String::new();
     let mut ticks = every(COUNT_EVERY);
     let [mut counted_at, mut saved_at, mut tried_at] = [Instant::now(); 3];
     while next_tick(&mut ticks, &stop).await {
         if levels.cluster.get().0 >= SUPPORTED {
-            // A file that stays behind is harmless, because the next version ignores the count for another level.
-            let _ = tokio::task::spawn_blocking(move || {
-                SupportTime::remove(context.identity.data_dir())
-            })
-            .await;
-            return;
+            countdown = Countdown::default();
+            break;
         }
         let elapsed = std::mem::replace(&mut counted_at, Instant::now()).elapsed();
         let mut members = members(&context.raft);
         if members.remove(&context.config.node_id).is_none() {
             continue;
         }
-        let supported: Vec<_> = members.keys().map(|id| levels.supported(*id)).collect();
-        let position = time.count(elapsed, &supported, context.config.raft.auto_raise_level);
+        let others = members.keys().map(|id| (*id, levels.support_of(*id)));
+        let others: Vec<_> = others.collect();
+        let position = countdown.count(elapsed, &others, context.config.raft.auto_raise_level);
         levels.cluster.set_auto_raise(position);
-        if time.supported_ms < saved.supported_ms
-            || (time != saved && saved_at.elapsed() >= SAVE_EVERY)
-        {
-            save(&context, time).await;
-            saved = time;
+        if countdown.supported_for < saved || saved_at.elapsed() >= SAVE_EVERY {
+            saved = save(&context, countdown.supported_for).await;
             saved_at = Instant::now();
         }
         if position == AutoRaise::DueIn(Duration::ZERO)
@@ -117,17 +119,17 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
             tried_at = Instant::now();
         }
     }
-    if time != saved {
-        save(&context, time).await;
-    }
+    save(&context, countdown.supported_for).await;
 }
 
-async fn save(context: &Arc<Context>, time: SupportTime) {
+/// Stores `count`, and returns it.
+async fn save(context: &Arc<Context>, count: Duration) -> Duration {
     let identity = Arc::clone(&context.identity);
-    let written = tokio::task::spawn_blocking(move || time.write(identity.data_dir())).await;
-    if let Ok(Err(error)) = written {
-        tracing::warn!("the time until the feature level is raised was not saved: {error}");
-    }
+    let now_ms = (context.wall)();
+    // `spawn_blocking` fails only while the runtime shuts down.
+    let _ =
+        tokio::task::spawn_blocking(move || stored::save(identity.data_dir(), count, now_ms)).await;
+    count
 }
 
 /// Raises the level if every other member agrees that the raise is due.
@@ -149,31 +151,58 @@ async fn raise(context: &Context) -> Result<FeatureLevel, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use AutoRaise::{DueIn, HeldBack, NotPossible};
 
     const HOUR: Duration = Duration::from_secs(3_600);
-    const UPGRADED: [Option<u32>; 2] = [Some(SUPPORTED); 2];
+    const UPGRADED: Option<PeerSupport> = peer(SUPPORTED, false);
+    const OLDER: Option<PeerSupport> = peer(SUPPORTED - 1, false);
+    const HOLDING: Option<PeerSupport> = peer(SUPPORTED, true);
 
-    #[test]
-    fn only_the_time_since_the_last_member_was_upgraded_counts() {
-        let mut time = SupportTime::NONE;
-        let mut count = |hours, levels: &[_]| time.count(hours * HOUR, levels, true);
-        assert_eq!(count(23, &UPGRADED), AutoRaise::DueIn(HOUR));
-        // A member that has not answered yet may have any version.
-        assert_eq!(count(5, &[Some(SUPPORTED), None]), AutoRaise::NotPossible);
-        assert_eq!(count(0, &UPGRADED), AutoRaise::DueIn(HOUR));
-        assert_eq!(
-            count(0, &[Some(SUPPORTED - 1), None]),
-            AutoRaise::NotPossible
-        );
-        assert_eq!(count(1, &UPGRADED), AutoRaise::DueIn(23 * HOUR));
-        assert_eq!(count(30, &UPGRADED), AutoRaise::DueIn(Duration::ZERO));
+    const fn peer(level: u32, holds_back: bool) -> Option<PeerSupport> {
+        Some(PeerSupport { level, holds_back })
+    }
+
+    /// Each step has its hours, node 3's report, this node's setting, and the position that follows.
+    fn check(steps: &[(u32, Option<PeerSupport>, bool, AutoRaise)]) {
+        let mut countdown = Countdown::default();
+        for (place, &(hours, third, is_enabled, expected)) in steps.iter().enumerate() {
+            let position = countdown.count(hours * HOUR, &[(2, UPGRADED), (3, third)], is_enabled);
+            assert_eq!(position, expected, "step {place}");
+        }
     }
 
     #[test]
-    fn a_level_is_held_back_only_if_it_could_be_raised() {
-        let mut time = SupportTime::NONE;
-        let older = [Some(SUPPORTED - 1)];
-        assert_eq!(time.count(HOUR, &older, false), AutoRaise::NotPossible);
-        assert_eq!(time.count(25 * HOUR, &UPGRADED, false), AutoRaise::HeldBack);
+    fn only_the_time_since_the_last_member_was_upgraded_counts() {
+        check(&[
+            (23, UPGRADED, true, DueIn(HOUR)),
+            // A member that has not answered yet may have any version.
+            (5, None, true, NotPossible),
+            (0, UPGRADED, true, DueIn(HOUR)),
+            (0, OLDER, true, NotPossible),
+            (1, UPGRADED, true, DueIn(23 * HOUR)),
+            (30, UPGRADED, true, DueIn(Duration::ZERO)),
+        ]);
+    }
+
+    #[test]
+    fn a_whole_day_follows_the_end_of_a_hold_on_any_member() {
+        check(&[
+            (23, UPGRADED, true, DueIn(HOUR)),
+            (72, UPGRADED, false, HeldBack(HoldCause::Setting)),
+            (1, UPGRADED, true, DueIn(23 * HOUR)),
+            (72, HOLDING, true, NotPossible),
+            (1, UPGRADED, true, DueIn(23 * HOUR)),
+        ]);
+    }
+
+    #[test]
+    fn an_upgrade_that_stays_unfinished_for_a_day_holds_the_level_back() {
+        let unfinished = HeldBack(HoldCause::NotUpgraded { node_id: 3 });
+        check(&[
+            (23, OLDER, false, NotPossible),
+            (1, OLDER, true, unfinished),
+            (1, UPGRADED, true, DueIn(23 * HOUR)),
+            (1, OLDER, true, NotPossible),
+        ]);
     }
 }

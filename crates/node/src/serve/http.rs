@@ -121,7 +121,7 @@ impl HttpEndpoints {
             .show(checks, leader, leading_term);
         let auto_raise = self.context.peers.levels.cluster.auto_raise();
         let held_back = &self.context.metrics.checks.feature_level_held_back;
-        held_back.set((auto_raise == AutoRaise::HeldBack).into());
+        held_back.set(matches!(auto_raise, AutoRaise::HeldBack(_)).into());
         self.context.security.update_metrics((self.context.wall)());
         // With many interfaces, rendering takes some milliseconds. Do it on another thread, so that no stream is
         // delayed.

@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::storage::Threads;
-use super::{ServeHandle, storage_failed};
+use super::{ServeHandle, auto_raise, storage_failed};
 use crate::error::ServeError;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::wait_before_exit;
@@ -127,6 +127,9 @@ impl ServeHandle {
         }
         let flushed = self.context.machine.stop().await.map_err(storage_failed);
         let failure = self.log.failure();
+        if self.threads.is_some() {
+            auto_raise::stored::record_stop(&self.context.config.data_dir, self.log.bounds().next);
+        }
         drop(self.context);
         self.log.close();
         let ended = self.threads.map_or(Ok(()), Threads::join);

@@ -4,7 +4,7 @@ use super::hand_over::{self, HandOverCause};
 use super::servers::{Servers, Tasks};
 use super::watch_raft::watch_raft;
 use super::{
-    Measure, access, activity, auto_raise, checks, compact, compare, histories, liveness, reclaim,
+    Measure, access, activity, checks, compact, compare, histories, liveness, reclaim,
     resource_exchange, scrub, tls, write_backpressure,
 };
 use crate::context::Context;
@@ -56,7 +56,6 @@ pub(super) fn spawn(
     if context.store.driver() == WorkDriver::Threads {
         tasks.spawn(write_backpressure::watch(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(checks::run(Arc::clone(context), closing.clone()).map(Ok));
-        tasks.spawn(auto_raise::run(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(scrub::run(Arc::clone(context), closing.clone()).map(Ok));
     }
     tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));

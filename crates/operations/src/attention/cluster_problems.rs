@@ -63,7 +63,7 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
         ),
         Kind::NodeTooOld => (
             Warning,
-            "a node does not support the cluster's feature level",
+            "a node's version is too old for the other nodes",
             "a-node-is-too-old",
         ),
         Kind::LevelHeldBack => (
@@ -181,13 +181,13 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         // Clients also appear cut off when there is no quorum or the leader cannot commit. Do not blame their network
         // in that case.
         let has_no_quorum = problems.iter().any(|problem| problem.kind == "no_quorum");
-        let cannot_commit = || {
-            status
-                .typed_problems
-                .iter()
-                .any(|problem| problem.kind() == Kind::CommitsStalled)
-        };
-        if kind == Kind::ClientsCutOff && (has_no_quorum || cannot_commit()) {
+        if kind == Kind::ClientsCutOff
+            && (has_no_quorum || is_reported(status, Kind::CommitsStalled))
+        {
+            continue;
+        }
+        // Nodes whose versions refuse each other also appear to have a broken link.
+        if kind == Kind::PeerConnection && is_reported(status, Kind::NodeTooOld) {
             continue;
         }
         let name = match kind {
@@ -215,6 +215,11 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         problems.retain(|problem| problem.kind == "superseded");
     }
     problems
+}
+
+fn is_reported(status: &Status, kind: Kind) -> bool {
+    let mut reported = status.typed_problems.iter();
+    reported.any(|problem| problem.kind() == kind)
 }
 
 const fn advice(kind: Kind) -> &'static str {
@@ -394,7 +399,7 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     if kind == Kind::TokenExpires {
         return vec![Remedy::new("See all tokens", "ordo token list")];
     }
-    if kind == Kind::LevelHeldBack {
+    if kind == Kind::LevelHeldBack && status.level.feature_level_raise_due {
         return vec![raise_level()];
     }
     if gateway_report::KINDS.contains(&kind) {
@@ -530,10 +535,7 @@ pub(super) fn clock_skew_notice(
 
 /// Returns a notice if an upgrade is finished except for the raise of the feature level, and no node holds that back.
 fn level_notice(status: &Status) -> Option<Problem> {
-    let mut reported = status.typed_problems.iter();
-    if !status.level.feature_level_raise_due
-        || reported.any(|problem| problem.kind() == Kind::LevelHeldBack)
-    {
+    if !status.level.feature_level_raise_due || is_reported(status, Kind::LevelHeldBack) {
         return None;
     }
     let sentence = match status.level.automatic_raise() {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/b5ae2d86-cluster.tar.gz");
-const DAY_MS: u64 = 86_400_000;
+pub(super) const DAY_MS: u64 = 86_400_000;
 
 async fn start_recorded_cluster() -> Nodes {
     let mut nodes = Nodes::configure(3, STABLE_LEADER).unwrap();
@@ -62,7 +62,7 @@ async fn problem(nodes: &Nodes, kind: &str) -> Value {
     .await
 }
 
-async fn raise_in_ms(nodes: &Nodes) -> u64 {
+pub(super) async fn raise_in_ms(nodes: &Nodes) -> u64 {
     eventually("the time of the raise", async || {
         ordo(nodes, "cluster level").await[0]["feature_level_raise_in_ms"].as_u64()
     })
@@ -70,18 +70,17 @@ async fn raise_in_ms(nodes: &Nodes) -> u64 {
 }
 
 /// Restarts a node as if it had run for `supported_ms` since all nodes were upgraded.
-async fn restart_after(nodes: &mut Nodes, place: usize, supported_ms: u64) {
+pub(super) async fn restart_after(nodes: &mut Nodes, place: usize, supported_ms: u64) {
     assert!(nodes.nodes[place].stop().await.unwrap().success());
     let file = nodes.nodes[place].data.join("UPGRADE");
     let mut count: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
-    assert!(count["supported_ms"].as_u64().unwrap() > 0, "{count}");
     count["supported_ms"] = json!(supported_ms);
     std::fs::write(file, count.to_string()).unwrap();
     nodes.start(place).await;
     eventually("the node to count", async || {
         let status = nodes.status(place).await?;
-        let is_held_back = status.problems.concat().contains("auto_raise_level");
-        (status.level_raise_in_ms.is_some() || is_held_back).then_some(())
+        let is_raised = status.feature_level == FeatureLevel::LATEST.0;
+        (is_raised || status.level_raise_in_ms.is_some()).then_some(())
     })
     .await;
 }
@@ -110,7 +109,8 @@ async fn the_leader_raises_the_level_after_a_day_unless_a_node_holds_it_back() {
 
     let variable = ("ORDO_RAFT__AUTO_RAISE_LEVEL".to_owned(), "false".to_owned());
     nodes.nodes[2].environment.push(variable);
-    restart_after(&mut nodes, 2, 2 * DAY_MS).await;
+    assert!(nodes.nodes[2].stop().await.unwrap().success());
+    nodes.start(2).await;
     assert_eq!(
         problem(&nodes, "level_held_back").await["severity"],
         "warning"
@@ -120,15 +120,26 @@ async fn the_leader_raises_the_level_after_a_day_unless_a_node_holds_it_back() {
         (held_back == 1.0).then_some(())
     })
     .await;
-    let held = nodes.wait_status(2).await;
-    assert_eq!(
-        (held.feature_level, held.level_raise_in_ms),
-        (FeatureLevel::FLOOR.0, None)
-    );
+    for place in 0..3 {
+        eventually("every countdown to end", async || {
+            let status = nodes.status(place).await?;
+            assert_eq!(status.feature_level, FeatureLevel::FLOOR.0);
+            status.level_raise_in_ms.is_none().then_some(())
+        })
+        .await;
+    }
 
+    // The end of the hold leaves a whole day for a rollback, on every node.
     nodes.nodes[2].environment.clear();
     assert!(nodes.nodes[2].stop().await.unwrap().success());
     nodes.start(2).await;
+    for place in 0..3 {
+        let counting = async || nodes.status(place).await?.level_raise_in_ms;
+        assert!(eventually("a new countdown", counting).await > DAY_MS / 2);
+    }
+    for place in 0..3 {
+        restart_after(&mut nodes, place, DAY_MS).await;
+    }
     for place in 0..3 {
         eventually("the raise", async || {
             (nodes.status(place).await?.feature_level == FeatureLevel::LATEST.0).then_some(())

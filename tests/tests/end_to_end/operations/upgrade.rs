@@ -3,6 +3,7 @@
 
 mod gateways;
 
+use super::levels::{DAY_MS, raise_in_ms, restart_after};
 use ordo_core::FeatureLevel;
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
@@ -399,6 +400,24 @@ async fn a_member_that_missed_the_raise_and_was_rolled_back_is_refused_until_it_
     nodes.agree().await;
 }
 
+/// No node of this version sees the rollback of a single node.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of acdc07a4"]
+async fn a_second_upgrade_can_be_rolled_back_for_a_whole_day_again() {
+    let mut nodes = cluster_of(&[Previous], 1, "").await;
+    nodes.nodes[0].stop().await.unwrap();
+    start(&mut nodes, 0, Current).await;
+    raise_in_ms(&nodes).await;
+    restart_after(&mut nodes, 0, DAY_MS / 2).await;
+    assert!(raise_in_ms(&nodes).await <= DAY_MS / 2);
+    for version in [Previous, Current] {
+        nodes.nodes[0].stop().await.unwrap();
+        start(&mut nodes, 0, version).await;
+        succeeds(&nodes, "interface list").await;
+    }
+    assert!(raise_in_ms(&nodes).await > DAY_MS / 2);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the programs of acdc07a4 and b5ae2d86"]
 async fn a_cluster_that_was_never_raised_reaches_the_floor_and_is_rolled_back_under_load() {
@@ -445,6 +464,9 @@ async fn a_node_below_the_floor_is_refused_and_its_data_stays_unchanged() {
     send(&cluster, 11, 20).await.unwrap();
     let (_, status) = nodes.run("status").await;
     assert!(status.contains(paths), "{status}");
+    assert!(!status.contains("cannot reach each other"), "{status}");
+    let not_ready = nodes.wait_status(0).await.not_ready;
+    assert!(not_ready.contains(paths), "{not_ready}");
     nodes.nodes[0].stop().await.unwrap();
     start(&mut nodes, 0, TooOld).await;
     nodes.agree().await;
