@@ -1,6 +1,6 @@
 //! The cluster's feature level, cached for code that runs outside the machine thread.
 //!
-//! Every state begins at level 2, and only a command raises the level. A node serves only from [`FLOOR`] on. A cluster
+//! Every state begins at level 2, and only a command raises the level. A node serves only from the floor on. A cluster
 //! that is created at a higher level has that level encoded in its id, which all members store before the first
 //! election. Whichever member becomes leader puts the raise to the higher of the two into the first entry of its term.
 //! Clients therefore never see a lower level, even if the node that ran `ordo cluster init` dies.
@@ -93,7 +93,7 @@ impl ClusterLevel {
     }
 
     /// Returns the cluster's feature level. The result can be too low only on a node that has not yet applied a raise
-    /// of the level. It is below [`FLOOR`] until a node of this version has led a cluster that was never raised.
+    /// of the level. It is below the floor until a node of this version has led a cluster that was never raised.
     #[must_use]
     pub fn get(&self) -> FeatureLevel {
         let cluster_id = self.identity.as_ref().and_then(|own| own.cluster_id());

@@ -180,10 +180,10 @@ pub async fn start_with<P: Components>(
     let log = storage.log;
     let store = storage.store;
     // A simulation must not depend on real files.
-    let raise_count = started
+    let countdown = started
         .threads
         .is_some()
-        .then(|| auto_raise::stored::load(&config.data_dir, log.bounds().next, (basis.wall)()));
+        .then(|| auto_raise::stored::load(&config.data_dir, auto_raise::stored::term_of(&log)));
     let network = PeerNetwork::new(peers, log.clone(), store.clone(), &config.raft);
     let raft_log = components.log(storage.raft_log);
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
@@ -203,8 +203,13 @@ pub async fn start_with<P: Components>(
         seams.resources,
         &mut servers,
     );
-    if let Some(count) = raise_count {
-        let raise = auto_raise::run(Arc::clone(&context), count, servers.closing.clone());
+    if let Some(countdown) = countdown {
+        let raise = auto_raise::run(
+            Arc::clone(&context),
+            log.clone(),
+            countdown,
+            servers.closing.clone(),
+        );
         servers.tasks.spawn(raise.map(Ok));
     }
     let backups = crate::backup::run(Arc::clone(&context), log.clone(), seams.repository);

@@ -1,4 +1,4 @@
-//! Raises the cluster's feature level once every member has supported the higher level for [`RAISE_AFTER`].
+//! Raises the cluster's feature level once every member has supported the higher level for [`RAISE_AFTER_MS`].
 //!
 //! Each node counts that time for itself, and reports the remainder when it is polled. The leader raises when no member
 //! has any time left, so neither an election nor a new member shortens the period in which an upgrade can be rolled back.
@@ -14,7 +14,9 @@ use crate::level::{AutoRaise, HoldCause, SUPPORTED};
 use crate::membership::RaiseTime;
 use crate::raft::PeerSupport;
 use ordo_core::{Command, FeatureLevel, RaiseLevel};
+use ordo_storage::log::Log;
 use ordo_wire::status::Failure;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,19 +24,20 @@ use tokio_util::sync::CancellationToken;
 
 /// Time for which every member must have supported a higher level before the leader raises to it. An upgrade that stays
 /// unfinished for as long is reported.
-const RAISE_AFTER: Duration = Duration::from_secs(24 * 3_600);
+const RAISE_AFTER_MS: u64 = 24 * 3_600_000;
 const COUNT_EVERY: Duration = Duration::from_millis(500);
 /// Interval at which the count is saved, and so the most that a crash takes from it.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 /// Interval at which a leader without time left asks the other members whether the raise is due.
 const TRY_EVERY: Duration = Duration::from_secs(5);
 
-#[derive(Debug, Default)]
-struct Countdown {
+/// The times that a node has counted while it was running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Countdown {
     /// The time for which every member has supported the level, and none has held it back.
-    supported_for: Duration,
-    /// The time for which this process has seen a member that does not support the level.
-    unfinished_for: Duration,
+    supported_ms: u64,
+    /// The time for which a member has not supported the level.
+    unfinished_ms: u64,
 }
 
 impl Countdown {
@@ -46,48 +49,53 @@ impl Countdown {
         others: &[(u64, Option<PeerSupport>)],
         is_enabled: bool,
     ) -> AutoRaise {
+        let elapsed_ms = elapsed.as_millis() as u64;
         let known = || others.iter().filter_map(|(id, peer)| Some((*id, (*peer)?)));
         if let Some((node_id, _)) = known().find(|(_, peer)| peer.level < SUPPORTED) {
-            self.supported_for = Duration::ZERO;
-            self.unfinished_for += elapsed;
-            return if self.unfinished_for < RAISE_AFTER {
+            self.supported_ms = 0;
+            self.unfinished_ms = self.unfinished_ms.saturating_add(elapsed_ms);
+            return if self.unfinished_ms < RAISE_AFTER_MS {
                 AutoRaise::NotPossible
             } else {
                 AutoRaise::HeldBack(HoldCause::NotUpgraded { node_id })
             };
         }
-        self.unfinished_for = Duration::ZERO;
         // Time under a hold does not count. Otherwise the first step of a rollback, which removes the setting, would
         // raise the level.
         let is_held = !is_enabled || known().any(|(_, peer)| peer.holds_back);
         if is_held {
-            self.supported_for = Duration::ZERO;
+            self.supported_ms = 0;
         }
         if known().count() < others.len() {
-            AutoRaise::NotPossible
-        } else if !is_enabled {
+            return AutoRaise::NotPossible;
+        }
+        self.unfinished_ms = 0;
+        if !is_enabled {
             AutoRaise::HeldBack(HoldCause::Setting)
         } else if is_held {
             AutoRaise::NotPossible
         } else {
-            self.supported_for += elapsed;
-            AutoRaise::DueIn(RAISE_AFTER.saturating_sub(self.supported_for))
+            self.supported_ms = self.supported_ms.saturating_add(elapsed_ms);
+            let left_ms = RAISE_AFTER_MS.saturating_sub(self.supported_ms);
+            AutoRaise::DueIn(Duration::from_millis(left_ms))
         }
     }
 }
 
-/// Counts down to the raise from the stored count `supported_for`, and makes the raise on the leader. Ends when the
-/// cluster has this node's highest level, or when `stop` is canceled.
-pub(super) async fn run(context: Arc<Context>, supported_for: Duration, stop: CancellationToken) {
+/// Continues `countdown`, and makes the raise on the leader. Ends when the cluster has this node's highest level, or when
+/// `stop` is canceled.
+pub(super) async fn run(
+    context: Arc<Context>,
+    log: Log,
+    mut countdown: Countdown,
+    stop: CancellationToken,
+) {
     let levels = &context.peers.levels;
-    let mut countdown = Countdown {
-        supported_for,
-        ..Countdown::default()
-    };
-    let mut saved = save(&context, supported_for).await;
+    // This also removes a file that was not valid.
+    let mut saved = save(&context, &log, countdown).await;
     let mut obstacle = String::new();
     let mut ticks = every(COUNT_EVERY);
-    let [mut counted_at, mut saved_at, mut tried_at] = [Instant::now(); 3];
+    let [mut counted_at, mut tried_at] = [Instant::now(); 2];
     while next_tick(&mut ticks, &stop).await {
         if levels.cluster.get().0 >= SUPPORTED {
             countdown = Countdown::default();
@@ -102,9 +110,11 @@ pub(super) async fn run(context: Arc<Context>, supported_for: Duration, stop: Ca
         let others: Vec<_> = others.collect();
         let position = countdown.count(elapsed, &others, context.config.raft.auto_raise_level);
         levels.cluster.set_auto_raise(position);
-        if countdown.supported_for < saved || saved_at.elapsed() >= SAVE_EVERY {
-            saved = save(&context, countdown.supported_for).await;
-            saved_at = Instant::now();
+        if countdown.supported_ms < saved.supported_ms
+            || stored::term_of(&log) != saved.term
+            || saved.at.elapsed() >= SAVE_EVERY
+        {
+            saved = save(&context, &log, countdown).await;
         }
         if position == AutoRaise::DueIn(Duration::ZERO)
             && context.raft.is_leader()
@@ -119,17 +129,27 @@ pub(super) async fn run(context: Arc<Context>, supported_for: Duration, stop: Ca
             tried_at = Instant::now();
         }
     }
-    save(&context, countdown.supported_for).await;
+    save(&context, &log, countdown).await;
 }
 
-/// Stores `count`, and returns it.
-async fn save(context: &Arc<Context>, count: Duration) -> Duration {
+/// The parts of the last save that decide when the next one is needed.
+struct LastSave {
+    supported_ms: u64,
+    term: u64,
+    at: Instant,
+}
+
+async fn save(context: &Context, log: &Log, countdown: Countdown) -> LastSave {
     let identity = Arc::clone(&context.identity);
-    let now_ms = (context.wall)();
+    let term = stored::term_of(log);
     // `spawn_blocking` fails only while the runtime shuts down.
-    let _ =
-        tokio::task::spawn_blocking(move || stored::save(identity.data_dir(), count, now_ms)).await;
-    count
+    let _ = tokio::task::spawn_blocking(move || stored::save(identity.data_dir(), countdown, term))
+        .await;
+    LastSave {
+        supported_ms: countdown.supported_ms,
+        term,
+        at: Instant::now(),
+    }
 }
 
 /// Raises the level if every other member agrees that the raise is due.
@@ -201,6 +221,9 @@ mod tests {
         check(&[
             (23, OLDER, false, NotPossible),
             (1, OLDER, true, unfinished),
+            // As after a restart of this node.
+            (0, None, true, NotPossible),
+            (0, OLDER, true, unfinished),
             (1, UPGRADED, true, DueIn(23 * HOUR)),
             (1, OLDER, true, NotPossible),
         ]);

@@ -128,7 +128,8 @@ impl ServeHandle {
         let flushed = self.context.machine.stop().await.map_err(storage_failed);
         let failure = self.log.failure();
         if self.threads.is_some() {
-            auto_raise::stored::record_stop(&self.context.config.data_dir, self.log.bounds().next);
+            let term = auto_raise::stored::term_of(&self.log);
+            auto_raise::stored::record_stop(&self.context.config.data_dir, term);
         }
         drop(self.context);
         self.log.close();

@@ -71,6 +71,11 @@ pub(super) async fn raise_in_ms(nodes: &Nodes) -> u64 {
 
 /// Restarts a node as if it had run for `supported_ms` since all nodes were upgraded.
 pub(super) async fn restart_after(nodes: &mut Nodes, place: usize, supported_ms: u64) {
+    eventually("the node to have counted something", async || {
+        let left_ms = nodes.status(place).await?.level_raise_in_ms?;
+        (left_ms < DAY_MS).then_some(())
+    })
+    .await;
     assert!(nodes.nodes[place].stop().await.unwrap().success());
     let file = nodes.nodes[place].data.join("UPGRADE");
     let mut count: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();

@@ -407,11 +407,10 @@ async fn a_second_upgrade_can_be_rolled_back_for_a_whole_day_again() {
     let mut nodes = cluster_of(&[Previous], 1, "").await;
     nodes.nodes[0].stop().await.unwrap();
     start(&mut nodes, 0, Current).await;
-    raise_in_ms(&nodes).await;
     restart_after(&mut nodes, 0, DAY_MS / 2).await;
     assert!(raise_in_ms(&nodes).await <= DAY_MS / 2);
     for version in [Previous, Current] {
-        nodes.nodes[0].stop().await.unwrap();
+        nodes.nodes[0].kill().unwrap();
         start(&mut nodes, 0, version).await;
         succeeds(&nodes, "interface list").await;
     }

@@ -1,71 +1,60 @@
-//! The file UPGRADE, which keeps a node's count toward the automatic raise across restarts.
+//! The file UPGRADE, which keeps a node's [`Countdown`] across restarts.
 //!
-//! The count must not survive a rollback, or a second upgrade would be raised too early. The previous version neither
-//! reads nor removes the file, so the file also records how this version last ran. A failure to use the file can only
-//! postpone the raise, and is therefore only logged.
+//! The countdown must not survive a rollback, or a second upgrade would be raised too early. A running node notices the
+//! rollback of another. For a rollback of all nodes at once, the file has the node's Raft term: a restarted cluster always
+//! elects a leader in a new term, so a log with another term has been used by another program. A crash just after an
+//! election looks the same, and only postpones the raise. So does a failure to use the file, which is only logged.
 
+use super::Countdown;
 use crate::identity::IdentityError;
 use crate::identity::markers::Marker;
 use crate::level::SUPPORTED;
+use ordo_storage::log::Log;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
-use std::time::Duration;
-
-/// Time within which a node must start again after a crash to keep its count. After a longer absence, it may have run the
-/// previous version.
-const RETURN_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, Serialize, Deserialize)]
-struct StoredCount {
+struct StoredCountdown {
     level: u32,
-    /// The time for which the node has run while every member supported `level`.
-    supported_ms: u64,
-    last_run: LastRun,
+    term: u64,
+    #[serde(flatten)]
+    countdown: Countdown,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum LastRun {
-    /// The node was running at this wall-clock time, and either still is or has crashed.
-    Running { at_ms: u64 },
-    /// The node has stopped with this as its next log index. Any program that serves afterward appends to the log.
-    Stopped { next_index: u64 },
-}
-
-impl Marker for StoredCount {
+impl Marker for StoredCountdown {
     const FILE: &'static str = "UPGRADE";
 }
 
-/// Returns the count with which a starting node continues. `next_index` is that of its log, before Raft has started.
-pub(in crate::serve) fn load(directory: &Path, next_index: u64, now_ms: u64) -> Duration {
-    let stored = logged(StoredCount::read(directory)).flatten();
-    let is_unbroken = |stored: &StoredCount| match stored.last_run {
-        LastRun::Running { at_ms } => Duration::from_millis(now_ms.abs_diff(at_ms)) < RETURN_WITHIN,
-        LastRun::Stopped { next_index: then } => then == next_index,
-    };
-    let stored = stored.filter(|stored| stored.level == SUPPORTED && is_unbroken(stored));
-    Duration::from_millis(stored.map_or(0, |stored| stored.supported_ms))
+/// Returns the term of the vote that `log` has stored.
+pub(in crate::serve) fn term_of(log: &Log) -> u64 {
+    log.vote().map_or(0, |vote| vote.term)
 }
 
-/// Stores the count of a running node, or removes the file if the count is zero.
-pub(super) fn save(directory: &Path, count: Duration, now_ms: u64) {
-    let stored = StoredCount {
+/// Returns the countdown with which a starting node continues. `term` is that of its log, before Raft has started.
+pub(in crate::serve) fn load(directory: &Path, term: u64) -> Countdown {
+    let stored = logged(StoredCountdown::read(directory)).flatten();
+    let stored = stored.filter(|stored| stored.level == SUPPORTED && stored.term == term);
+    stored.map(|stored| stored.countdown).unwrap_or_default()
+}
+
+/// Stores the countdown, or removes the file if nothing has been counted.
+pub(super) fn save(directory: &Path, countdown: Countdown, term: u64) {
+    let stored = StoredCountdown {
         level: SUPPORTED,
-        supported_ms: count.as_millis() as u64,
-        last_run: LastRun::Running { at_ms: now_ms },
+        term,
+        countdown,
     };
-    if !count.is_zero() {
+    if countdown != Countdown::default() {
         logged(stored.write(directory));
-    } else if directory.join(StoredCount::FILE).exists() {
-        logged(StoredCount::remove(directory));
+    } else if directory.join(StoredCountdown::FILE).exists() {
+        logged(StoredCountdown::remove(directory));
     }
 }
 
-/// Records that the node has stopped, if it has a count. Raft must have stopped too.
-pub(in crate::serve) fn record_stop(directory: &Path, next_index: u64) {
-    if let Some(mut stored) = logged(StoredCount::read(directory)).flatten() {
-        stored.last_run = LastRun::Stopped { next_index };
-        logged(stored.write(directory));
+/// Records the term with which Raft has stopped. An election may have followed the last save.
+pub(in crate::serve) fn record_stop(directory: &Path, term: u64) {
+    if let Some(stored) = logged(StoredCountdown::read(directory)).flatten() {
+        logged(StoredCountdown { term, ..stored }.write(directory));
     }
 }
 
@@ -78,23 +67,23 @@ fn logged<T>(result: Result<T, IdentityError>) -> Option<T> {
 mod tests {
     use super::*;
 
-    const COUNT: Duration = Duration::from_secs(23 * 3_600);
-    const WEEK_MS: u64 = 7 * 86_400_000;
-
     #[test]
-    fn the_count_survives_a_restart_but_not_a_time_in_which_another_program_may_have_run() {
+    fn the_countdown_survives_a_restart_unless_another_program_has_begun_a_term() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        save(directory, COUNT, WEEK_MS);
-        let after_crash = [WEEK_MS + 60_000, 2 * WEEK_MS, 0].map(|now| load(directory, 50, now));
-        assert_eq!(after_crash, [COUNT, Duration::ZERO, Duration::ZERO]);
+        let counted = Countdown {
+            supported_ms: 5,
+            unfinished_ms: 6,
+        };
+        let none = Countdown::default();
+        save(directory, counted, 7);
+        assert_eq!([7, 8].map(|term| load(directory, term)), [counted, none]);
 
-        record_stop(directory, 50);
-        assert_eq!(load(directory, 50, 2 * WEEK_MS), COUNT);
-        assert_eq!(load(directory, 51, WEEK_MS), Duration::ZERO);
+        record_stop(directory, 8);
+        assert_eq!([8, 9].map(|term| load(directory, term)), [counted, none]);
 
-        save(directory, Duration::ZERO, WEEK_MS);
-        record_stop(directory, 50);
+        save(directory, none, 8);
+        record_stop(directory, 8);
         assert_eq!(std::fs::read_dir(directory).unwrap().count(), 0);
     }
 }
