@@ -223,6 +223,15 @@ class Nodes(Chart):
             ordo = f"ordo() {{ echo '{json.dumps(answer)}' >&{2 if code else 1}; return {code}; }}"
             run("bash", "-c", f"{ordo}\n{script}", status=status)
 
+    def test_the_hook_refuses_an_upgrade_that_skips_a_minor_version(self):
+        for version, status in ("0.7.0", 1), ("0.8.0", 0), ("0.9.0", 0):
+            node = {"node_id": 1, "version": version, "feature_level_max": 8}
+            answer = json.dumps({"feature_level": 8, "nodes": [node]})
+            ordo = f"ordo() {{ if [[ $1 == -V ]]; then echo ordo 0.9.0; else echo '{answer}'; fi; }}"
+            script = (CLUSTER / "helm/check-cluster.sh").read_text()
+            done = run("bash", "-c", f"export REPLICAS=3; {ordo}\n{script}", status=status)
+            self.assertEqual("one minor version at a time" in done.stdout, status == 1)
+
     def test_overrides_reach_every_pod_and_leave_the_selectors(self):
         resources = {"resources": {"limits": {"cpu": "1"}}}
         objects = self.render(
