@@ -18,9 +18,6 @@ pub trait Settings: Clone + Default {
     fn copy(&mut self, other: &Self, field: &str);
     /// Copies from `other` each optional field that is absent in `self`.
     fn fill_absent(&mut self, other: &Self);
-    /// Sets to its zero value each optional field that is absent in `self` but present in `other`, so that an update
-    /// without a mask resets that field.
-    fn reset_absent(&mut self, other: &Self);
 }
 
 macro_rules! settings {
@@ -41,12 +38,6 @@ macro_rules! settings {
             fn fill_absent(&mut self, other: &Self) {
                 $(if self.$optional.is_none() {
                     self.$optional.clone_from(&other.$optional);
-                })*
-            }
-
-            fn reset_absent(&mut self, other: &Self) {
-                $(if other.$optional.is_some() {
-                    self.$optional.get_or_insert_default();
                 })*
             }
         }
