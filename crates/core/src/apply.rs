@@ -23,6 +23,7 @@ mod discard;
 mod entry;
 mod final_rejection;
 mod forget;
+mod give_up;
 mod grant;
 mod ingest;
 mod interface;
@@ -52,8 +53,8 @@ mod steps;
 mod terms;
 mod watch;
 
-pub use answer::{GIVEN_UP, GIVEN_UP_AFTER_SENDING};
 pub use delivery::{note_text, split_note};
+pub use give_up::{GIVEN_UP, GIVEN_UP_AFTER_SENDING};
 
 use crate::command::Command;
 use crate::reply::Reply;

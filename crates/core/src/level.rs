@@ -246,6 +246,10 @@ impl FeatureLevel {
     /// Below this level, an interface with `keep_original` stores each ingested payload twice, whether or not a stage
     /// replaces the payload.
     pub(crate) const SINGLE_ORIGINALS: Self = Self::V9;
+
+    /// Below this level, a message fails without evidence that its stage or receiver works, no destination looks ahead,
+    /// and a circuit breaker can excuse an application's own rejection.
+    pub const FAILURE_EVIDENCE: Self = Self::V10;
 }
 
 impl Default for FeatureLevel {

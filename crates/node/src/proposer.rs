@@ -290,6 +290,11 @@ impl Proposer {
         &self.shared.clock
     }
 
+    /// Returns the cluster's feature level.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        self.shared.level.get()
+    }
+
     /// Records the feature level of this node's state. New entries are stamped with that level.
     pub(crate) fn level_applied(&self, level: FeatureLevel) {
         self.shared.level.set_applied(level);

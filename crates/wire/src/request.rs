@@ -10,9 +10,9 @@ use ordo_core::limits::{
     PAYLOAD_BYTES_MAX, POSTPONE_MS_MAX, REASON_BYTES_MAX, STAGES_MAX,
 };
 use ordo_core::{
-    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest,
-    InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report,
-    ReportSource, Sequence, StageNumber, Turn,
+    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, FeatureLevel,
+    Incarnation, Ingest, InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome,
+    ProducerSession, Report, ReportSource, Sequence, StageNumber, Turn,
 };
 use std::mem::take;
 use std::num::NonZeroU64;
@@ -540,13 +540,22 @@ pub fn position_of(
 ///
 /// # Errors
 /// If the answer is empty, asks for too long a pause, or gives too long a reason.
-pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> {
+pub fn answer_of(
+    answer: Option<answer::Answer>,
+    level: FeatureLevel,
+) -> Result<AnswerKind, Failure> {
+    let weighs_evidence = level >= FeatureLevel::FAILURE_EVIDENCE;
     Ok(match answer {
         Some(answer::Answer::Ack(_)) => AnswerKind::Ack,
         Some(answer::Answer::Retry(retry)) => AnswerKind::Retry {
             after_ms: pause_of(retry.after_ms)?,
             reason: reason_of(retry.reason)?,
         },
+        Some(answer::Answer::Reject(reject)) if reject.is_own && weighs_evidence => {
+            AnswerKind::OwnReject {
+                reason: reason_of(reject.reason)?,
+            }
+        }
         Some(answer::Answer::Reject(reject)) => AnswerKind::Reject {
             reason: reason_of(reject.reason)?,
         },
@@ -555,6 +564,14 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
             stored: Some(stored),
             ..
         })) => behind_at(&stored),
+        Some(answer::Answer::Unavailable(crate::v1::AnswerUnavailable {
+            hold: false,
+            has_crashed: true,
+            reason,
+            ..
+        })) if weighs_evidence => AnswerKind::Crashed {
+            reason: reason_of(reason)?,
+        },
         Some(answer::Answer::Unavailable(unavailable)) => AnswerKind::Unavailable {
             after_ms: if unavailable.hold {
                 HOLD_MS

@@ -250,7 +250,8 @@ impl Node {
             }));
         }
         for answer in request.answers {
-            let Some(kind) = checked(answer_of(answer.answer)) else {
+            let Some(kind) = checked(answer_of(answer.answer, ordo_core::FeatureLevel::LATEST))
+            else {
                 continue;
             };
             assert!(!matches!(kind, AnswerKind::Retry { after_ms, .. } if after_ms > 86_400_000));

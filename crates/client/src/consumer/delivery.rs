@@ -486,6 +486,7 @@ impl Delivery {
                 reason: bounded_reason(reason),
             }),
             Answer::Reject { reason } => Kind::Reject(AnswerReject {
+                is_own: false,
                 reason: bounded_reason(reason),
             }),
             Answer::Unavailable {
@@ -494,6 +495,7 @@ impl Delivery {
                 hold,
                 reason,
             } => Kind::Unavailable(AnswerUnavailable {
+                has_crashed: false,
                 after_ms: pause_ms(after),
                 reason: bounded_reason(reason),
                 sent,

@@ -7,7 +7,7 @@
 //! For example, the failed message 7 is held in turn 2. An operator retries 7 just as the leader proposes `TimeUp`, and
 //! both name turn 2. If the retry comes first in the log, the turn is raised, and `TimeUp` is refused as stale.
 
-use super::answer::RejectionTrigger;
+use super::give_up::RejectionTrigger;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, Edit, Resolve};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageKey, Sequence, Turn};

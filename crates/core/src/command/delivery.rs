@@ -128,9 +128,19 @@ pub enum AnswerKind {
         /// The reason for the transient failure.
         reason: String,
     },
-    /// The receiver has permanently rejected the message.
+    /// The receiver has refused the message, which receivers also do during an outage.
     Reject {
         /// The reason for the rejection.
+        reason: String,
+    },
+    /// The application has stated that the message itself is invalid. Since feature level 10.
+    OwnReject {
+        /// The reason for the rejection.
+        reason: String,
+    },
+    /// The program that was handling the message has crashed. This answer counts as a loss. Since feature level 10.
+    Crashed {
+        /// How the program ended.
         reason: String,
     },
     /// The receiver's stored position is below the last acknowledged message. Since feature level 7.

@@ -257,6 +257,7 @@ impl DeliveryStreamTask {
         if !frame.answers.is_empty() {
             let (answers, commands) = PendingAnswers::check(
                 context.rules,
+                context.proposer.level(),
                 context.proposer.applied_index(),
                 frame.answers,
                 &mut self.subscriptions,

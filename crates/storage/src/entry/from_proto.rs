@@ -561,6 +561,8 @@ fn answer_from_proto(c: proto::Answer) -> Result<Answer, DecodeError> {
             reason: p.reason,
         },
         From::Reject(reason) => AnswerKind::Reject { reason },
+        From::OwnReject(reason) => AnswerKind::OwnReject { reason },
+        From::Crashed(reason) => AnswerKind::Crashed { reason },
         From::Unavailable(p) => AnswerKind::Unavailable {
             after_ms: p.after_ms,
             sent: p.sent,

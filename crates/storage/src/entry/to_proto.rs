@@ -537,6 +537,8 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
         }),
         AnswerKind::Retry { after_ms, reason } => To::Retry(postpone(*after_ms, false, reason)),
         AnswerKind::Reject { reason } => To::Reject(reason.clone()),
+        AnswerKind::OwnReject { reason } => To::OwnReject(reason.clone()),
+        AnswerKind::Crashed { reason } => To::Crashed(reason.clone()),
         AnswerKind::Unavailable {
             after_ms,
             sent,

@@ -52,7 +52,12 @@ impl InterfaceModel {
         let rejected = match &c.kind {
             AnswerKind::Unavailable { .. } => None,
             _ if !is_message => return Err(Refusal::SkipMarker(c.sequence)),
-            AnswerKind::Reject { reason } => Some((FailCause::DeliveryRejected, reason)),
+            AnswerKind::Crashed { .. } => {
+                unreachable!("the model's consumers do not report crashes")
+            }
+            AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => {
+                Some((FailCause::DeliveryRejected, reason))
+            }
             AnswerKind::Retry { reason, .. } => {
                 let max = self.config.destinations[number].max_attempts;
                 (attempts >= max).then_some((FailCause::DeliveryAttempts, reason))

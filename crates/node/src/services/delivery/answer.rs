@@ -3,8 +3,8 @@
 use crate::context::Context;
 use ordo_core::limits::{HOLD_MS, NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX};
 use ordo_core::{
-    AnswerKind, Command, DestinationNumber, Epoch, InterfaceId, NoteDelivery, Refusal, Reply,
-    Rules, Sequence, TrackReplies,
+    AnswerKind, Command, DestinationNumber, Epoch, FeatureLevel, InterfaceId, NoteDelivery,
+    Refusal, Reply, Rules, Sequence, TrackReplies,
 };
 use ordo_wire::awaited::{awaited_from_proto, changes_from_proto};
 use ordo_wire::request::{answer_of, check_bytes, reply_of};
@@ -54,6 +54,7 @@ impl PendingAnswers {
     /// not affect the ack.
     pub(super) fn check(
         rules: &dyn Rules,
+        level: FeatureLevel,
         applied_index: u64,
         answers: Vec<v1::Answer>,
         subscriptions: &mut BTreeMap<u32, Option<SubscriptionGrant>>,
@@ -66,7 +67,7 @@ impl PendingAnswers {
             let number = answer.subscription;
             let granted = subscriptions.get_mut(&number).and_then(Option::as_mut);
             let (command, name) =
-                match command_of(rules, applied_index, granted, answer, &mut notes) {
+                match command_of(rules, level, applied_index, granted, answer, &mut notes) {
                     Ok(converted) => converted,
                     Err(failure) => {
                         plan.push((number, AnswerHandling::Refused(failure.into())));
@@ -134,6 +135,7 @@ impl PendingAnswers {
 
 fn command_of(
     rules: &dyn Rules,
+    level: FeatureLevel,
     applied_index: u64,
     granted: Option<&mut SubscriptionGrant>,
     mut answer: v1::Answer,
@@ -209,17 +211,19 @@ fn command_of(
             0
         };
     }
-    let kind = answer_of(answer.answer)?;
+    let kind = answer_of(answer.answer, level)?;
     let name = match kind {
         AnswerKind::Ack => "ack",
         AnswerKind::Retry { .. } => "retry",
-        AnswerKind::Reject { .. } => "reject",
+        AnswerKind::Reject { .. } | AnswerKind::OwnReject { .. } => "reject",
         AnswerKind::Unavailable {
             after_ms: HOLD_MS, ..
         }
         | AnswerKind::Behind { .. } => "held",
         AnswerKind::Unavailable { sent: false, .. } => "unavailable",
-        AnswerKind::Unavailable { sent: true, .. } => "unavailable_sent",
+        AnswerKind::Unavailable { sent: true, .. } | AnswerKind::Crashed { .. } => {
+            "unavailable_sent"
+        }
     };
     Ok((
         ordo_core::Answer {

@@ -15,6 +15,7 @@ async fn a_lab_that_is_down_is_tried_again_with_the_head_alone() {
     let mut deliver = node.deliver("a").await;
     deliver.until(|all| deliveries(all).len() == 2).await;
     let down = v1::AnswerUnavailable {
+        has_crashed: false,
         stored: None,
         after_ms: 300,
         reason: "connection refused".into(),

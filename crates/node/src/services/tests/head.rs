@@ -6,6 +6,7 @@ use tonic::Code;
 /// The answer of a receiver that fell silent after it was sent the message; nothing is sent for an hour.
 fn silent(sequence: u64, epoch: u64) -> v1::DeliverRequest {
     let silent = v1::AnswerUnavailable {
+        has_crashed: false,
         stored: None,
         after_ms: 3_600_000,
         reason: "no reply".into(),

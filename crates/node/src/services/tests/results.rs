@@ -70,6 +70,7 @@ fn ack() -> Answer {
 
 fn reject(reason: &str) -> Answer {
     Answer::Reject(v1::AnswerReject {
+        is_own: true,
         reason: reason.into(),
     })
 }
@@ -83,6 +84,7 @@ fn retry() -> Answer {
 
 fn timeout(hold: bool) -> Answer {
     Answer::Unavailable(v1::AnswerUnavailable {
+        has_crashed: false,
         stored: None,
         after_ms: 0,
         reason: "no acknowledgement".into(),
