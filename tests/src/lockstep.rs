@@ -160,7 +160,11 @@ async fn create_interfaces(nodes: &Nodes, settings: Settings) -> Result<()> {
         ..Default::default()
     };
     let config = match settings {
-        Settings::Default => config,
+        // Only the safe preset keeps payloads, so that the two counts show what keeping costs.
+        Settings::Default => proto::InterfaceConfig {
+            keep_original: Some(false),
+            ..config
+        },
         Settings::Safe => config.safe(),
     };
     let admin = nodes.cluster()?.admin();

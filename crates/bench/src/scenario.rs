@@ -47,8 +47,9 @@ pub struct BenchScenario {
     /// Send as a producer that derives its ids from its data, so that the cluster stores them and looks them up.
     #[arg(long)]
     pub own_ids: bool,
-    /// Run as the guides recommend: interfaces have the safe preset and final rejections, and each message has a key
-    /// and the producer's own id. Workers reject the messages that --fail-permille selects.
+    /// Give the interfaces the safe preset and final rejections, and each message a key and the producer's own id.
+    /// Workers reject the messages that --fail-permille selects. Without this, interfaces keep no payloads and have no
+    /// circuit breaker, so that a selected message fails after exactly --tries attempts.
     #[arg(long, conflicts_with = "tries")]
     pub safe: bool,
     /// Messages per thousand that fail every attempt of the second stage.

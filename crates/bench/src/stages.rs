@@ -67,7 +67,16 @@ fn interface_config(workload: &BenchWorkload, scenario: &BenchScenario) -> Inter
         dead_letters_max: u32::MAX,
         ..InterfaceConfig::default()
     };
-    if scenario.safe { config.safe() } else { config }
+    if scenario.safe {
+        return config.safe();
+    }
+    InterfaceConfig {
+        // With a circuit breaker, a message that is chosen to fail would wait until another one has passed.
+        breaker_failures: Some(0),
+        // Keep no payloads, so that the disk does not fill in a long run.
+        keep_original: Some(false),
+        ..config
+    }
 }
 
 /// Starts the workers of every stage, each with its own connection. `clusters` has one client per stage. With chained

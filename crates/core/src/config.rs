@@ -1,7 +1,10 @@
 //! An interface's configuration, with defaults and validation.
 //!
 //! The leader fills in the defaults and validates a configuration before proposing it. Apply can therefore rely on the
-//! limits, and the defaults of a later version cannot change the meaning of an old entry.
+//! limits, and the defaults of a later version cannot change the meaning of an old entry. Only the defaults that depend
+//! on the feature level are filled in by apply (`config/failure_defaults.rs`).
+
+mod failure_defaults;
 
 use crate::ids::{DestinationNumber, StageNumber};
 use crate::level::FeatureLevel;
@@ -85,6 +88,9 @@ pub struct InterfaceConfig {
     /// The number of failed messages at which the circuit breaker opens; 0 disables the breaker. Since feature level 8.
     #[serde(skip)]
     pub breaker_failures: u32,
+    /// True if `breaker_failures` was explicitly set to 0, so that it gets no default. Since feature level 10.
+    #[serde(skip)]
+    pub is_breaker_off: bool,
     /// Internal state, not a user setting. After the stages were changed while the interface had messages or dead
     /// letters, apply keeps all current and former stages here, indexed by stage number. The entry for an unused number
     /// has an empty name.
@@ -201,6 +207,9 @@ pub struct DestinationConfig {
     /// rejected; 0 for no limit.
     #[serde(skip)]
     pub max_losses: u32,
+    /// True if `max_losses` was explicitly set to 0, so that it gets no default. Since feature level 10.
+    #[serde(skip)]
+    pub is_loss_limit_off: bool,
     /// The number of consecutive refused messages at which the destination halts; 0 disables this limit.
     #[serde(skip)]
     pub halt_after_failures: u32,
@@ -252,6 +261,7 @@ impl Default for InterfaceConfig {
             keep_original: false,
             managed_by: String::new(),
             breaker_failures: 0,
+            is_breaker_off: false,
             numbered_stages: Vec::new(),
         }
     }
@@ -286,6 +296,7 @@ impl DestinationConfig {
             max_attempts: ATTEMPTS_DEFAULT,
             max_in_flight: IN_FLIGHT_DEFAULT,
             max_losses: 0,
+            is_loss_limit_off: false,
             halt_after_failures: 0,
             on_failure: OnFailure::Skip,
             on_reject: OnReject::Fail,
@@ -556,8 +567,7 @@ impl InterfaceConfig {
         if let Some(field) = self.final_rejection_field()
             && (self.keep_payload_hours == 0 || !self.keep_original)
         {
-            let allowed =
-                "fail, unless the interface keeps payloads and originals, as with the safe preset";
+            let allowed = "fail, unless the interface keeps payloads and originals";
             return Err(ConfigError::new(field, OnReject::Final, allowed));
         }
         if self.silence_ms > 0 {

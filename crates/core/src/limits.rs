@@ -130,7 +130,9 @@ pub const IDENTITIES_MAX: usize = 100_000;
 pub const GRANTS_PER_IDENTITY_MAX: usize = 256;
 /// The maximum number of denied certificate serial numbers.
 pub const DENIED_SERIALS_MAX: usize = 10_000;
-/// The value of `breaker_failures` that the safe configuration preset sets.
+/// The default number of hours for which clients let a new interface keep payloads and originals.
+pub const KEEP_PAYLOAD_HOURS_DEFAULT: u32 = 24;
+/// The default `breaker_failures`.
 pub const BREAKER_FAILURES_DEFAULT: u32 = 5;
 /// The lowest allowed `breaker_failures`. With 1, every failure would open the circuit breaker and be excused, so no
 /// bad message could ever fail.
@@ -231,7 +233,7 @@ pub const RESEND_HOURS: u64 = DEDUP_HOURS;
 pub const ATTEMPTS_DEFAULT: u32 = 3;
 /// The highest `max_attempts` that a stage or a destination may configure.
 pub const ATTEMPTS_MAX: u32 = 1_000;
-/// The default `max_losses` of a stage.
+/// The default `max_losses` of a stage or a destination.
 pub const LOSSES_DEFAULT: u32 = 3;
 /// The highest `max_losses` that a stage or a destination may configure.
 pub const LOSSES_MAX: u32 = 1_000;

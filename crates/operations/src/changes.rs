@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ordo_client::proto::interface_change::Change;
 use ordo_client::proto::{
-    CreateInterfaceRequest, DeleteInterfaceRequest, FailureAction, Interface, InterfaceChange,
-    InterfaceConfig, UpdateInterfaceRequest,
+    CreateInterfaceRequest, DeleteInterfaceRequest, DestinationConfig, FailureAction, Interface,
+    InterfaceChange, InterfaceConfig, UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason, Uuid};
 use ordo_wire::instance::Instance;
@@ -28,6 +28,10 @@ use crate::{settings, stages};
 /// The warning for a change that tries to open an interface which is switched back.
 pub const STAYS_SWITCHED_BACK: &str =
     "it stays switched back, and accepts no messages until `ordo interface switch-over`";
+
+/// The warning for a setting that is turned off while the cluster cannot yet record that.
+pub const ZERO_NOT_RECORDED: &str = "below feature level 10, a 0 for breaker_failures or a destination's max_losses is not \
+     recorded, and the raise turns the setting on; set it again after the raise";
 
 /// The warning for a declaration with `hold_key`, which covers fewer failures than the command-line option
 /// `--hold-key`.
@@ -206,14 +210,6 @@ impl ChangePlan {
         self.instances.get(&step.name).map_or("", String::as_str)
     }
 
-    /// Returns true if the plan creates an interface for which the `safe` settings preset [is advisable](lacks_preset).
-    pub fn creates_without_preset(&self) -> bool {
-        self.steps.iter().any(|step| match &step.change {
-            Change::Create(request) => request.config.as_ref().is_some_and(lacks_preset),
-            _ => false,
-        })
-    }
-
     /// Returns the number of changes that the plan will send to the cluster.
     pub fn changes(&self) -> usize {
         self.steps.len()
@@ -359,7 +355,9 @@ impl ChangePlan {
     fn create(&mut self, declared: Declaration) {
         let name = declared.name;
         let line = declared.line;
-        let config = declared.config;
+        let mut config = declared.config;
+        // The declaration is complete, so the client library must add no default.
+        config.keep_original.get_or_insert(false);
         let start = declared.start;
         let settings = settings::non_defaults(&config)
             .into_iter()
@@ -377,7 +375,7 @@ impl ChangePlan {
                 held: start.held,
                 first_sequence: start.first_sequence,
                 first_sequence_pending: start.is_pending,
-                held_like: Default::default(),
+                ..Default::default()
             }),
         });
     }
@@ -435,6 +433,12 @@ impl ChangePlan {
         mut config: InterfaceConfig,
         options: &ChangePlanOptions,
     ) {
+        if lacks_zero(&interface, &config) {
+            self.ignore(&interface, ZERO_NOT_RECORDED);
+        }
+        if let Some(before) = &interface.config {
+            settings::align_failure_defaults(&mut config, before);
+        }
         let warnings = losses(&interface, &config)
             .into_iter()
             .map(|loss| loss.text)
@@ -488,6 +492,7 @@ impl ChangePlan {
                 discard: options.discard,
                 live: options.live,
                 update_mask,
+                ..Default::default()
             }),
         });
     }
@@ -538,10 +543,19 @@ fn is_managed(interface: &Interface) -> bool {
     is_marked || interface.name.starts_with("jms-bridge/")
 }
 
-/// Returns true if the `safe` settings preset is advisable: the interface has no circuit breaker, and no program
-/// manages it.
-pub fn lacks_preset(config: &InterfaceConfig) -> bool {
-    config.breaker_failures() == 0 && config.managed_by().is_empty()
+/// Returns true if `asked` turns off `breaker_failures` or a destination's `max_losses`, and the node reports that setting
+/// of `interface` as not set, which means that the cluster is below feature level 10. Managed interfaces are exempt,
+/// because a JMS bridge's lock gets no defaults at any level.
+pub fn lacks_zero(interface: &Interface, asked: &InterfaceConfig) -> bool {
+    let Some(reported) = interface.config.as_ref().filter(|_| !is_managed(interface)) else {
+        return false;
+    };
+    let lacks_at = |asked: &DestinationConfig| {
+        mask::same_name(&reported.destinations, asked)
+            .is_some_and(|reported| (asked.max_losses, reported.max_losses) == (Some(0), None))
+    };
+    (asked.breaker_failures, reported.breaker_failures) == (Some(0), None)
+        || asked.destinations.iter().any(lacks_at)
 }
 
 fn lets_keys_overtake(config: &InterfaceConfig) -> bool {

@@ -223,6 +223,7 @@ impl DeclarationReader<'_> {
             if is_safe {
                 preset::make_safe(&mut config, &named);
             }
+            settings::keep_by_default(&mut config, &named);
             let error = match settings::completed(config.clone()) {
                 Ok(config) => {
                     return Some(Declaration {

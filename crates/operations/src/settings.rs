@@ -14,6 +14,7 @@ use ordo_client::proto::{DestinationConfig, InterfaceConfig, KeptHeaders, StageC
 use ordo_core::{ConfigError, limits};
 use ordo_format::values::{on_failure, on_failure_text, span_text};
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
+use ordo_wire::mask::same_name;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -48,7 +49,8 @@ settings! {
     on_failure, on_failure: on_failure_text(config.on_failure.as_ref()),
         config.on_failure = Some(on_failure(&value::lowercase_words(text))?);
     halt_after_failures, halt_after_failures: config.halt_after_failures, config.halt_after_failures = value::count(text, 0)?;
-    breaker_failures, breaker_failures: config.breaker_failures(), set_breaker_failures(config, value::count(text, 0)?);
+    breaker_failures, breaker_failures: config.breaker_failures.unwrap_or(limits::BREAKER_FAILURES_DEFAULT),
+        config.breaker_failures = Some(value::count(text, 0)?);
     hold_key, hold_key: config.hold_key, config.hold_key = value::boolean(text)?;
     window, window: config.window, config.window = value::count(text, 1)?;
     backlog, backlog: config.backlog, config.backlog = value::count(text, 1)?;
@@ -79,10 +81,11 @@ const OTHER_KEYS: [&str; 3] = ["safe", "held", "first_sequence"];
 /// The default configuration. It includes one stage, to provide the default stage settings.
 static DEFAULTS: LazyLock<InterfaceConfig> = LazyLock::new(|| {
     let stages = vec![StageConfig::named("default".to_owned())];
-    let config = InterfaceConfig {
+    let mut config = InterfaceConfig {
         stages,
         ..Default::default()
     };
+    config.keep_by_default();
     completed(config).expect("the defaults are valid")
 });
 
@@ -261,6 +264,41 @@ fn keep_records_for_payloads(config: &mut InterfaceConfig) -> bool {
     is_short
 }
 
+/// Fills in what an interface keeps by default, except for the settings whose protocol field names are in `given`:
+/// payloads for 24 hours, and originals if payloads are kept. `keep_original` is always set afterward, so that the client
+/// library adds no default of its own.
+pub(crate) fn keep_by_default(config: &mut InterfaceConfig, given: &[&str]) {
+    if !given.contains(&"keep_payload_hours") && config.keep_payload_hours == 0 {
+        config.keep_payload_hours = limits::KEEP_PAYLOAD_HOURS_DEFAULT;
+    }
+    let by_default = !given.contains(&"keep_original") && config.keep_payload_hours > 0;
+    config.keep_original.get_or_insert(by_default);
+}
+
+/// Writes `breaker_failures` and each destination's `max_losses` as the node would report them after an update of
+/// `before`, so that an unchanged configuration equals the node's. A node omits such a setting only where it is off by
+/// default, as below feature level 10.
+pub(crate) fn align_failure_defaults(config: &mut InterfaceConfig, before: &InterfaceConfig) {
+    config.breaker_failures = match before.breaker_failures {
+        Some(_) => config
+            .breaker_failures
+            .or(Some(limits::BREAKER_FAILURES_DEFAULT)),
+        None => config.breaker_failures.filter(|failures| *failures > 0),
+    };
+    for destination in &mut config.destinations {
+        let existing = same_name(&before.destinations, destination);
+        match (
+            existing.map(|existing| existing.max_losses),
+            destination.max_losses,
+        ) {
+            (Some(old @ Some(limits::LOSSES_DEFAULT)), None) | (Some(old @ None), Some(0)) => {
+                destination.max_losses = old;
+            }
+            _ => {}
+        }
+    }
+}
+
 /// Returns the names of the headers that are stored with message records.
 pub fn kept_headers(config: &InterfaceConfig) -> &[String] {
     config
@@ -283,14 +321,6 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
 fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
     if config.keep_original() != keep {
         config.keep_original = Some(keep);
-    }
-}
-
-/// Sets the circuit breaker's threshold. Like [`set_kept_headers`], it writes the field only on a change, so that an
-/// unchanged configuration still equals the node's.
-fn set_breaker_failures(config: &mut InterfaceConfig, failures: u32) {
-    if config.breaker_failures() != failures {
-        config.breaker_failures = Some(failures);
     }
 }
 
@@ -363,9 +393,12 @@ pub(crate) fn defaults() -> InterfaceConfig {
 pub(crate) fn non_defaults(config: &InterfaceConfig) -> Vec<(&'static str, String)> {
     static TEXTS: LazyLock<[String; SETTINGS.len()]> = LazyLock::new(|| texts(&defaults()));
     let all = keys().zip(texts(config)).zip(TEXTS.iter());
-    all.filter(|((_, text), default)| text != *default)
-        .map(|(setting, _)| setting)
-        .collect()
+    all.filter(|((key, text), default)| match *key {
+        "keep_original" => config.keep_original() != (config.keep_payload_hours > 0),
+        _ => text != *default,
+    })
+    .map(|(setting, _)| setting)
+    .collect()
 }
 
 /// Returns the settings of a stage that differ from their defaults, as `(key, text)` pairs.
@@ -382,13 +415,20 @@ pub(crate) fn destination_non_defaults(
 
 /// Describes each difference between two complete configurations, such as `window: 100000 → 500`.
 pub(crate) fn differences(old: &InterfaceConfig, new: &InterfaceConfig) -> Vec<String> {
+    // Where the node omits `breaker_failures` or `max_losses`, the setting is off rather than at its default.
+    let mut old = old.clone();
+    old.breaker_failures = old.breaker_failures.or(new.breaker_failures.and(Some(0)));
+    for destination in &mut old.destinations {
+        let given = same_name(&new.destinations, destination).and_then(|new| new.max_losses);
+        destination.max_losses = destination.max_losses.or(given.and(Some(0)));
+    }
     let with_names = |config: &InterfaceConfig| {
         let mut texts = texts(config);
         texts[0] = names(&config.stages);
         texts[1] = names(&config.destinations);
         texts
     };
-    let mut lines = changed("", keys(), with_names(old), with_names(new));
+    let mut lines = changed("", keys(), with_names(&old), with_names(new));
     lines.extend(changed_parts(&old.stages, &new.stages, &DEFAULTS.stages[0]));
     lines.extend(changed_parts(
         &old.destinations,

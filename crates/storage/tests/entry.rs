@@ -120,6 +120,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
         on_failure,
         halt_after_failures: 0,
         max_losses: 0,
+        is_loss_limit_off: n.1.is_multiple_of(2),
         on_reject: on_reject(n.0),
     });
     let stages = prop::collection::vec(stage, 0..4);
@@ -154,6 +155,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             managed_by: Default::default(),
             numbered_stages: Vec::new(),
             breaker_failures: failures.0 % 21,
+            is_breaker_off: failures.0.is_multiple_of(42),
         },
     )
 }

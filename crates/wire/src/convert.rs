@@ -175,6 +175,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: ZeroMeaning) -> Interfac
             max_in_flight: zero.or(destination.max_in_flight, limits::IN_FLIGHT_DEFAULT),
             on_failure: on_failure_from_proto(destination.on_failure),
             max_losses: destination.max_losses.unwrap_or(0),
+            is_loss_limit_off: destination.max_losses == Some(0),
             halt_after_failures: destination.halt_after_failures.unwrap_or(0),
             on_reject: on_reject_from_proto(destination.on_reject),
         });
@@ -203,6 +204,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: ZeroMeaning) -> Interfac
         kept_headers: config.kept_headers.unwrap_or_default().names,
         keep_original: config.keep_original.unwrap_or(false),
         breaker_failures: config.breaker_failures.unwrap_or(0),
+        is_breaker_off: config.breaker_failures == Some(0),
         keep_id_hours: nonzero_or(
             config.keep_id_hours.unwrap_or(0),
             limits::DEDUP_HOURS as u32,
@@ -296,8 +298,9 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
             max_in_flight: destination.max_in_flight,
             on_failure: on_failure_to_proto(destination.on_failure),
             // Absent rather than 0, so that log entries and stored rows without these limits are identical to those of
-            // feature level 2.
-            max_losses: Some(destination.max_losses).filter(|losses| *losses > 0),
+            // feature level 2. A present 0 means that the limit was turned off.
+            max_losses: Some(destination.max_losses)
+                .filter(|losses| *losses > 0 || destination.is_loss_limit_off),
             halt_after_failures: Some(destination.halt_after_failures)
                 .filter(|failures| *failures > 0),
             on_reject: on_reject_to_proto(destination.on_reject),
@@ -325,7 +328,8 @@ pub fn interface_config_to_row(config: &InterfaceConfig) -> v1::InterfaceConfig 
             names: config.kept_headers.clone(),
         }),
         keep_original: config.keep_original.then_some(true),
-        breaker_failures: Some(config.breaker_failures).filter(|failures| *failures > 0),
+        breaker_failures: Some(config.breaker_failures)
+            .filter(|failures| *failures > 0 || config.is_breaker_off),
         keep_id_hours: Some(config.keep_id_hours)
             .filter(|hours| u64::from(*hours) != limits::DEDUP_HOURS),
         managed_by: Some(config.managed_by.clone()).filter(|manager| !manager.is_empty()),

@@ -19,7 +19,7 @@ pub mod mask;
 pub mod migration;
 pub mod order;
 pub mod phrases;
-mod preset;
+pub mod preset;
 pub mod reason_id;
 pub mod request;
 pub mod shape;

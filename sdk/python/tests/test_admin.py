@@ -114,7 +114,7 @@ async def test_the_safe_preset_yields_to_other_settings_and_weakens_nothing(clie
     config = ordo.InterfaceConfig(breaker_failures=0, keep_payload_hours=24, keep_original=False)
     skipping = ordo.DestinationConfig("x", on_failure=ordo.FailurePolicy())
     weak = await admin.create_interface("b", config, destinations=[skipping, "y"], safe=True)
-    assert settings(weak) == (None, True, 24, None, None, hold_key)
+    assert settings(weak) == (0, True, 24, None, None, hold_key)
     updated = await admin.update_interface("b", weak.config, config_version=weak.config_version, safe=True)
     assert settings(updated) == (5, True, 168, True, hold_key, hold_key)
 
@@ -123,6 +123,20 @@ async def test_the_safe_preset_yields_to_other_settings_and_weakens_nothing(clie
     strict = await admin.create_interface("c", config, destinations=[halting], safe=True)
     updated = await admin.update_interface("c", ordo.InterfaceConfig(), config_version=strict.config_version, safe=True)
     assert settings(strict) == settings(updated) == (9, False, 720, True, halt)
+
+
+async def test_a_default_that_is_turned_off_stays_off(client: ordo.Client) -> None:
+    def settings(interface: ordo.Interface) -> tuple[object, ...]:
+        it = interface.config
+        return it.breaker_failures, it.destinations[0].max_losses, it.keep_payload_hours, it.keep_original
+
+    admin = client.admin
+    assert settings(await admin.create_interface("a")) == (5, 3, 24, True)
+    config = ordo.InterfaceConfig(breaker_failures=0, keep_payload_hours=0)
+    off = await admin.create_interface("b", config, destinations=[ordo.DestinationConfig("x", max_losses=0)])
+    config = dataclasses.replace(off.config, window=9)
+    updated = await admin.update_interface("b", config, config_version=off.config_version)
+    assert settings(off) == settings(updated) == settings(await admin.pause_interface("b")) == (0, 0, 0, None)
 
 
 async def test_a_live_update_with_a_mask_changes_only_the_stages(client):

@@ -17,7 +17,6 @@ use crate::output::{self, Output};
 const AFTER_HELP: &str = r#"A TOML file has templates for shared settings, and interfaces:
 
   [template.lab]
-  safe = true
   stages = ["validate", { name = "enrich", max_attempts = 5 }]
   destinations = ["lis"]
   expect_every = "30m"
@@ -29,8 +28,8 @@ const AFTER_HELP: &str = r#"A TOML file has templates for shared settings, and i
 
 A CSV file has a `name` column and one column for each setting. An empty cell means the default:
 
-  name,safe,stages,destinations,expect_every,stage.enrich.max_attempts
-  lab/north,true,validate enrich,lis,30m,5
+  name,stages,destinations,expect_every,stage.enrich.max_attempts
+  lab/north,validate enrich,lis,30m,5
 
 The settings are the options of `ordo interface create`: {keys}, stage.NAME.KEY and destination.NAME.KEY. A setting that is not named gets its default; hold_key does not change the default of a destination's on_failure. With `safe`, an existing interface keeps the longer retentions and the failure policies that the file does not name. `paused`, `draining` and `managed_by` change only if the file names them. `held` and `first_sequence` (a number, or `pending`) act only when an interface is created, and no file ends an operator hold or switches an interface over. Where the default of an omitted setting would delete stored data, the file is refused without --reset-omitted.
 
@@ -97,9 +96,6 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     args.plan.check(&plan.id())?;
     let report = bulk::carry_out(&admin, &plan, args.dry_run).await?;
     bulk::show(output, &report)?;
-    if plan.creates_without_preset() {
-        super::interface::advise_preset("give new interfaces `safe = true`");
-    }
     if report.undeclared > 0 {
         output::note(&format!(
             "note: the file does not declare {} of the cluster; only --prune deletes interfaces",

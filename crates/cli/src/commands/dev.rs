@@ -216,7 +216,7 @@ fn announce(global: &Global, addresses: &DevAddresses) -> Result<()> {
          metrics  http://{http}/metrics\n  \
          data     {dir}\n\n\
          In another terminal:\n\n{export}  \
-         ordo interface create hello --safe\n  \
+         ordo interface create hello\n  \
          echo hello | ordo produce hello\n  \
          ordo consume hello --count 1"
     ))

@@ -10,8 +10,6 @@ mod release;
 mod settings;
 mod update;
 
-use std::io::{self, IsTerminal};
-
 use anyhow::{Result, bail};
 use clap::builder::RangedU64ValueParser;
 use ordo_client::Admin;
@@ -257,37 +255,21 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         paused: create.paused,
         ..Default::default()
     };
-    create.settings.apply(&mut given)?;
-    create.settings.apply_preset(&mut given)?;
+    create.settings.apply_to_new(&mut given)?;
     let mut preferred = given.clone();
     if given.hold_key {
         preferred.hold_keys_at_destinations();
     }
     let request = CreateInterfaceRequest {
-        held_like: Default::default(),
         name: create.name.clone(),
         config: Some(preferred),
         held: create.held,
         first_sequence: create.first_sequence.unwrap_or(0),
         first_sequence_pending: create.first_sequence_pending,
+        ..Default::default()
     };
     let created = admin.create_interface_with(request).await?;
     create.settings.note_ineffective_options(&given);
-    if !create.settings.safe && changes::lacks_preset(&given) {
-        advise_preset(&format!(
-            "run `ordo interface update {} --safe`",
-            create.name
-        ));
-    }
+    settings::note_unrecorded_zero(&given, &created);
     Ok(created.into())
-}
-
-/// Recommends the `safe` preset if standard error is a terminal, so that scripts do not see the advice. `how` says how
-/// to enable the preset.
-pub fn advise_preset(how: &str) {
-    if io::stderr().is_terminal() {
-        output::note(&format!(
-            "note: so that messages wait out an outage instead of failing, {how}"
-        ));
-    }
 }

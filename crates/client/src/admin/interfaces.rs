@@ -3,6 +3,7 @@
 use super::Admin;
 use super::call::{AdminCallKind, present};
 use crate::error::{CallError, Refusal};
+use ordo_wire::v1::interface_change::Change;
 use ordo_wire::v1::{
     ChangeInterfacesRequest, CreateInterfaceRequest, DeleteInterfaceRequest,
     ExplainInterfaceRequest, ExplainInterfaceResponse, GetInterfaceRequest, Interface,
@@ -11,8 +12,9 @@ use ordo_wire::v1::{
 };
 
 impl Admin {
-    /// Creates an interface. Values that are 0 or empty in `config` get their defaults. [`InterfaceConfig::safe`] adds
-    /// the recommended settings.
+    /// Creates an interface. Values that are 0 or empty in `config` get their defaults, but `Some(0)` turns
+    /// `breaker_failures` or a destination's `max_losses` off. Payloads and originals are
+    /// [kept for 24 hours](InterfaceConfig::keep_by_default) unless `keep_original` is set.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -36,13 +38,15 @@ impl Admin {
     /// See [`CallError`].
     pub async fn create_interface_with(
         &self,
-        request: CreateInterfaceRequest,
+        mut request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
+        complete_creation(&mut request);
         let response = self.call(AdminCallKind::Change, request).await?;
         present(response.interface)
     }
 
     /// Replaces an interface's whole configuration; `config_version` is the version that the change is based on.
+    /// Change a configuration that was read: a `keep_payload_hours` of 0 deletes the kept payloads.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -68,8 +72,9 @@ impl Admin {
     /// See [`CallError`].
     pub async fn update_interface_with(
         &self,
-        request: UpdateInterfaceRequest,
+        mut request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
+        request.zero_is_off = true;
         present(self.call(AdminCallKind::Change, request).await?.interface)
     }
 
@@ -87,8 +92,7 @@ impl Admin {
             .config
             .as_ref()
             .and_then(|after| ordo_wire::mask::between(before, after));
-        let response = self.call(AdminCallKind::Change, request).await?;
-        present(response.interface)
+        self.update_interface_with(request).await
     }
 
     /// Deletes an interface and frees its name. The interface must be drained and have no dead letters, unless
@@ -126,10 +130,17 @@ impl Admin {
     /// See [`Admin::change_interfaces`].
     pub async fn change_instances(
         &self,
-        changes: Vec<InterfaceChange>,
+        mut changes: Vec<InterfaceChange>,
         instances: Vec<String>,
         dry_run: bool,
     ) -> Result<Vec<Result<u64, Refusal>>, CallError> {
+        for item in &mut changes {
+            match &mut item.change {
+                Some(Change::Create(request)) => complete_creation(request),
+                Some(Change::Update(request)) => request.zero_is_off = true,
+                _ => {}
+            }
+        }
         let count = changes.len();
         let kind = AdminCallKind::change_unless(dry_run);
         let request = ChangeInterfacesRequest {
@@ -231,4 +242,9 @@ impl Admin {
         };
         self.call(AdminCallKind::Read, request).await
     }
+}
+
+fn complete_creation(request: &mut CreateInterfaceRequest) {
+    request.zero_is_off = true;
+    request.config.get_or_insert_default().keep_by_default();
 }

@@ -171,7 +171,11 @@ impl CommandContext<'_> {
         let (action, detail) = match command {
             Command::CreateInterface(c) => ("create", format_changes(describe_start(c.start))),
             Command::UpdateInterface(c) => {
-                let changes = interface.map(|interface| interface.config.changes(&c.config));
+                let changes = interface.map(|interface| {
+                    let mut config = c.config.clone();
+                    config.fill_failure_defaults(&interface.name, self.level);
+                    interface.config.changes(&config)
+                });
                 let mut changes = changes.unwrap_or_default();
                 if c.discard {
                     changes.insert(

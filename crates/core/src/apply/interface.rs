@@ -29,7 +29,10 @@ impl CommandContext<'_> {
             .try_for_each(|(level, setting)| self.check_level(level, setting))
     }
 
-    pub(super) fn create_interface(&mut self, command: CreateInterface) -> Result<Reply, Refusal> {
+    pub(super) fn create_interface(
+        &mut self,
+        mut command: CreateInterface,
+    ) -> Result<Reply, Refusal> {
         self.check_settings(
             command
                 .start
@@ -44,6 +47,9 @@ impl CommandContext<'_> {
         if let Some(existing) = self.state.interfaces.get(&id) {
             return Err(Refusal::InterfaceExists(existing.name.to_string()));
         }
+        command
+            .config
+            .fill_failure_defaults(&command.name, self.level);
         let mut interface = Interface::new(id, command.name, command.config);
         interface.incarnation = self.state.incarnation();
         for destination in &mut interface.destinations {
@@ -96,6 +102,9 @@ impl CommandContext<'_> {
         let level = context.level;
         let now = context.clock.cluster_time;
         context.interface.check_update(&command, level, now)?;
+        command
+            .config
+            .fill_failure_defaults(&context.interface.name, level);
         if let Some(numbered) = context
             .interface
             .config

@@ -7,6 +7,8 @@ use crate::command::RaiseLevel;
 use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl CommandContext<'_> {
     /// Raises the cluster's feature level, starting with the next command. A request for the same or a lower level is
@@ -29,12 +31,44 @@ impl CommandContext<'_> {
             {
                 self.convert_repair_holds();
             }
+            if self.state.level < FeatureLevel::FAILURE_DEFAULTS
+                && command.level >= FeatureLevel::FAILURE_DEFAULTS
+            {
+                self.fill_failure_defaults(command.level);
+            }
             self.state.level = command.level;
             self.level = command.level;
             let row = Row::Level(command.level);
             self.state.mutations.push(Mutation::Put(Key::Level, row));
         }
         Reply::Done
+    }
+
+    /// Gives the existing interfaces the defaults of `level`. Their configuration versions stay, because nobody has
+    /// changed a setting. Each shared configuration is copied once and stays shared, and the rows are written with the
+    /// other changed rows, outside this entry.
+    fn fill_failure_defaults(&mut self, level: FeatureLevel) {
+        // The list keeps the old configurations alive, so that no address is reused.
+        let existing: Vec<_> = self
+            .state
+            .interfaces()
+            .filter(|interface| !interface.is_bridge_lock())
+            .map(|interface| (interface.id, Arc::clone(&interface.config)))
+            .collect();
+        let mut filled = BTreeMap::new();
+        for (id, old) in &existing {
+            if let Ok(context) = self.any_interface(*id) {
+                let new = filled.entry(Arc::as_ptr(old)).or_insert_with(|| {
+                    let mut config = (**old).clone();
+                    config.fill_failure_defaults(&context.interface.name, level);
+                    Arc::new(config)
+                });
+                if new != old {
+                    context.interface.config = Arc::clone(new);
+                    context.interface.touch_config();
+                }
+            }
+        }
     }
 
     /// Refuses the command if the cluster's feature level is below `needed`. `feature` names the feature in the

@@ -54,7 +54,7 @@ impl Interface {
     /// the route.
     #[must_use]
     pub fn is_bridge_lock(&self) -> bool {
-        self.config.managed_by == "jms-bridge" || self.name.starts_with("jms-bridge/")
+        self.config.is_of_bridge_lock(&self.name)
     }
 
     /// Returns an error if the interface cannot accept new messages or multipart orders, because it is switched back or

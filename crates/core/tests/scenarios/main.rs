@@ -7,6 +7,7 @@ mod corrections;
 mod delivery;
 mod destination_keys;
 mod excused_losses;
+mod failure_defaults;
 mod final_rejections;
 mod holds;
 mod ingest_and_stages;

@@ -77,9 +77,9 @@ pub struct DemoMessages {
     /// The orders that are scripted to fail. `None` for the user's files, with `--no-faults`, or if there are too few
     /// messages.
     failures: Option<ScriptedFailures>,
-    /// True if the interfaces use the safe preset and patient keys. False for the user's files: any number of them may
-    /// be invalid on purpose, and no operator is present to resolve the resulting holds.
-    pub are_safe: bool,
+    /// True for generated orders, whose sender waits for the verdict of `validate`. False for the user's files, any number
+    /// of which may be invalid on purpose.
+    pub are_generated: bool,
 }
 
 /// Positions, within their interfaces, of the orders that are scripted to fail.
@@ -123,7 +123,7 @@ impl DemoMessages {
         Ok(Self {
             by_interface,
             failures: None,
-            are_safe: false,
+            are_generated: false,
         })
     }
 
@@ -163,7 +163,7 @@ impl DemoMessages {
         Self {
             by_interface,
             failures: story,
-            are_safe: true,
+            are_generated: true,
         }
     }
 

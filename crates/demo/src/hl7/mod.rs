@@ -201,7 +201,7 @@ fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> 
          {ordo} message list {one}\n  \
          {ordo} message show {one} 1\n  \
          {ordo} why {two}\n  \
-         {ordo} interface create mine --safe && echo hello | {ordo} produce mine && {ordo} consume mine --count 1\n  \
+         {ordo} interface create mine && echo hello | {ordo} produce mine && {ordo} consume mine --count 1\n  \
          {ordo} work --stage validate enrich route\n  \
          {ordo} gateway --listen {one}=127.0.0.1:2575\n\n\
          To stop it:\n\n  kill {pids}; rm -r {directory}"

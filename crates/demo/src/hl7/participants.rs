@@ -24,7 +24,7 @@ use super::messages::DemoMessages;
 use super::outage::RoutingDirectory;
 use super::routing::LABS;
 use super::workers::{WorkerSupervisor, worker_name};
-use super::{Args, INTERFACES, SURGERY};
+use super::{Args, INTERFACES, SURGERY, WARDS};
 use crate::lab::{Lab, LabAnswer, LabConfig};
 use crate::stages::DEMO_STAGES;
 
@@ -133,16 +133,12 @@ pub async fn create_interfaces(admin: &Admin, messages: &DemoMessages) -> Result
 /// The HL7 fields that become message headers, for searching and listing orders: control id, message type and patient
 /// id.
 const HEADER_FIELDS: [&str; 3] = ["MSH-10", "MSH-9", PATIENT_FIELD];
-/// How long the payloads of delivered orders are kept for reading, searching and resending, unless the safe preset
-/// applies.
-const KEEP_PAYLOAD_HOURS: u32 = 24;
-
 /// Builds the configuration of interface `index`. In a run with scripted failures, a failed order holds the whole
-/// `surgery` interface; on the other interfaces it holds only the same patient's orders.
+/// `surgery` interface, and on the wards' interface only the same patient's orders. Elsewhere it is skipped.
 fn interface_config(index: usize, messages: &DemoMessages) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
         name: stage.to_owned(),
-        on_reject: (messages.are_safe && stage == VALIDATE)
+        on_reject: (messages.are_generated && stage == VALIDATE)
             .then_some(proto::OnReject::Final.into()),
         ..Default::default()
     });
@@ -155,20 +151,14 @@ fn interface_config(index: usize, messages: &DemoMessages) -> proto::InterfaceCo
         hold_ms: HOLD_MS,
     };
     let names = Vec::from(HEADER_FIELDS.map(str::to_owned));
-    let config = proto::InterfaceConfig {
+    proto::InterfaceConfig {
         stages: stages.into(),
         destinations: destinations.into(),
         on_failure: (messages.have_scripted_failures() && index == SURGERY).then_some(hold),
         indexed_headers: names.clone(),
         kept_headers: Some(proto::KeptHeaders { names }),
-        keep_original: Some(true),
-        keep_payload_hours: KEEP_PAYLOAD_HOURS,
+        hold_key: messages.have_scripted_failures() && index == WARDS,
         ..Default::default()
-    };
-    if messages.are_safe {
-        config.safe()
-    } else {
-        config
     }
 }
 
@@ -206,7 +196,7 @@ fn gateway_config(
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
         // With `--no-faults`, reply at once, because that run measures the latency from acceptance to delivery.
-        reply_after: (messages.are_safe && !args.no_faults).then(|| ReplyAfter::new(VALIDATE)),
+        reply_after: (messages.are_generated && !args.no_faults).then(|| ReplyAfter::new(VALIDATE)),
         ..ListenConfig::new(free, name)
     });
     for listen in &mut listen {
@@ -214,7 +204,7 @@ fn gateway_config(
             .messages
             .headers
             .extend(HEADER_FIELDS.into_iter().filter_map(KeyField::parse));
-        listen.messages.key = if messages.are_safe {
+        listen.messages.key = if messages.are_generated {
             KeyField::parse(PATIENT_FIELD)
         } else {
             None

@@ -73,7 +73,7 @@ pub async fn play(
         args.rate,
         LABS.join(" or ")
     ));
-    if messages.are_safe && !args.no_faults {
+    if messages.are_generated && !args.no_faults {
         screen.note("replies wait for validate, whose rejections are final: an invalid order is refused to its sender, and blocks nothing");
     }
 
@@ -199,7 +199,9 @@ fn failure_text(index: usize, messages: &DemoMessages) -> &'static str {
         SURGERY if messages.have_scripted_failures() => {
             "a failed order blocks later orders until an operator resolves it"
         }
-        _ if messages.are_safe => "a failed order blocks later orders for the same patient",
+        WARDS if messages.have_scripted_failures() => {
+            "a failed order blocks later orders for the same patient"
+        }
         _ => "a failed order is skipped",
     }
 }

@@ -56,9 +56,11 @@ pub async fn create_interfaces(admin: &Admin, day: Duration) -> Result<()> {
     for (name, stages) in [(ORDERS, stages), (SHIPPED, Vec::new())] {
         let config = proto::InterfaceConfig {
             stages,
+            // A failed order stays held under its key until `overdue.rs` retries it.
+            hold_key: name == ORDERS,
             ..Default::default()
         };
-        create_interface(admin, name, config.safe()).await?;
+        create_interface(admin, name, config).await?;
     }
     Ok(())
 }

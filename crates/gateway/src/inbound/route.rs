@@ -392,9 +392,12 @@ impl ClusterDirectory {
 /// Returns the configuration for a new copy of a template interface. The copy is never paused, because an interface
 /// that serves only as a template is best kept paused.
 fn copy_of(template: &Interface) -> InterfaceConfig {
+    let config = template.config.clone().unwrap_or_default();
     InterfaceConfig {
         paused: false,
-        ..template.config.clone().unwrap_or_default()
+        // Set explicitly, so that the copy of a template that keeps nothing does not get the default.
+        keep_original: Some(config.keep_original()),
+        ..config
     }
 }
 

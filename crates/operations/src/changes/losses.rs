@@ -3,6 +3,7 @@
 use ordo_client::proto::{Interface, InterfaceConfig};
 
 use super::{messages, undelivered};
+use crate::settings::preset::holds_keys;
 use crate::settings::{hours_text, id_hours, kept_headers};
 
 /// Data or a feature that an interface loses when a setting changes.
@@ -80,16 +81,16 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig) -> Vec<SettingLoss> 
         let text = "keep_original true → false lets the stages overwrite new messages, which then cannot be reprocessed";
         add("keep_original", false, text.to_owned());
     }
-    if old.breaker_failures() > 0 && new.breaker_failures() == 0 {
+    if old.breaker_failures() > 0 && new.breaker_failures == Some(0) {
         let from = old.breaker_failures();
         let text =
             format!("breaker_failures {from} → 0 lets an outage fail every message that meets it");
         add("breaker_failures", false, text);
     }
-    if old.breaker_failures() == 0 && new.breaker_failures() > 0 && interface.dead_letters > 0 {
+    if !holds_keys(old) && holds_keys(new) && interface.dead_letters > 0 {
         let text = "the new settings begin no key hold for existing dead letters, so later messages can still overtake \
                     them; send them with `ordo dlq redrive --repeat-later`";
-        add("breaker_failures", false, text.to_owned());
+        add("hold_key", false, text.to_owned());
     }
     if old.index_message_ids && !new.index_message_ids {
         let text = "index_ids true → false ends the search by id for messages that deduplication has forgotten";

@@ -118,6 +118,35 @@ fn an_omitted_optional_setting_is_switched_off() {
 }
 
 #[test]
+fn a_default_of_the_node_is_no_difference_at_either_feature_level() {
+    let file = |breaker: &str, losses: &str| {
+        format!("name,breaker_failures,destination.default.max_losses\na,{breaker},{losses}")
+    };
+    let at_level_9 = file("", "");
+    let at_level_10 = file("5", "3");
+    let off = file("0", "0");
+    for (current, declared, changes, warnings) in [
+        (&at_level_9, file("", ""), "", 0),
+        (&at_level_9, file("0", "0"), "", 1),
+        (&at_level_9, file("5", "3"), "0 → 5, 0 → 3", 0),
+        (&at_level_10, file("", ""), "", 0),
+        (&at_level_10, file("5", "3"), "", 0),
+        (&at_level_10, file("0", "0"), "5 → 0, 3 → 0", 0),
+        (&off, file("0", "0"), "", 0),
+        (&off, file("", ""), "0 → 5, 0 → 3", 0),
+    ] {
+        let report = report(current, 0, &declared, &ChangePlanOptions::default());
+        let lines = report.groups.iter().flat_map(|group| &group.changes);
+        let shown: Vec<_> = lines
+            .filter_map(|line| Some(line.split_once(": ")?.1))
+            .collect();
+        assert_eq!(shown.join(", "), changes, "{current} {declared}");
+        assert_eq!(report.groups.is_empty(), changes.is_empty());
+        assert_eq!(report.warnings.len(), warnings, "{current} {declared}");
+    }
+}
+
+#[test]
 fn a_stage_is_chained_only_while_the_file_says_so() {
     let chained = "name,stages,stage.b.chained\na,a b,TRUE";
     let plan = |csv| {
@@ -194,7 +223,7 @@ fn an_omitted_setting_deletes_data_only_with_its_own_option() {
         (
             "keep_payload",
             "7d",
-            "keep_payload 7d → 0 deletes all kept payloads",
+            "keep_payload 7d → 1d deletes the payloads",
         ),
         (
             "keep_records",

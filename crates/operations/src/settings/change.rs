@@ -6,7 +6,7 @@
 use ordo_client::proto::{FailurePolicy, InterfaceConfig};
 
 use super::{
-    keep_records_for_payloads, preset, set_breaker_failures, set_id_hours, set_keep_original,
+    keep_by_default, keep_records_for_payloads, preset, set_id_hours, set_keep_original,
     set_kept_headers, set_managed_by,
 };
 
@@ -61,9 +61,7 @@ impl SettingsChange<'_> {
         if self.keep_record_hours.is_none() {
             keep_records_for_payloads(config);
         }
-        if let Some(failures) = self.breaker_failures {
-            set_breaker_failures(config, failures);
-        }
+        config.breaker_failures = self.breaker_failures.or(config.breaker_failures);
         if let Some(keep) = self.keep_original {
             set_keep_original(config, keep);
         }
@@ -82,15 +80,26 @@ impl SettingsChange<'_> {
     /// preset covers the final list of destinations.
     pub fn apply_preset(&self, config: &mut InterfaceConfig) {
         if self.safe {
-            let given = [
-                self.breaker_failures.and(Some("breaker_failures")),
-                self.hold_key.and(Some("hold_key")),
-                self.keep_payload_hours.and(Some("keep_payload_hours")),
-                self.keep_original.and(Some("keep_original")),
-                self.keep_record_hours.and(Some("keep_record_hours")),
-            ];
-            preset::make_safe(config, &given.into_iter().flatten().collect::<Vec<_>>());
+            preset::make_safe(config, &self.given());
         }
+    }
+
+    /// Fills in what a new interface keeps by default, without overriding the given values. Call this after
+    /// [`Self::apply_preset`].
+    pub fn apply_creation_defaults(&self, config: &mut InterfaceConfig) {
+        keep_by_default(config, &self.given());
+    }
+
+    /// Returns the protocol field names of the given values that a preset or a default could override.
+    fn given(&self) -> Vec<&'static str> {
+        let given = [
+            self.breaker_failures.and(Some("breaker_failures")),
+            self.hold_key.and(Some("hold_key")),
+            self.keep_payload_hours.and(Some("keep_payload_hours")),
+            self.keep_original.and(Some("keep_original")),
+            self.keep_record_hours.and(Some("keep_record_hours")),
+        ];
+        given.into_iter().flatten().collect()
     }
 }
 

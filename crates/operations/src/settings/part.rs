@@ -1,6 +1,7 @@
 //! Parsing and formatting of stage and destination settings, for the command line and for declaration files.
 
 use ordo_client::proto::{DestinationConfig, OnReject, StageConfig};
+use ordo_core::limits::LOSSES_DEFAULT;
 use ordo_format::values::{self, on_failure_text, span_text};
 use ordo_wire::units;
 
@@ -103,7 +104,10 @@ impl InterfacePartConfig for DestinationConfig {
             ("max_attempts", self.max_attempts.to_string()),
             ("max_in_flight", self.max_in_flight.to_string()),
             ("on_failure", on_failure_text(self.on_failure.as_ref())),
-            ("max_losses", self.max_losses().to_string()),
+            (
+                "max_losses",
+                self.max_losses.unwrap_or(LOSSES_DEFAULT).to_string(),
+            ),
             (
                 "halt_after_failures",
                 self.halt_after_failures().to_string(),
@@ -118,6 +122,7 @@ impl InterfacePartConfig for DestinationConfig {
             "max_in_flight" => self.max_in_flight = number(key, value, 1)?,
             "on_failure" if value == DEFAULT => self.on_failure = Some(values::on_failure("skip")?),
             "on_failure" => self.on_failure = Some(values::on_failure(value)?),
+            "max_losses" if value == DEFAULT => self.max_losses = None,
             "max_losses" => self.max_losses = Some(number(key, value, 0)?),
             "halt_after_failures" => self.halt_after_failures = Some(number(key, value, 0)?),
             "on_reject" => set_on_reject(&mut self.on_reject, value)?,

@@ -1,14 +1,18 @@
 //! Combines the safe preset with the explicit settings of a command, request or file.
 
-use ordo_client::proto::InterfaceConfig;
+use ordo_client::proto::{FailureAction, InterfaceConfig};
 use ordo_wire::mask::{Settings, same_name};
+use ordo_wire::preset::SAFE_KEEP_HOURS;
 
 use super::{id_hours, keep_records_for_payloads, set_id_hours};
 
 /// Applies the safe preset to `config` without overriding the explicit settings, whose protocol field names are in
 /// `given`. A destination's failure policy counts as explicit if it is present, because a node omits the policy `skip`.
 pub(crate) fn make_safe(config: &mut InterfaceConfig, given: &[&str]) {
-    let mut safe = config.clone().safe();
+    let mut safe = config.clone();
+    // The preset turns a breaker on that was turned off earlier.
+    safe.breaker_failures.take_if(|failures| *failures == 0);
+    let mut safe = safe.safe();
     for field in given.iter().filter(|field| **field != "destinations") {
         safe.copy(config, field);
     }
@@ -24,14 +28,24 @@ pub(crate) fn make_safe(config: &mut InterfaceConfig, given: &[&str]) {
 }
 
 /// Sets the policy `hold key` on new destinations that have no explicit policy, if the interface was safe `before`: it
-/// had a circuit breaker, and no destination skipped failed messages.
+/// had a circuit breaker, no destination skipped failed messages, and it held keys or kept payloads as the preset does.
 pub fn keep_safe(config: &mut InterfaceConfig, before: &InterfaceConfig) {
     let mut destinations = before.destinations.iter();
     if before.breaker_failures() > 0
         && destinations.all(|destination| destination.on_failure.is_some())
+        && (holds_keys(before) || before.keep_payload_hours >= SAFE_KEEP_HOURS)
     {
         config.hold_keys_at_destinations();
     }
+}
+
+/// Returns true if a failure in a stage or at some destination begins a key hold.
+pub(crate) fn holds_keys(config: &InterfaceConfig) -> bool {
+    let mut policies = config
+        .destinations
+        .iter()
+        .filter_map(|destination| destination.on_failure);
+    config.hold_key || policies.any(|policy| policy.action() == FailureAction::HoldKey)
 }
 
 /// Copies from `current` the settings that the preset must not weaken, except those that the file sets explicitly

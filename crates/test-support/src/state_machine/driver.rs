@@ -39,6 +39,8 @@ pub fn config(shape: Shape) -> InterfaceConfig {
         destination.max_attempts = 2;
     }
     set_rules(&mut config, shape.rules);
+    // The reference model has no circuit breaker, and fills in no defaults.
+    config.take_zeros_as_off();
     config
 }
 

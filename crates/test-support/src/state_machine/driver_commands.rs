@@ -778,5 +778,6 @@ fn changed(there: &Interface, change: ConfigChangeChoice) -> InterfaceConfig {
     if config.keep_payload_hours == 0 || !config.keep_original {
         set_on_reject(&mut config, 0);
     }
+    config.take_zeros_as_off();
     config
 }

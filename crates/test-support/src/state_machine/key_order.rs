@@ -378,6 +378,7 @@ fn with_key_holds(config: &InterfaceConfig) -> InterfaceConfig {
         destination.max_losses = 2;
         destination.halt_after_failures = 2 * config.halt_after_failures;
     }
+    config.take_zeros_as_off();
     config
 }
 

@@ -38,6 +38,7 @@
 //!                                               REPORT .. prefix=, ANSWER .. reply=CODE|absent
 //! present DESTINATION SEQUENCE [incarnation=..] [acknowledged=SEQUENCE] [epoch=..]      at level 8
 //! interface .. final keep_payload= | listed | failing | dismiss SEQUENCE[/DESTINATION]      at level 9
+//! interface .. defaults                         breaker= and delivery_losses= are not set, rather than off
 //! mark | complete|ack .. since_mark             the try began at the mark, and not just before its report
 //! use INTERFACE                                 for the next lines, in place of the one that was created last
 //! headers SEQUENCE | kept SEQUENCE

@@ -3,7 +3,8 @@
 use super::scenario::Words;
 use ordo_core::{DestinationConfig, InterfaceConfig, OnFailure, OnReject, StageConfig};
 
-/// Parses an interface's configuration from the words of a scenario line.
+/// Parses an interface's configuration from the words of a scenario line. The circuit breaker and the destinations'
+/// limit on losses are off, unless the line sets them or has the word `defaults`.
 pub fn config(words: &Words<'_>) -> InterfaceConfig {
     let mut config = InterfaceConfig::default();
     let on_reject = if words.has("final") {
@@ -65,6 +66,9 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
     config.keep_original = words.has("final");
     config.paused = words.has("paused");
     config.draining = words.has("draining");
+    if !words.has("defaults") {
+        config.take_zeros_as_off();
+    }
     config
         .validate()
         .expect("a scenario's configuration is valid");

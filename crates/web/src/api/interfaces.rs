@@ -136,15 +136,14 @@ async fn create_interface(
     caller: Caller,
     Json(body): Json<CreateInterface>,
 ) -> Result<(StatusCode, Json<Interface>), Problem> {
-    let mut config = proto::InterfaceConfig::default();
-    body.settings.apply(&mut config)?;
+    let config = body.settings.of_new_interface()?;
     let request = proto::CreateInterfaceRequest {
         name: body.name,
         config: Some(config),
         held: body.held,
         first_sequence: body.first_sequence,
         first_sequence_pending: body.first_sequence_pending,
-        held_like: Default::default(),
+        ..Default::default()
     };
     let created = caller.admin().create_interface_with(request).await?;
     Ok((StatusCode::CREATED, Json(created.into())))
@@ -219,8 +218,8 @@ async fn update_interface(
         config: Some(config),
         release_held: body.release_held,
         live: body.live,
-        update_mask: None,
         discard: body.discard,
+        ..Default::default()
     };
     let updated = admin.update_interface_from(&before, request).await?;
     // Work out what the update takes away, such as kept payloads, from the configuration that the node returned. Unlike

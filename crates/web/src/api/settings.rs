@@ -7,12 +7,12 @@ use utoipa::ToSchema;
 
 use crate::problem::Problem;
 
-/// Settings of an interface. One that is omitted or null stays as it is, and a number 0 selects the default. A list is
-/// replaced as a whole.
+/// Settings of an interface. One that is omitted or null stays as it is, and a number 0 selects the default unless the
+/// field says otherwise. A list is replaced as a whole.
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct InterfaceSettings {
-    /// The recommended settings: `breaker_failures` 5, key holds in stages and at every destination, and payloads and
+    /// A preset: `breaker_failures` 5, key holds in stages and at every destination, and payloads and
     /// originals kept for seven days. Other fields override it. It never shortens a retention, or replaces a policy that
     /// holds or halts. False changes nothing.
     safe: Option<bool>,
@@ -28,7 +28,7 @@ pub(super) struct InterfaceSettings {
     on_failure: Option<String>,
     /// Hold the interface after this many failures in a row; 0: never.
     halt_after_failures: Option<u32>,
-    /// The circuit breaker opens at this many failing messages, from 2 to 20; 0: off.
+    /// The circuit breaker opens at this many failing messages, from 2 to 20. Default 5; 0: off.
     breaker_failures: Option<u32>,
     /// A failed message holds back only the later ones with its key.
     hold_key: Option<bool>,
@@ -41,9 +41,9 @@ pub(super) struct InterfaceSettings {
     payload_bytes_max: Option<u32>,
     dead_letters_max: Option<u32>,
     dead_letter_bytes_max: Option<u64>,
-    /// How long the payloads of finished messages are kept.
+    /// How long the payloads of finished messages are kept. Default 24; 0: not at all.
     keep_payload_hours: Option<u32>,
-    /// Payloads are also kept as they were ingested, for as long.
+    /// Payloads are also kept as they were ingested, for as long. Default true, unless no payloads are kept.
     keep_original: Option<bool>,
     /// How long their records are kept. If it is omitted, a longer `keep_payload_hours` raises it.
     keep_record_hours: Option<u32>,
@@ -92,6 +92,7 @@ pub(super) struct DestinationSettings {
     max_in_flight: Option<u32>,
     /// What a refusal by the receiver does: `skip`, `hold 2h`, `hold 2h then halt`, `halt` or `hold key`.
     on_failure: Option<String>,
+    /// Most consumers that may vanish with one message in flight. Default 3; 0: no limit.
     max_losses: Option<u32>,
     halt_after_failures: Option<u32>,
     /// What a rejection leads to: `fail`, or `final` for a skip without a dead letter or a hold. `final` needs kept payloads
@@ -113,7 +114,37 @@ impl InterfaceSettings {
     /// settings to a default configuration validates them.
     pub(super) fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<(), Problem> {
         let before = config.clone();
-        let change = SettingsChange {
+        let change = self.change()?;
+        change.apply(config);
+        overlay!(self => config; paused, draining);
+        config.silence_ms = self.silence_ms.or(config.silence_ms);
+        if let Some(stages) = &self.stages {
+            config.stages = stages
+                .iter()
+                .map(|stage| stage.over(&config.stages))
+                .collect::<Result<_, _>>()?;
+        }
+        if let Some(destinations) = &self.destinations {
+            let changed = destinations
+                .iter()
+                .map(|destination| destination.over(&config.destinations));
+            config.destinations = changed.collect::<Result<_, _>>()?;
+        }
+        preset::keep_safe(config, &before);
+        change.apply_preset(config);
+        Ok(())
+    }
+
+    /// Returns the configuration of a new interface with these settings.
+    pub(super) fn of_new_interface(&self) -> Result<proto::InterfaceConfig, Problem> {
+        let mut config = proto::InterfaceConfig::default();
+        self.apply(&mut config)?;
+        self.change()?.apply_creation_defaults(&mut config);
+        Ok(config)
+    }
+
+    fn change(&self) -> Result<SettingsChange<'_>, Problem> {
+        Ok(SettingsChange {
             safe: self.safe == Some(true),
             window: self.window,
             backlog: self.backlog,
@@ -133,25 +164,7 @@ impl InterfaceSettings {
             kept_headers: self.kept_headers.as_deref(),
             indexed_headers: self.indexed_headers.as_deref(),
             managed_by: self.managed_by.as_deref(),
-        };
-        change.apply(config);
-        overlay!(self => config; paused, draining);
-        config.silence_ms = self.silence_ms.or(config.silence_ms);
-        if let Some(stages) = &self.stages {
-            config.stages = stages
-                .iter()
-                .map(|stage| stage.over(&config.stages))
-                .collect::<Result<_, _>>()?;
-        }
-        if let Some(destinations) = &self.destinations {
-            let changed = destinations
-                .iter()
-                .map(|destination| destination.over(&config.destinations));
-            config.destinations = changed.collect::<Result<_, _>>()?;
-        }
-        preset::keep_safe(config, &before);
-        change.apply_preset(config);
-        Ok(())
+        })
     }
 }
 

@@ -83,9 +83,10 @@ class Admin:
         until `set_first_sequence`.
         """
         request = pb.CreateInterfaceRequest(
-            name=to_name("name", name), held=held, first_sequence_pending=first_sequence_pending
+            name=to_name("name", name), held=held, first_sequence_pending=first_sequence_pending, zero_is_off=True
         )
-        to_wire(InterfaceConfig() if config is None else config, request.config, "config")
+        config = InterfaceConfig() if config is None else config
+        to_wire(config, request.config, "config")
         for stage in [stages] if isinstance(stages, str) else stages:
             to_wire(StageConfig(stage) if isinstance(stage, str) else stage, request.config.stages.add(), "stages")
         for to in [destinations] if isinstance(destinations, str) else destinations:
@@ -93,7 +94,9 @@ class Admin:
                 DestinationConfig(to) if isinstance(to, str) else to, request.config.destinations.add(), "destinations"
             )
         if safe:
-            make_safe(request.config, pb.InterfaceConfig())
+            make_safe(request.config, config)
+        if not request.config.HasField("keep_original"):
+            request.config.keep_original = request.config.keep_payload_hours > 0
         if _first_sequence(first_sequence) > 1 and first_sequence_pending:
             raise ValueError(f"first_sequence: {first_sequence} is invalid; allowed: 1 with first_sequence_pending")
         if first_sequence > 1:
@@ -166,12 +169,13 @@ class Admin:
     async def _update(
         self, request: pb.UpdateInterfaceRequest, config: InterfaceConfig, safe: bool = False
     ) -> Interface:
+        request.zero_is_off = True
         request.config.SetInParent()
         to_wire(config, request.config, "config")
         if safe:
             read = pb.GetInterfaceRequest(name=request.name)
             found = await self._call(Kind.READ, "GetInterface", read, pb.GetInterfaceResponse)
-            make_safe(request.config, found.interface.config)
+            make_safe(request.config, config, found.interface.config)
         updated = await self._call(Kind.CHANGE, "UpdateInterface", request, pb.UpdateInterfaceResponse)
         return from_wire(Interface, updated.interface)
 

@@ -30,6 +30,13 @@ from ._enums import (
 from ._values import from_headers
 
 
+class Unchosen(int):
+    """A default value that the program has not chosen, and that the safe preset may therefore replace."""
+
+
+_KEEP_PAYLOAD_HOURS = Unchosen(24)
+
+
 @dataclass(frozen=True)
 class FailurePolicy:
     action: FailureAction = FailureAction.SKIP
@@ -60,9 +67,10 @@ class DestinationConfig:
     max_in_flight: int = 0
     on_failure: FailurePolicy | None = None
     max_losses: int | None = None
+    """The lost consumers at which a message fails; 3 by default, and 0 for no limit. With None, an update keeps it."""
     halt_after_failures: int | None = None
     on_reject: OnReject | None = None
-    """FINAL is not for a receiver that rejects messages during outages. With None, an update keeps the value."""
+    """With None, an update keeps the value."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,7 +89,8 @@ class InterfaceConfig:
     on_failure: FailurePolicy | None = None
     halt_after_failures: int = 0
     hold_key: bool = False
-    keep_payload_hours: int = 0
+    keep_payload_hours: int = _KEEP_PAYLOAD_HOURS
+    """How long the payloads of finished messages are kept; 24 by default, and 0 for not at all."""
     keep_record_hours: int = 0
     indexed_headers: Sequence[str] = ()
     index_message_ids: bool = False
@@ -90,13 +99,15 @@ class InterfaceConfig:
     kept_headers: Sequence[str] | None = None
     """Headers whose values are kept with the records. With None, an update keeps the current ones."""
     keep_original: bool | None = None
-    """Keeps the payload as it was ingested beside the stages' result. With None, an update keeps the current value."""
+    """Keeps the payload as it was ingested beside the stages' result. With None, an update keeps the current value,
+    and a new interface keeps originals if it keeps payloads."""
     managed_by: str | None = None
     """The program that needs this interface, so that it is not pruned. With None, an update keeps the current value."""
     keep_id_hours: int | None = None
     """How long a finished message's id is known; 0 stands for 24. With None, an update keeps the current value."""
     breaker_failures: int | None = None
-    """The circuit breaker opens at so many failing messages, 2 to 20; 0 is off. With None, an update keeps it."""
+    """The circuit breaker opens at so many failing messages, 2 to 20; 5 by default, and 0 for off. With None, an update
+    keeps it."""
 
 
 @dataclass(frozen=True)

@@ -2,16 +2,21 @@
 
 from . import _pb as pb
 from ._enums import FailureAction
-from ._model import FailurePolicy, to_wire
+from ._model import FailurePolicy, InterfaceConfig, Unchosen, to_wire
 
 _BREAKER_FAILURES = 5
 _KEEP_HOURS = 7 * 24
 _SKIPS = (0, FailureAction.SKIP.value)
 
 
-def make_safe(config: pb.InterfaceConfig, current: pb.InterfaceConfig) -> None:
-    """Adds the preset to `config`. A value overrides it if it is set and is not merely the `current` one, read back."""
-    if not config.HasField("breaker_failures"):
+def make_safe(config: pb.InterfaceConfig, given: InterfaceConfig, existing: pb.InterfaceConfig | None = None) -> None:
+    """Adds the preset to `config`, which was converted from `given`.
+
+    A value overrides the preset if it is set and is not merely the `existing` one, read back.
+    """
+    current = pb.InterfaceConfig() if existing is None else existing
+    is_read_back = current.HasField("breaker_failures") and config.breaker_failures == current.breaker_failures
+    if is_read_back or not config.HasField("breaker_failures"):
         config.breaker_failures = current.breaker_failures or _BREAKER_FAILURES
     if not config.HasField("keep_original"):
         config.keep_original = True
@@ -33,7 +38,8 @@ def make_safe(config: pb.InterfaceConfig, current: pb.InterfaceConfig) -> None:
 
     # Payloads cannot outlive their records.
     has_records = config.keep_record_hours not in (0, current.keep_record_hours)
-    if config.keep_payload_hours in (0, current.keep_payload_hours):
+    is_read_back = existing is not None and config.keep_payload_hours == existing.keep_payload_hours
+    if is_read_back or isinstance(given.keep_payload_hours, Unchosen):
         possible = min(_KEEP_HOURS, config.keep_record_hours) if has_records else _KEEP_HOURS
         config.keep_payload_hours = max(current.keep_payload_hours, possible)
     if not has_records:

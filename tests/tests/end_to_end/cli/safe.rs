@@ -1,4 +1,4 @@
-//! The safe preset, as an option and in files.
+//! The defaults of an interface and the safe preset, as an option and in files.
 
 use crate::support::shell::Shell;
 
@@ -32,7 +32,7 @@ async fn the_option_yields_to_other_options_and_weakens_nothing() {
         ("b", "create b --safe --breaker-failures 0 --hold-key=false --keep-payload 0 --keep-original=false", "0 skip false 0 168 false hold key"),
         ("c", "create c --safe --keep-records 2d --destination x,on_failure=skip", "5 skip true 48 48 true skip"),
         ("c", "update c --safe", "5 skip true 168 168 true hold key"),
-        ("d", "create d --breaker-failures 9 --on-failure halt --keep-payload 30d --destination x,on_failure=halt", "9 halt false 720 720 false halt"),
+        ("d", "create d --breaker-failures 9 --on-failure halt --keep-payload 30d --destination x,on_failure=halt", "9 halt false 720 720 true halt"),
         ("d", "update d --safe --add-destination y", "9 halt false 720 720 true halt hold key"),
     ];
     for (name, command, expected) in steps {
@@ -53,24 +53,39 @@ async fn the_option_yields_to_other_options_and_weakens_nothing() {
             .says(&format!("ordo interface {command}"), status, part)
             .await;
     }
+}
 
-    shell.write("new.csv", "name\nh\n");
-    for (line, advice) in [
-        ("script -qec 'ordo interface create e' /dev/null", 1),
-        ("script -qec 'ordo interface create f --safe' /dev/null", 0),
-        ("ordo interface create g 2>&1", 0),
-        ("script -qec 'ordo apply new.csv' /dev/null", 1),
-    ] {
-        assert_eq!(
-            shell.ok(line).await.matches("safe").count(),
-            advice,
-            "{line}"
-        );
+#[tokio::test(flavor = "multi_thread")]
+async fn a_default_that_is_turned_off_stays_off() {
+    let shell = Shell::new().await;
+    #[rustfmt::skip]
+    let steps = [
+        ("a", "create a", "5 skip false 24 168 true skip", 3),
+        ("b", "create b --keep-original=false --destination x,on_failure=halt", "5 skip false 24 168 false halt", 3),
+        ("b", "update b --add-destination y", "5 skip false 24 168 false halt skip", 3),
+        ("c", "create c --breaker-failures 0 --keep-payload 0 --destination x,max_losses=0", "0 skip false 0 168 false skip", 0),
+        ("c", "update c --window 9", "0 skip false 0 168 false skip", 0),
+        ("c", "update --all --window 10", "0 skip false 0 168 false skip", 0),
+        ("c", "export > all.toml && ordo interface delete c && ordo apply all.toml", "0 skip false 0 168 false skip", 0),
+        ("c", "update c --destination x,max_losses=default", "0 skip false 0 168 false skip", 3),
+    ];
+    for (name, command, expected, losses) in steps {
+        shell.ok(&format!("ordo interface {command}")).await;
+        assert_eq!(settings(&shell, name).await, expected, "{command}");
+        let shown = shell.json(&format!("ordo interface show {name}")).await;
+        assert_eq!(shown["destinations"][0]["max_losses"], losses, "{command}");
     }
-    shell
-        .ok("echo 1 | ordo produce g && ordo consume g --count 1")
-        .await;
-    shell.says("ordo resend g 1", 3, "keep_payload").await;
+    for name in ["a", "c"] {
+        let pass = format!("echo 1 | ordo produce {name} && ordo consume {name} --count 1");
+        shell.ok(&pass).await;
+    }
+    shell.ok("ordo resend a 1").await;
+    shell.says("ordo resend c 1", 3, "keep_payload").await;
+
+    shell.write("c.csv", "name,destinations\nc,x\n");
+    shell.ok("ordo apply c.csv").await;
+    assert_eq!(settings(&shell, "c").await, "5 skip false 24 168 true skip");
+    shell.says("ordo apply c.csv", 0, "nothing to change").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,7 +129,7 @@ async fn a_file_weakens_only_what_it_names() {
     }
     assert_eq!(
         settings(&shell, "plain").await,
-        "0 skip false 0 168 false skip skip"
+        "5 skip false 24 168 true skip skip"
     );
     shell.write("wrong.csv", "name,safe\na,very\n");
     shell.says("ordo apply wrong.csv", 2, "very").await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use ordo_client::proto::{self, FailureAction};
+use ordo_operations::changes::{ZERO_NOT_RECORDED, lacks_zero};
 use ordo_operations::settings::SettingsChange;
 
 use super::parts::{self, PartSpec};
@@ -13,13 +14,13 @@ use crate::{args, output, values};
 /// Settings of an interface. Those that are not given get their defaults, or stay as they are.
 #[derive(Debug, Default, clap::Args)]
 pub struct Settings {
-    /// Use the recommended settings: the circuit breaker, key holds, and payloads and originals kept for 7 days.
+    /// Hold the later messages of a key when one fails, and keep payloads and originals for 7 days.
     ///
     /// It stands for `--breaker-failures 5 --hold-key --keep-payload 7d --keep-original`, and `on_failure=hold key` for
     /// every destination. Other options override it. It never shortens a retention, or replaces a policy that holds or
     /// halts. Key holds need messages with keys.
     #[arg(long)]
-    pub(super) safe: bool,
+    safe: bool,
     /// A processing stage. Repeat the option for each stage, in order (at most 32).
     ///
     /// Keys: `max_attempts` (attempts before the message fails; default 3), `max_losses` (lost workers or expired
@@ -28,8 +29,8 @@ pub struct Settings {
     /// default 0, no limit), `deadline_ms` (how long a message may be deferred; default and maximum 30d),
     /// `pause_ms_max` (longest pause between retries while a dependency is unavailable; default 5m), `chained` (`true`
     /// lets a worker run it at once on the uncommitted result of the stage before it; not for stages with side effects;
-    /// default false), `on_reject` (`final` skips a message that a worker rejects, without a dead letter or a hold; needs
-    /// --keep-payload and --keep-original; default `fail`).
+    /// default false), `on_reject` (`final` makes this the stage whose verdict a waiting sender gets; its rejections
+    /// hold nothing; needs kept payloads and originals; default `fail`).
     ///
     /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
     #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<proto::StageConfig>::parse)]
@@ -39,9 +40,8 @@ pub struct Settings {
     ///
     /// Keys: `max_attempts` (default 3), `max_in_flight` (unacknowledged deliveries; default 1,000), `on_failure`
     /// (policy for rejected messages: any --on-failure value, or `hold key`; default `skip`), `max_losses` (consumers
-    /// lost with the same message in flight before it counts as rejected; default 0, no limit), `halt_after_failures`
-    /// (consecutive failures before a failure hold begins; default 0, never), `on_reject` (as for a stage; `final` is not
-    /// for a receiver that rejects messages during outages). The value `default` resets a key.
+    /// lost with the same message in flight before it counts as rejected; default 3; 0 for no limit), `halt_after_failures`
+    /// (consecutive failures before a failure hold begins; default 0, never), `on_reject` (as for a stage). The value `default` resets a key.
     #[arg(long = "destination", value_name = "NAME[,KEY=VALUE…]", value_parser = PartSpec::<proto::DestinationConfig>::parse)]
     destinations: Vec<PartSpec<proto::DestinationConfig>>,
     /// Maximum number of messages that are accepted but not yet released. Default: 100,000.
@@ -75,7 +75,8 @@ pub struct Settings {
     #[arg(long, value_name = "COUNT")]
     halt_after_failures: Option<u32>,
     /// Open the circuit breaker once this many messages fail in a stage or at a receiver, across interfaces, while little
-    /// or nothing passes. Messages then wait instead of failing. From 2 to 20. Default: 0 (off).
+    /// or nothing passes. From 2 to 20. Default: 5. With a breaker, a message fails only where another has passed. With 0,
+    /// it fails after its last attempt, even in an outage.
     #[arg(long, value_name = "COUNT")]
     breaker_failures: Option<u32>,
     /// When a message with a key fails, hold only the later messages with the same key. Default: false. On create, this
@@ -83,11 +84,11 @@ pub struct Settings {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     hold_key: Option<bool>,
     /// How long to keep payloads after their last delivery, for `ordo resend`: whole hours or days up to 90d, such as
-    /// 7d. Default: 0 (not kept).
+    /// 7d, or 0 to keep none. Default: 1d.
     #[arg(long, value_name = "TIME", value_parser = args::hours)]
     keep_payload: Option<u32>,
     /// Keep each payload as it was ingested, beside the one that the stages leave and for as long, for `ordo resend
-    /// --reprocess`. Applies to messages accepted from now on. Default: false.
+    /// --reprocess`. Applies to messages accepted from now on. Default: true, unless --keep-payload is 0.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     keep_original: Option<bool>,
     /// How long to keep the records of finished messages: whole hours or days, from 1d to 90d. Default: 7d.
@@ -142,6 +143,14 @@ impl Settings {
     /// destinations have been applied to `config`.
     pub fn apply_preset(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
         self.change()?.apply_preset(config);
+        Ok(())
+    }
+
+    /// Applies the given options, the preset and the defaults of a new interface to `config`.
+    pub fn apply_to_new(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
+        self.apply(config)?;
+        self.apply_preset(config)?;
+        self.change()?.apply_creation_defaults(config);
         Ok(())
     }
 
@@ -214,6 +223,13 @@ impl Settings {
     /// Returns true if `--hold-key` is given with either value.
     pub fn is_hold_key_given(&self) -> bool {
         self.hold_key.is_some()
+    }
+}
+
+/// Prints a note to standard error if `asked` turns a setting off, and the resulting `interface` does not record that.
+pub fn note_unrecorded_zero(asked: &proto::InterfaceConfig, interface: &proto::Interface) {
+    if lacks_zero(interface, asked) {
+        output::note(&format!("note: {ZERO_NOT_RECORDED}"));
     }
 }
 

@@ -137,7 +137,7 @@ impl Update {
             release_held: self.release_held,
             discard: self.discard,
             live: self.live,
-            update_mask: None,
+            ..Default::default()
         };
         let updated = admin.update_interface_from(&before, request).await;
         let updated = updated.map_err(|error| self.add_hint(name, error, &before, &config))?;
@@ -188,6 +188,7 @@ impl Update {
             ));
         }
         self.settings.note_ineffective_options(&config);
+        super::settings::note_unrecorded_zero(&config, &updated);
         self.note_key_holds(&before, &config);
         output.card(&Interface::from(updated))
     }

@@ -20,6 +20,7 @@ mod repair;
 mod reprocess;
 mod resend;
 mod update;
+mod zeros;
 
 use crate::access::Caller;
 use crate::calls::audit::Actor;

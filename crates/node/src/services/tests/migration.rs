@@ -24,8 +24,7 @@ fn creation(name: &str, held: bool, first_sequence: u64) -> v1::CreateInterfaceR
         config: None,
         held,
         first_sequence,
-        first_sequence_pending: Default::default(),
-        held_like: Default::default(),
+        ..Default::default()
     }
 }
 

@@ -126,7 +126,9 @@ impl OperatorActions {
                 .prepare_create(request)
                 .map(PreparedInterfaceChange::Create),
             (Change::Update(request), Some(current)) => {
-                PreparedInterfaceUpdate::of(request, &current).map(PreparedInterfaceChange::Update)
+                let level = self.reader.context.proposer.level();
+                PreparedInterfaceUpdate::of(request, &current, level)
+                    .map(PreparedInterfaceChange::Update)
             }
             (Change::Delete(request), Some(current)) => {
                 Ok(PreparedInterfaceChange::Delete(DeleteInterface {

@@ -1,6 +1,6 @@
 //! Creates, deletes and repairs an interface, and sets the last sequence of a producer that does its own numbering.
 
-use super::OperatorActions;
+use super::{OperatorActions, zeros};
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{
     Command, CreateInterface, DeleteInterface, InterfaceId, LiftQuarantine, SetProducerSequence,
@@ -32,7 +32,9 @@ impl OperatorActions {
     ) -> Result<CreateInterface, Failure> {
         validate_interface_name(&request.name)?;
         let start = start_of(&request)?;
-        let config = interface_config_from_proto(request.config.unwrap_or_default())?;
+        let mut config = interface_config_from_proto(request.config.unwrap_or_default())?;
+        let level = self.reader.context.proposer.level();
+        zeros::interpret(&mut config, request.zero_is_off, None, level);
         Ok(CreateInterface {
             interface: InterfaceId(self.reader.context.draw_uuid()),
             name: request.name,

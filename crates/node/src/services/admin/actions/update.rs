@@ -1,7 +1,7 @@
 //! Updates an interface's configuration. With a field mask, only the named settings change. Without one, the settings
 //! that an older client does not know keep their values.
 
-use super::OperatorActions;
+use super::{OperatorActions, zeros};
 use ordo_core::{
     Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
 };
@@ -43,6 +43,7 @@ impl PreparedInterfaceUpdate {
     pub(super) fn of(
         request: v1::UpdateInterfaceRequest,
         current: &CurrentInterfaceConfig,
+        level: FeatureLevel,
     ) -> Result<Self, Failure> {
         // Apply refuses a request for an older configuration version, but a newer version could have become current by
         // then. If a request for version 8 were merged into version 7 here, it would undo the update that created
@@ -61,7 +62,13 @@ impl PreparedInterfaceUpdate {
             keep_unknown_settings(&mut given, &config);
             config = given;
         }
-        let config = interface_config_from_proto(config)?;
+        let mut config = interface_config_from_proto(config)?;
+        zeros::interpret(
+            &mut config,
+            request.zero_is_off,
+            Some(&current.config),
+            level,
+        );
         let [before, after] =
             [&*current.config, &config].map(|config| config.stages.iter().map(|stage| &stage.name));
         let changes_stages = before.ne(after);
@@ -129,7 +136,8 @@ impl OperatorActions {
                 CurrentInterfaceConfig::of(interface)
             })
             .await?;
-        self.propose_update(PreparedInterfaceUpdate::of(request, &current)?)
+        let level = self.reader.context.proposer.level();
+        self.propose_update(PreparedInterfaceUpdate::of(request, &current, level)?)
             .await?;
         let interface = Some(self.reader.get(&name, true).await?);
         Ok(v1::UpdateInterfaceResponse { interface })
@@ -228,7 +236,7 @@ mod tests {
                 .get_or_insert_default()
                 .paths
                 .push("hold_key".to_owned());
-            let update = PreparedInterfaceUpdate::of(request, &read);
+            let update = PreparedInterfaceUpdate::of(request, &read, FeatureLevel::LATEST);
             assert_eq!(update.as_ref().err().map(|failure| failure.reason), refused);
             if let Ok(update) = update {
                 let overtaken = update.with_hint(Failure::new(Reason::ConfigVersion, "version 8"));
@@ -276,8 +284,42 @@ mod tests {
             }),
             ..v1::UpdateInterfaceRequest::default()
         };
-        let update = PreparedInterfaceUpdate::of(request, &before);
+        let update = PreparedInterfaceUpdate::of(request, &before, FeatureLevel::LATEST);
         assert!(update.is_ok_and(|it| it.command.config == *before.config));
+    }
+
+    #[test]
+    fn a_zero_turns_a_setting_off_only_if_the_request_and_the_level_allow_it() {
+        for (zero_is_off, level, was_off, expected) in [
+            (true, FeatureLevel::V10, false, Some(0)),
+            (true, FeatureLevel::V9, false, None),
+            (false, FeatureLevel::V10, false, None),
+            (false, FeatureLevel::V10, true, Some(0)),
+        ] {
+            let mut off = InterfaceConfig::default();
+            off.take_zeros_as_off();
+            let request = v1::UpdateInterfaceRequest {
+                config: Some(interface_config_to_proto(&off)),
+                zero_is_off,
+                ..Default::default()
+            };
+            let before = CurrentInterfaceConfig {
+                config_version: 0,
+                id: InterfaceId(uuid::Uuid::nil()),
+                config: if was_off {
+                    Arc::new(off)
+                } else {
+                    Arc::default()
+                },
+            };
+            let update = PreparedInterfaceUpdate::of(request, &before, level).ok();
+            let logged = interface_config_to_proto(&update.unwrap().command.config);
+            assert_eq!(
+                [logged.breaker_failures, logged.destinations[0].max_losses],
+                [expected; 2],
+                "{zero_is_off} {level} {was_off}"
+            );
+        }
     }
 
     #[test]
@@ -356,7 +398,8 @@ mod tests {
             (&[("a", None), ("b", Some(false))][..], [false, false]),
             (&[("b", None), ("a", None)][..], [false, false]),
         ] {
-            let update = PreparedInterfaceUpdate::of(request(stages), &before).ok();
+            let update =
+                PreparedInterfaceUpdate::of(request(stages), &before, FeatureLevel::LATEST).ok();
             let stages = update.into_iter().flat_map(|it| it.command.config.stages);
             assert_eq!(stages.map(|it| it.chained).collect::<Vec<_>>(), expected);
         }

@@ -20,7 +20,6 @@ import java.util.UUID;
 import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import ordo.v1.Admin.ChangeInterfacesRequest;
-import ordo.v1.Admin.CreateInterfaceRequest;
 import ordo.v1.Admin.DeleteInterfaceRequest;
 import ordo.v1.Admin.DiscardDeadLetterRequest;
 import ordo.v1.Admin.EndDeliveryHoldRequest;
@@ -90,9 +89,8 @@ public final class Admin {
   /** Like {@link #createInterface(String, InterfaceConfig)}, held or with a first sequence. */
   public InterfaceInfo createInterface(String name, InterfaceConfig config, CreateOptions options) {
     var request =
-        CreateInterfaceRequest.newBuilder()
+        ConfigMapping.creation(config)
             .setName(name)
-            .setConfig(ConfigMapping.toWire(config))
             .setHeld(options.held())
             .setFirstSequencePending(options.firstSequencePending());
     if (options.firstSequence() > 1) {
@@ -119,7 +117,7 @@ public final class Admin {
    * one is refused, its error is thrown, and others may have been created.
    */
   public void createInterfaces(Collection<String> names, InterfaceConfig config) {
-    var create = CreateInterfaceRequest.newBuilder().setConfig(ConfigMapping.toWire(config));
+    var create = ConfigMapping.creation(config);
     List<String> all = List.copyOf(names);
     for (int from = 0; from < all.size(); from += PAGE_ITEMS) {
       var request = ChangeInterfacesRequest.newBuilder();
@@ -457,7 +455,7 @@ public final class Admin {
   }
 
   private static UpdateInterfaceRequest.Builder update(String name) {
-    return UpdateInterfaceRequest.newBuilder().setName(name);
+    return UpdateInterfaceRequest.newBuilder().setName(name).setZeroIsOff(true);
   }
 
   private static UnaryOperator<ordo.v1.Admin.InterfaceConfig> onWire(

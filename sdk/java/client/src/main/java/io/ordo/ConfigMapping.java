@@ -11,6 +11,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import ordo.v1.Admin.CreateInterfaceRequest;
 import ordo.v1.Admin.FailureAction;
 
 /**
@@ -47,7 +48,9 @@ final class ConfigMapping {
     wire.setKeepOriginal((config.hasKeepOriginal() ? config : current).getKeepOriginal());
     wire.setManagedBy((config.hasManagedBy() ? config : current).getManagedBy());
     wire.setKeepIdHours((config.hasKeepIdHours() ? config : current).getKeepIdHours());
-    wire.setBreakerFailures((config.hasBreakerFailures() ? config : current).getBreakerFailures());
+    if (!config.hasBreakerFailures() && current.hasBreakerFailures()) {
+      wire.setBreakerFailures(current.getBreakerFailures());
+    }
     for (int index = 0; index < wire.getStagesCount(); index++) {
       var stage = wire.getStages(index).toBuilder();
       for (var before : current.getStagesList()) {
@@ -64,15 +67,29 @@ final class ConfigMapping {
       wire.setStages(index, stage);
     }
     for (int index = 0; index < wire.getDestinationsCount(); index++) {
-      var destination = wire.getDestinations(index);
+      var destination = wire.getDestinations(index).toBuilder();
       for (var before : current.getDestinationsList()) {
-        if (!destination.hasOnReject() && before.getName().equals(destination.getName())) {
-          wire.setDestinations(
-              index, destination.toBuilder().setOnRejectValue(before.getOnRejectValue()));
+        if (before.getName().equals(destination.getName())) {
+          if (!destination.hasOnReject()) {
+            destination.setOnRejectValue(before.getOnRejectValue());
+          }
+          if (!destination.hasMaxLosses() && before.hasMaxLosses()) {
+            destination.setMaxLosses(before.getMaxLosses());
+          }
         }
       }
+      wire.setDestinations(index, destination);
     }
     return wire.build();
+  }
+
+  /** Returns a request for an interface that, by default, keeps originals if it keeps payloads. */
+  static CreateInterfaceRequest.Builder creation(InterfaceConfig config) {
+    var wire = toWire(config).toBuilder();
+    if (!wire.hasKeepOriginal()) {
+      wire.setKeepOriginal(wire.getKeepPayloadHours() > 0);
+    }
+    return CreateInterfaceRequest.newBuilder().setConfig(wire).setZeroIsOff(true);
   }
 
   static ordo.v1.Admin.InterfaceConfig toWire(InterfaceConfig config) {
@@ -141,8 +158,11 @@ final class ConfigMapping {
             .setMaxAttempts(count("maxAttempts", destination.maxAttempts()))
             .setMaxInFlight(count("maxInFlight", destination.maxInFlight()))
             .setOnFailure(toWire(destination.onFailure()))
-            .setMaxLosses(count("maxLosses", destination.maxLosses()))
             .setHaltAfterFailures(count("haltAfterFailures", destination.haltAfterFailures()));
+    if (destination.maxLosses() != 0
+        || destination.specified().contains(OptionalSetting.MAX_LOSSES)) {
+      wire.setMaxLosses(count("maxLosses", destination.maxLosses()));
+    }
     toWire(destination.onReject(), destination.specified()).ifPresent(wire::setOnReject);
     return wire.build();
   }
@@ -179,9 +199,17 @@ final class ConfigMapping {
         .build();
   }
 
-  /** The result specifies every setting, so that an update with it restores all of them. */
+  /**
+   * The result specifies every setting, so that an update with it restores all of them. The
+   * exceptions are an absent {@code breaker_failures} or {@code max_losses}, for which a specified
+   * zero would turn the default off.
+   */
   static InterfaceConfig fromWire(ordo.v1.Admin.InterfaceConfig config) {
-    return InterfaceConfig.builder()
+    var builder = InterfaceConfig.builder();
+    if (config.hasBreakerFailures()) {
+      builder.breakerFailures(config.getBreakerFailures());
+    }
+    return builder
         .stages(config.getStagesList().stream().map(ConfigMapping::fromWire).toList())
         .destinations(config.getDestinationsList().stream().map(ConfigMapping::fromWire).toList())
         .window(config.getWindow())
@@ -204,7 +232,6 @@ final class ConfigMapping {
         .keepOriginal(config.getKeepOriginal())
         .managedBy(config.getManagedBy())
         .keepIds(Duration.ofHours(config.getKeepIdHours()))
-        .breakerFailures(config.getBreakerFailures())
         .build();
   }
 
@@ -228,10 +255,12 @@ final class ConfigMapping {
     if (destination.hasOnFailure()) {
       builder.onFailure(fromWire(destination.getOnFailure()));
     }
+    if (destination.hasMaxLosses()) {
+      builder.maxLosses(destination.getMaxLosses());
+    }
     return builder
         .maxAttempts(destination.getMaxAttempts())
         .maxInFlight(destination.getMaxInFlight())
-        .maxLosses(destination.getMaxLosses())
         .haltAfterFailures(destination.getHaltAfterFailures())
         .onReject(fromWire(destination.getOnReject()))
         .build();

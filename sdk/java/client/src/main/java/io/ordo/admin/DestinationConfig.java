@@ -1,6 +1,7 @@
 package io.ordo.admin;
 
 import java.util.Arrays;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Objects;
 import java.util.Set;
@@ -12,7 +13,8 @@ import java.util.Set;
  * @param maxAttempts the attempts after which a delivery counts as rejected; default 3
  * @param maxInFlight the limit of unacknowledged deliveries; default 1,000
  * @param onFailure what a rejected message does to later ones; default skip
- * @param maxLosses the lost consumers after which a delivery counts as rejected; default never
+ * @param maxLosses the lost consumers after which a delivery counts as rejected; default 3, and
+ *     never if it is set to zero
  * @param haltAfterFailures the rejections in a row that hold the destination; default never
  * @param onReject what the receiver's rejection leads to; default {@link OnReject#FAIL}
  * @param specified the optional settings that an update sends even if they have their default
@@ -49,7 +51,7 @@ public record DestinationConfig(
     builder.maxLosses = maxLosses;
     builder.haltAfterFailures = haltAfterFailures;
     builder.onReject = onReject;
-    builder.specified = specified;
+    builder.specified.addAll(specified);
     return builder;
   }
 
@@ -84,7 +86,7 @@ public record DestinationConfig(
     private int maxLosses;
     private int haltAfterFailures;
     private OnReject onReject = OnReject.FAIL;
-    private Set<OptionalSetting> specified = Set.of();
+    private final Set<OptionalSetting> specified = EnumSet.noneOf(OptionalSetting.class);
 
     private Builder(String name) {
       this.name = Objects.requireNonNull(name, "name");
@@ -108,9 +110,10 @@ public record DestinationConfig(
       return this;
     }
 
-    /** Sets {@link DestinationConfig#maxLosses()}. */
+    /** Sets {@link DestinationConfig#maxLosses()}. Without this call, an update keeps it. */
     public Builder maxLosses(int maxLosses) {
       this.maxLosses = maxLosses;
+      specified.add(OptionalSetting.MAX_LOSSES);
       return this;
     }
 
@@ -123,7 +126,7 @@ public record DestinationConfig(
     /** Sets {@link DestinationConfig#onReject()}. Without this call, an update keeps the value. */
     public Builder onReject(OnReject onReject) {
       this.onReject = Objects.requireNonNull(onReject, "onReject");
-      specified = Set.of(OptionalSetting.ON_REJECT);
+      specified.add(OptionalSetting.ON_REJECT);
       return this;
     }
 

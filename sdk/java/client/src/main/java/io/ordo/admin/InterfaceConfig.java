@@ -25,7 +25,8 @@ import java.util.Set;
  * @param onFailure what a message that failed in a stage does to later ones; default skip
  * @param haltAfterFailures the failures in a row that hold the interface; default never
  * @param holdKey whether a failed message holds back later ones with the same key
- * @param keepPayload how long delivered payloads are kept, in whole hours; default not at all
+ * @param keepPayload how long delivered payloads are kept, in whole hours; 24 unless it is set,
+ *     and not at all if it is zero
  * @param keepRecords how long finished messages' records are kept, in whole hours; default 7 days
  * @param indexedHeaders up to 8 headers by whose values messages can be found
  * @param indexMessageIds whether a message can be found by id for as long as its record is kept
@@ -33,14 +34,14 @@ import java.util.Set;
  * @param keptHeaders up to 8 headers whose values are kept with messages' records, as columns of
  *     the message browser
  * @param keepOriginal whether the payload as it was ingested is kept beside the one that the stages
- *     leave
+ *     leave; a new interface that keeps payloads does so by default
  * @param managedBy the program that needs this interface, or empty; {@code ordo apply --prune}
  *     leaves such an interface alone; at most 255 bytes
  * @param specified the optional settings that an update sends even if they have their default
  * @param keepIds how long the id of a finished message is known, in whole hours up to {@code
  *     keepRecords}; default 24 hours
  * @param breakerFailures the failing messages at which the circuit breaker opens, from 2 to 20;
- *     default off
+ *     default 5, and off if it is set to zero
  */
 public record InterfaceConfig(
     List<StageConfig> stages,
@@ -183,7 +184,7 @@ public record InterfaceConfig(
     private FailurePolicy onFailure = FailurePolicy.skip();
     private int haltAfterFailures;
     private boolean holdKey;
-    private Duration keepPayload = Duration.ZERO;
+    private Duration keepPayload = Duration.ofDays(1);
     private Duration keepRecords = Duration.ZERO;
     private final List<String> indexedHeaders = new ArrayList<>();
     private boolean indexMessageIds;

@@ -18,5 +18,7 @@ public enum OptionalSetting {
   /** {@link InterfaceConfig#breakerFailures()}. */
   BREAKER_FAILURES,
   /** {@link StageConfig#onReject()} and {@link DestinationConfig#onReject()}. */
-  ON_REJECT
+  ON_REJECT,
+  /** {@link DestinationConfig#maxLosses()}. */
+  MAX_LOSSES
 }
