@@ -303,6 +303,14 @@ groups:
           summary: "Interfaces whose messages fail at a broken stage or receiver: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-dependency-is-failing
 
+      - alert: OrdoDependencyHangs
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="dependency_hangs"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that wait for a stage or receiver that answers nothing: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-stage-or-receiver-hangs
+
       - alert: OrdoFailedInOutage
         expr: max by (job, kind) (ordo_problem_interfaces{kind="failed_in_outage"}) > 0
         for: 5m

@@ -57,6 +57,7 @@ const CASES = {
   OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
   OrdoQuarantine: [kind("quarantined")],
   OrdoDependencyFailing: [kind("dependency_failing")],
+  OrdoDependencyHangs: [kind("dependency_hangs")],
   OrdoFailedInOutage: [kind("failed_in_outage")],
   OrdoFailureBurst: [kind("failure_burst")],
   OrdoManyRejections: [kind("many_rejections")],

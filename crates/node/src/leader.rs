@@ -26,6 +26,7 @@ mod now;
 mod offers;
 mod outages;
 mod outcome_waits;
+mod pace;
 mod position_checks;
 mod prefixes;
 mod probes;
@@ -50,7 +51,7 @@ mod worker_sessions;
 mod workers;
 
 pub use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
-pub(crate) use client_view::WorkerState;
+pub(crate) use client_view::{PoolLoad, WorkerState};
 pub use events::{Event, LeaderQuery};
 pub use frames::{
     Assignment, ChainedStage, ClaimEvent, DeliverPush, Delivery, DeliveryContent, FreedAssignment,
@@ -61,4 +62,5 @@ pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};
 pub(crate) use outcome_waits::StageProgress;
 pub use outcome_waits::{OutcomeWait, WaitKey};
+pub(crate) use pace::Pace;
 pub use retention::forget_old_records;

@@ -5,6 +5,7 @@ mod activity;
 mod cause;
 mod delays;
 mod findings;
+mod hangs;
 mod key_holds;
 mod lateness;
 mod outages;

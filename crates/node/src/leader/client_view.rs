@@ -5,13 +5,29 @@
 
 use super::leader_view::LeaderView;
 use super::offers::has_deliveries;
+use super::pace::Pace;
 use super::workers::Worker;
+use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, MessageRef, SessionId};
 use crate::resources::admission::Admission;
-use ordo_core::{DestinationNumber, GrantHolder, Interface};
+use ordo_core::{DependencyId, DestinationNumber, GrantHolder, Interface};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// Maximum number of assignments that are examined for the load of the worker pools. The map of assignments is
+/// unordered, so the first ones are a random sample.
+const ASSIGNMENTS_EXAMINED_MAX: usize = 20_000;
+
+/// The work of the connected workers that serve one stage with one interface prefix.
+pub(crate) struct PoolLoad {
+    pub(crate) stage: Arc<str>,
+    pub(crate) dependency: DependencyId,
+    pub(crate) pace: Pace,
+    pub(crate) assigned: Vec<MessageRef>,
+    /// True if further messages are ready for these workers.
+    pub(crate) has_queue: bool,
+}
 
 /// A snapshot of a connected worker, for status queries.
 pub(crate) struct WorkerState {
@@ -53,6 +69,51 @@ impl LeaderView<'_> {
                 }
             })
         })
+    }
+
+    /// Returns the load of each worker pool that has workers.
+    pub(crate) fn pool_loads(&self) -> Vec<PoolLoad> {
+        let Some((dispatcher, _)) = self.loops else {
+            return Vec::new();
+        };
+        let mut assigned = FixedMap::<_, Vec<MessageRef>>::default();
+        for (message, held) in dispatcher.assignments.iter().take(ASSIGNMENTS_EXAMINED_MAX) {
+            if let Some(worker) = dispatcher.workers.get(&held.session) {
+                let pool = (held.queue, &*worker.prefix);
+                assigned.entry(pool).or_default().push(*message);
+            }
+        }
+        let mut loads = Vec::new();
+        for (index, queue) in dispatcher.queues.iter().enumerate() {
+            let pools = queue.pools.iter();
+            for (prefix, pool) in pools.filter(|(_, pool)| !pool.workers.is_empty()) {
+                loads.push(PoolLoad {
+                    stage: Arc::clone(&queue.name),
+                    dependency: DependencyId::of_stage(&queue.name, prefix),
+                    pace: pool.pace,
+                    assigned: assigned.remove(&(index, &**prefix)).unwrap_or_default(),
+                    has_queue: queue.pools.service_order(prefix).next().is_some()
+                        || queue.has_isolated(prefix),
+                });
+            }
+        }
+        loads
+    }
+
+    /// Returns the dependency and the pace of each worker pool that has workers for this stage of the interface.
+    pub(crate) fn pools_serving<'a>(
+        &'a self,
+        stage: &'a str,
+        interface: &'a str,
+    ) -> impl Iterator<Item = (DependencyId, Pace)> {
+        let queue = self
+            .loops
+            .and_then(|(dispatcher, _)| Some(&dispatcher.queues[*dispatcher.stages.get(stage)?]));
+        queue
+            .into_iter()
+            .flat_map(move |queue| queue.pools.serving(interface))
+            .filter(|(_, pool)| !pool.workers.is_empty())
+            .map(move |(prefix, pool)| (DependencyId::of_stage(stage, prefix), pool.pace))
     }
 
     /// Returns the workers that can be assigned an interface's messages in a stage. [`Self::workers_for`] counts them.

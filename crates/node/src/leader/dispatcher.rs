@@ -272,6 +272,9 @@ impl Dispatcher {
                 if slot.attempts > 0 || slot.current_waiter().is_some() {
                     self.retries.note_failure(message, held.worker);
                 }
+                if !held.losing {
+                    self.note_report(held.session, held.queue, held.since, now);
+                }
                 self.free_assignment(message);
             }
             None => {}
@@ -386,6 +389,22 @@ impl Dispatcher {
     pub(super) fn unknown_stages(&self, stages: &[String]) -> Vec<String> {
         let is_unknown = |stage: &&String| !self.stage_name_counts.contains_key(*stage);
         stages.iter().filter(is_unknown).cloned().collect()
+    }
+
+    /// Counts a worker's report on a message of this queue that was assigned at `since`.
+    pub(super) fn note_report(
+        &mut self,
+        session: SessionId,
+        queue: usize,
+        since: Instant,
+        now: Now,
+    ) {
+        if let Some(worker) = self.workers.get(&session)
+            && let Some(pool) = self.queues[queue].pools.get_mut(&worker.prefix)
+        {
+            let took = now.instant.saturating_duration_since(since);
+            pool.pace.note_answer(took.as_millis() as u64);
+        }
     }
 
     /// Ends a message's assignment, if it has one, and returns the capacity to the worker. The message is not requeued.
@@ -670,7 +689,7 @@ impl Dispatcher {
                 details: slot.details.clone(),
                 chain: self.queues[queue].chain_of(interface, following),
             });
-            let mut held = AssignmentRecord::new(session, worker.id, slot, stage, now);
+            let mut held = AssignmentRecord::new(session, worker.id, slot, stage, queue, now);
             held.chain = !following.is_empty();
             held.renew(now.cluster, lease_ms);
             held.listed_at = held.lease_until;

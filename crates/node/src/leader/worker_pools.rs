@@ -4,6 +4,7 @@
 //! not serve. Finding an interface's pools takes one lookup for each prefix length in use, however many workers there
 //! are.
 
+use super::pace::Pace;
 use super::round_robin::RoundRobin;
 use super::service_order::ServiceOrder;
 use crate::ids::SessionId;
@@ -32,6 +33,8 @@ pub(crate) struct WorkerPool {
     pub(crate) free: RoundRobin<SessionId>,
     /// The interfaces under this pool's prefix that have ready messages, in the order in which they are served.
     service_order: ServiceOrder,
+    /// The reports of these workers, of any outcome.
+    pub(crate) pace: Pace,
 }
 
 impl Default for WorkerPools {
@@ -84,6 +87,10 @@ impl WorkerPools {
         if self.pools.keys().all(|other| other.len() != prefix.len()) {
             self.lengths.retain(|length| *length != prefix.len());
         }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &WorkerPool)> {
+        self.pools.iter()
     }
 
     pub(crate) fn get_mut(&mut self, prefix: &str) -> Option<&mut WorkerPool> {

@@ -103,17 +103,19 @@ impl Dispatcher {
         if self.assignments.contains_key(&hold.message) {
             return;
         }
+        let queue = self.queue_index(&stage.name);
         let Some(worker) = self.workers.get_mut(&session) else {
             return;
         };
         worker.isolated |= slot.losses > 0;
-        let mut held = AssignmentRecord::new(session, worker.id, slot, stage, now);
+        let mut held = AssignmentRecord::new(session, worker.id, slot, stage, queue, now);
         // An earlier leader may have assigned a chain, unless the message had a loss during a chain and now runs stage
         // by stage.
         held.chain = hold.running.is_some() && !slot.is_unchained();
         if let Some(before) = before.filter(|before| before.turn == slot.turn) {
             held = AssignmentRecord {
                 session,
+                queue,
                 losing: false,
                 // Reconnecting renews the lease, but not the `work_ms_max` limit. With such a limit, reconnecting also
                 // does not restart the grace period before a loss that would fail the message.
@@ -270,7 +272,8 @@ impl Dispatcher {
                 .assignments
                 .get(&message)
                 .filter(|held| held.session == session && held.turn == turn);
-            if held.is_some_and(|held| !held.losing) {
+            if let Some(held) = held.filter(|held| !held.losing) {
+                self.note_report(session, held.queue, held.since, now);
                 self.free_assignment(message);
                 if current_turn(state, message) == Some(turn) {
                     self.queue_message(state, message, now);

@@ -70,6 +70,8 @@ pub(crate) struct AssignmentRecord {
     pub(crate) session: SessionId,
     pub(crate) worker: WorkerId,
     pub(crate) stage: StageNumber,
+    /// The index of the stage's ready queue.
+    pub(crate) queue: usize,
     pub(crate) turn: Turn,
     pub(crate) since: Instant,
     pub(crate) lease_until: ClusterTime,
@@ -98,12 +100,14 @@ impl AssignmentRecord {
         worker: WorkerId,
         slot: &Slot,
         stage: &StageConfig,
+        queue: usize,
         now: Now,
     ) -> Self {
         Self {
             session,
             worker,
             stage: slot.stage,
+            queue,
             turn: slot.turn,
             since: now.instant,
             lease_until: now.cluster,

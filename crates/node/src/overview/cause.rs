@@ -82,11 +82,11 @@ impl ProblemId {
         Self(dependency.0 >> 16)
     }
 
-    /// Returns the problem id for a receiver's late messages. The id depends only on the receiver, whose destinations
-    /// may have different names.
-    pub(super) fn of_slow_receiver(receiver: DependencyId) -> Self {
-        let place = format!("receiver {}", receiver.0);
-        Self::of(ProblemKind::MessagesLate, &place, &FindingReason::None)
+    /// Returns the problem id for a hang, or for a receiver's late messages. The id does not depend on the place,
+    /// because a receiver's destinations may have different names.
+    pub(super) fn of_slow_dependency(kind: ProblemKind, dependency: DependencyId) -> Self {
+        let place = format!("receiver {}", dependency.0);
+        Self::of(kind, &place, &FindingReason::None)
     }
 
     /// Parses a request's `problem_id` field. Returns `None` if the field is empty.
@@ -144,6 +144,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::MessageSuspendsStage
         | ProblemKind::MessageSuspendsDestination
         | ProblemKind::DependencyFailing
+        | ProblemKind::DependencyHangs
         | ProblemKind::NoWorkers
         | ProblemKind::HeadHeld
         | ProblemKind::DeadLetterCap

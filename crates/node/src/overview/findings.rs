@@ -29,6 +29,8 @@ const LOCK_VACANT_MS: u64 = 15_000;
 const UNREADABLE_MS: u64 = 20_000;
 /// Maximum number of multipart orders that are examined to find the earliest expiry.
 const ORDERS_EXAMINED_MAX: usize = 100;
+/// The start of the name of a destination that only gets copies, so that no live message waits for it.
+pub(super) const SHADOW_PREFIX: &str = "shadow-";
 
 /// A problem as it affects one interface. Findings with the same `id` are merged across interfaces.
 #[derive(Clone, Debug)]
@@ -50,8 +52,9 @@ pub(super) struct InterfaceFinding {
     /// The messages that caused key holds or are affected by an outage. Sorted once the finding has its id.
     pub(super) members: Vec<AffectedMessage>,
     pub(super) outage: Option<Box<OutagePart>>,
-    /// For late messages, the receiver that delays them, if the consumer has given a receiver name.
-    pub(super) receiver: Option<DependencyId>,
+    /// The stage or receiver that hangs. For late messages, the receiver that delays them, if the consumer has given a
+    /// receiver name.
+    pub(super) dependency: Option<DependencyId>,
     /// Number of the finding's held keys whose hold began with a rejection.
     pub(super) rejected: u64,
     /// The portions of the fields `count` and `waiting` that are due to an outage. Those messages are not listed in the
@@ -102,7 +105,7 @@ impl InterfaceFinding {
             head: (Sequence::ZERO, 0),
             members: Vec::new(),
             outage: None,
-            receiver: None,
+            dependency: None,
             rejected: 0,
             count_in_outage: 0,
             waiting_in_outage: 0,
@@ -174,6 +177,7 @@ impl InterfaceExamination<'_> {
             found.extend(self.overdue_replies(number, destination));
             found.extend(self.two_receivers(number));
         }
+        self.add_hangs(&mut found);
         self.add_delays(&mut found);
         found.extend(self.dead_letter_cap());
         found.extend(self.full_window_or_backlog());
@@ -547,7 +551,10 @@ impl InterfaceExamination<'_> {
         }
         .due_ms(interface, view)?;
         if destination.holder.is_none() && destination.suspended_until <= view.cluster_time() {
-            let kind = if interface.destination_name(number).starts_with("shadow-") {
+            let kind = if interface
+                .destination_name(number)
+                .starts_with(SHADOW_PREFIX)
+            {
                 ProblemKind::ShadowUnread
             } else {
                 ProblemKind::NoConsumer

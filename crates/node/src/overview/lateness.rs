@@ -25,12 +25,12 @@ impl InterfaceExamination<'_> {
             let receiver = self.named_receiver(delay.place);
             let is_counted = found
                 .iter()
-                .any(|finding| receiver.is_some() && finding.receiver == receiver);
+                .any(|finding| receiver.is_some() && finding.dependency == receiver);
             if !is_counted && !is_explained(found, head.place) && !is_explained(found, delay.place)
             {
                 found.push(InterfaceFinding {
                     place: Some(delay.place),
-                    receiver,
+                    dependency: receiver,
                     ..self.waiting_for(head, ProblemKind::MessagesLate, delay.age_ms)
                 });
             }

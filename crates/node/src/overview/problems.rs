@@ -255,7 +255,8 @@ impl<'a> ProblemGroup<'a> {
             problem,
             interface: row.id,
             reason: reason.clone(),
-            dependency: (finding.outage.as_ref().map(|part| part.dependency)).or(finding.receiver),
+            dependency: (finding.outage.as_ref().map(|part| part.dependency))
+                .or(finding.dependency),
         }
     }
 }

@@ -11,6 +11,7 @@
 use super::delays::{
     HeadDelay, HeadMessage, SampledTimes, dependency_at, heads, waits_for_deferral,
 };
+use super::hangs::{SilenceSampler, Silences};
 use crate::config::StatusConfig;
 use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
@@ -38,6 +39,7 @@ pub(crate) struct Standstills {
     moved_slowly_at: FixedMap<DependencyId, u64>,
     /// The interfaces with waiting messages. `None` until an interface has been sampled.
     interfaces: Option<FixedMap<InterfaceId, SampledHeads>>,
+    pub(super) silences: Silences,
 }
 
 /// The sampled head messages of one interface.
@@ -65,7 +67,8 @@ pub(crate) struct StandstillSampler {
     elapsed_ms: u64,
     /// True if this node was caught up at the previous sample, so that any message that has moved did so since then.
     has_watched: bool,
-    pub(crate) sample: Standstills,
+    silences: SilenceSampler,
+    sample: Standstills,
 }
 
 impl Default for Standstills {
@@ -83,6 +86,7 @@ impl Standstills {
             moved_at: FixedMap::default(),
             moved_slowly_at: FixedMap::default(),
             interfaces: None,
+            silences: Silences::default(),
         }
     }
 
@@ -179,8 +183,10 @@ impl StandstillSampler {
             moved_at: within(&earlier.moved_at, MOVING_MS),
             moved_slowly_at: within(&earlier.moved_slowly_at, earlier.late_after_ms),
             interfaces: None,
+            silences: Silences::default(),
         };
         Self {
+            silences: SilenceSampler::new(&earlier.silences, has_watched.then_some(elapsed_ms)),
             earlier,
             elapsed_ms,
             has_watched,
@@ -189,6 +195,7 @@ impl StandstillSampler {
     }
 
     pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
+        self.silences.add(&self.earlier.silences, interface, view);
         let mut watched = SampledHeads {
             heads: Vec::new(),
             watermark: interface.watermark,
@@ -222,6 +229,17 @@ impl StandstillSampler {
         let interfaces = self.sample.interfaces.get_or_insert_default();
         if !watched.heads.is_empty() {
             interfaces.insert(interface.id, watched);
+        }
+    }
+
+    /// Completes the sample, after all interfaces have been added.
+    pub(crate) fn finish(self, view: &LeaderView<'_>) -> Standstills {
+        let earlier = &self.earlier;
+        Standstills {
+            silences: self
+                .silences
+                .finish(&earlier.silences, earlier.late_after_ms, view),
+            ..self.sample
         }
     }
 

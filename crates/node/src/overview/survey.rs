@@ -230,9 +230,9 @@ impl SurveyRow {
     pub(super) fn identify(&mut self) {
         for finding in &mut self.findings {
             let place = finding.place.map_or("", |place| place.name(&self.config));
-            finding.id = match (&finding.outage, finding.receiver) {
+            finding.id = match (&finding.outage, finding.dependency) {
                 (Some(part), _) => ProblemId::of_dependency(part.dependency),
-                (None, Some(receiver)) => ProblemId::of_slow_receiver(receiver),
+                (None, Some(dependency)) => ProblemId::of_slow_dependency(finding.kind, dependency),
                 (None, None) => ProblemId::of(finding.kind, place, &finding.reason),
             };
             finding.members.sort_unstable();

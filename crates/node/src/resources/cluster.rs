@@ -76,6 +76,17 @@ impl NodeResources {
         )))
     }
 
+    /// Returns a warning if the node's disk has less than twice the free space that it must keep, but still enough. The
+    /// alert `OrdoDiskLow` has the same threshold.
+    fn filling_disk(&self, node_id: u64) -> Option<v1::ClusterProblem> {
+        let low = self.disk_free_min..self.disk_free_min.saturating_mul(2);
+        let free = self.disk_free.filter(|free| low.contains(free))?;
+        Some(Kind::Disk.problem(format!(
+            "the disk of node {node_id} is filling: it has {free} bytes left and must keep {}",
+            self.disk_free_min
+        )))
+    }
+
     /// Returns true if the node has enough margin to its limits to take over as the leader. The margin prevents
     /// flapping: a leader that had to step down does not get leadership back after freeing a few bytes.
     fn is_ample(&self) -> bool {
@@ -376,6 +387,7 @@ impl ClusterResources {
             Some(why) => vec![Kind::IngestRefused.problem(format!("ingest is refused: {why}"))],
             None => state.verdict.lacking.clone(),
         };
+        problems.extend(state.resources.filling_disk(self.own));
         problems.extend(
             state
                 .misplaced

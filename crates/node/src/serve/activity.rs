@@ -52,7 +52,8 @@ async fn sample(context: &Context) -> Option<()> {
                 sampling.add(interface, view);
             });
         let (reading, sampling) = visited.await?;
-        standstills.send_replace(Arc::new(sampling.sample));
+        let sample = context.ask(move |view| sampling.finish(&view)).await?;
+        standstills.send_replace(Arc::new(sample));
         if let Some(earlier) = earlier.replace(reading) {
             context.overview.activity.add(&earlier, &reading);
         }

@@ -239,6 +239,9 @@ const fn advice(kind: Kind) -> &'static str {
         Kind::GatewayUnansweredRepeats => {
             "The message is stored. If the sender waits for a reply to every message, set replies = \"always\" in its [[listen]] table."
         }
+        Kind::Disk => {
+            "Deliver any backlog, keep payloads for a shorter time, or enlarge the disk. Ingest is refused once no quorum has space."
+        }
         Kind::StorageStalled => "Repair the node's storage, or replace the node.",
         Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
         Kind::CommitsStalled => "Repair the disk or the link. Commits then resume automatically.",
@@ -411,9 +414,9 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     }
     for node in &status.nodes {
         let id = node.node_id;
-        let lacks_disk = node.room.is_some_and(|room| {
+        let is_low_on_disk = node.room.is_some_and(|room| {
             room.disk_free_bytes
-                .is_some_and(|free| free < room.disk_free_bytes_min)
+                .is_some_and(|free| free / 2 < room.disk_free_bytes_min)
         });
         let is_damaged = node.cause == Some(FlawCause::Fault(Kind::StorageDamaged));
         let needs_copy = match kind {
@@ -425,7 +428,7 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
                 &format!("Replace the data of node {id} with a copy from the leader"),
                 format!("ordo cluster rebuild {id}"),
             )),
-            Kind::Disk | Kind::IngestRefused if lacks_disk => commands.push(Remedy::new(
+            Kind::Disk | Kind::IngestRefused if is_low_on_disk => commands.push(Remedy::new(
                 &format!("Free unused disk space on node {id}"),
                 format!("ordo cluster reclaim --node {id}"),
             )),

@@ -225,6 +225,7 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Quarantined => "quarantine",
         ProblemKind::DependencyFailing | ProblemKind::FailedInOutage => "a-dependency-is-failing",
+        ProblemKind::DependencyHangs => "a-stage-or-receiver-hangs",
         ProblemKind::FailureBurst => "one-interface-fails-many-messages",
         ProblemKind::ManyRejections => "many-messages-were-rejected",
         ProblemKind::DestinationUnreachable | ProblemKind::MessageSuspendsDestination => {

@@ -46,6 +46,12 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::DependencyFailing if problem.final_rejections > 0 => {
             "Fix the cause. No circuit breaker holds back a final rejection, so until then messages keep being rejected."
         }
+        ProblemKind::DependencyHangs if problem.destination.is_empty() => {
+            "Check the services that the workers call, and restart workers that hang. The messages then continue by themselves."
+        }
+        ProblemKind::DependencyHangs => {
+            "Check the receiver and its consumer, and restart the one that hangs. The messages then continue by themselves."
+        }
         ProblemKind::FailureBurst => {
             "Check what this interface's sender is sending. The waiting messages are retried automatically."
         }
@@ -320,7 +326,12 @@ impl RemedyBuilder<'_> {
             ProblemKind::ReceiversDiffer => vec![consumers()],
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::MessagesLate if self.problem.stage.is_empty() => vec![why()],
-            ProblemKind::HeadStuck | ProblemKind::MessagesLate => vec![why(), workers()],
+            ProblemKind::DependencyHangs if self.problem.stage.is_empty() => {
+                vec![why(), consumers()]
+            }
+            ProblemKind::HeadStuck | ProblemKind::MessagesLate | ProblemKind::DependencyHangs => {
+                vec![why(), workers()]
+            }
             ProblemKind::RejectionUnmatched => {
                 let options = format!(
                     "{} --unmatched {}{}",

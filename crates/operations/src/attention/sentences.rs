@@ -130,6 +130,10 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
                 dependency(problem)
             )
         }
+        ProblemKind::DependencyHangs => format!(
+            "{} seems to hang on {who}: it has answered no message{lasting}",
+            dependency(problem)
+        ),
         ProblemKind::FailureBurst => format!(
             "{who} {wait} for the circuit breaker of {}{lasting}, which fails many messages of one interface while others pass",
             dependency(problem)

@@ -128,6 +128,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     };
     let resume = |label| button(label, "/actions/resume-delivery", &deliveries);
     let holds = || button("Show holds", "/holds", &[interface]);
+    let consumers = || button("Show consumers", "/clients", &[("kind", "consumers")]);
     let its_holds = [interface, ("problem", problem.id.as_str())];
     let dead_letters = || button("Show dead letters", "/dead-letters", &group);
     let mut commands = problem.commands.iter();
@@ -220,14 +221,9 @@ fn buttons(problem: &Problem) -> Vec<Button> {
         }
         ("dead_letters" | "dead_letter_cap", _) => vec![dead_letters()],
         ("messages_late", false) => vec![button("Show interfaces", "/interfaces", &deliveries)],
-        ("no_workers", _) => vec![button("Show workers", "/clients", &[])],
-        ("no_consumer" | "delivery_stuck", _) => {
-            vec![button(
-                "Show consumers",
-                "/clients",
-                &[("kind", "consumers")],
-            )]
-        }
+        ("dependency_hangs", _) if problem.stage.is_empty() => vec![consumers()],
+        ("no_workers" | "dependency_hangs", _) => vec![button("Show workers", "/clients", &[])],
+        ("no_consumer" | "delivery_stuck", _) => vec![consumers()],
         ("sender_refused", _) if problem.reason == sender_refused::SWITCHED_BACK => {
             vec![button(
                 "Show interfaces",

@@ -250,3 +250,4 @@ class ProblemKind(_Open):
     MESSAGES_LATE = 37
     FAILURE_BURST = 38
     MANY_REJECTIONS = 39
+    DEPENDENCY_HANGS = 40

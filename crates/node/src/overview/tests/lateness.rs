@@ -23,7 +23,7 @@ impl Site {
         for interface in self.cluster.state.interfaces_by_name("") {
             sampling.add(interface, &self.cluster.view());
         }
-        self.sample = Arc::new(sampling.sample);
+        self.sample = Arc::new(sampling.finish(&self.cluster.view()));
         let survey = survey_with(&self.cluster, Arc::clone(&self.sample));
         let problems = problems_of(&survey.rows, None, 100).0.into_iter();
         let problems = problems.map(|it| it.problem);
@@ -45,10 +45,13 @@ fn a_slow_receiver_of_quiet_interfaces_is_one_problem_until_it_hangs() {
         }
         let found = site.after(10);
         match number {
-            ..29 | 33..35 => assert_eq!(found, [], "{number}"),
+            ..7 | 33..35 => assert_eq!(found, [], "{number}"),
             35.. => assert_eq!(found, [(ProblemKind::MessagesLate, "default".into(), 4)]),
             // Nothing has been delivered yet, so the consumer may hang.
-            _ => {}
+            _ => assert_eq!(
+                found,
+                [(ProblemKind::DependencyHangs, "default".into(), number + 1)]
+            ),
         }
     }
     let stuck = (ProblemKind::DeliveryStuck, "default".into(), 33);
@@ -90,5 +93,38 @@ fn a_deferred_message_is_never_due_and_does_not_make_the_next_ones_late() {
     for _ in 0..3 {
         answer(&mut site.cluster, "ward", AnswerKind::Ack);
         assert_eq!(site.after(60), []);
+    }
+}
+
+#[test]
+fn a_receiver_that_stops_answering_is_one_problem_until_it_answers() {
+    let mut site = Site::new();
+    for name in ["a", "b", "c"] {
+        create_consumed(&mut site.cluster, name, InterfaceConfig::default());
+        answer(&mut site.cluster, name, AnswerKind::Ack);
+    }
+    // A single message may itself be slow.
+    site.cluster.ingest("a", "");
+    assert!((0..20).all(|_| site.after(5).is_empty()));
+    site.cluster.ingest("b", "");
+    assert!((0..6).all(|_| site.after(5).is_empty()));
+    site.cluster.ingest("c", "");
+    let hang = (ProblemKind::DependencyHangs, "default".to_owned(), 3);
+    assert!((0..80).all(|_| site.after(5) == [hang.clone()]));
+    ["a", "b"]
+        .iter()
+        .for_each(|name| answer(&mut site.cluster, name, AnswerKind::Ack));
+    assert_eq!(site.after(5), []);
+}
+
+#[test]
+fn a_receiver_that_is_slow_by_nature_does_not_hang() {
+    let mut site = Site::new();
+    create_consumed(&mut site.cluster, "ward", InterfaceConfig::default());
+    site.cluster.ingest("ward", "");
+    for samples in [10, 20, 10] {
+        assert!((0..samples).all(|_| site.after(5).is_empty()), "{samples}");
+        answer(&mut site.cluster, "ward", AnswerKind::Ack);
+        site.cluster.ingest("ward", "");
     }
 }

@@ -72,11 +72,16 @@ async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
     let leader = cluster.leader().await;
     let full = leader % 3 + 1;
     let other = (leader + 1) % 3 + 1;
-    disks[&full].store(5, Ordering::Relaxed);
     let says = |cluster: &Cluster, at: u64, what: &str| {
         let problems = cluster.context(at).resources.problems();
         problems.iter().any(|problem| problem.text.contains(what))
     };
+    let floor = cluster.context(full).config.limits.disk_free_bytes;
+    disks[&full].store(2 * floor - 1, Ordering::Relaxed);
+    until("the warning", || says(&cluster, full, "is filling")).await;
+    assert!(!says(&cluster, full, "lacks capacity"));
+
+    disks[&full].store(5, Ordering::Relaxed);
     let lacks = format!("node {full} lacks capacity: its disk has 5 bytes left");
     until("every node knows who lacks capacity", || {
         (1..=3).all(|node_id| says(&cluster, node_id, &lacks))
