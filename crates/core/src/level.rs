@@ -253,6 +253,8 @@ impl FeatureLevel {
     /// Below this level, an interface that does not set `breaker_failures` has no circuit breaker, a destination that
     /// does not set `max_losses` has no such limit, and a configuration does not record that either was turned off.
     pub const FAILURE_DEFAULTS: Self = Self::V10;
+    /// Below this level, the header `MSH-10` is indexed only in an interface whose `indexed_headers` name it.
+    pub const INDEXED_CONTROL_IDS: Self = Self::V10;
 }
 
 impl Default for FeatureLevel {

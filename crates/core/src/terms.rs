@@ -3,10 +3,24 @@
 //! All index keys have the same size. Keys that derive from a message's contents are hashes, so the store's keys
 //! contain no patient data in clear text.
 
+use crate::config::InterfaceConfig;
 use crate::ids::{DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence};
 use crate::interface::UndeliveredCause;
+use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+/// The header in which the gateway and `ordo produce` store an HL7 message's control id.
+pub const CONTROL_ID_HEADER: &str = "MSH-10";
+
+impl InterfaceConfig {
+    /// Returns true if, at this feature level, new messages can be found by the header `name`.
+    #[must_use]
+    pub fn indexes_header(&self, name: &str, level: FeatureLevel) -> bool {
+        (name == CONTROL_ID_HEADER && level >= FeatureLevel::INDEXED_CONTROL_IDS)
+            || self.indexed_headers.iter().any(|indexed| indexed == name)
+    }
+}
 
 /// The number of sequences in a *block*, the unit that a query can skip if a destination got none of its messages.
 /// Blocks end at multiples of this number.

@@ -237,14 +237,26 @@ pub struct MessageConfig {
     pub ignored: Vec<FieldName>,
     /// Whether HL7's sequence number protocol (MSH-13 and MSA-4) is used.
     pub sequence_numbers: bool,
-    /// The HL7 field that holds a message's key; `None` if messages get no key.
-    pub key: Option<KeyField>,
-    /// HL7 fields whose values are copied into the message's Ordo headers.
+    /// Where a message's key comes from.
+    pub key: KeySource,
+    /// HL7 fields whose values are copied into the message's Ordo headers, besides MSH-10.
     pub headers: Vec<KeyField>,
     /// The convention for the reply codes (AE, AR, CE, CR) of refusals.
     pub reply_codes: ReplyCodes,
     /// The messages that get a reply.
     pub replies: ListenerReplies,
+}
+
+/// Where a listener finds a message's key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum KeySource {
+    /// PID-3.1. A message in which that is too long for a key has none.
+    #[default]
+    Patient,
+    /// This field. A message in which it is too long for a key is refused.
+    Field(KeyField),
+    /// Messages get no key.
+    None,
 }
 
 /// The messages that a listener answers.

@@ -72,6 +72,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use self::connection_limiter::ConnectionLimiter;
 pub(crate) use self::intake::{IngestSink, Intake, InterfaceProducer, SHARE_BYTES};
+pub use self::key::{control_id_of, patient_of};
 pub(crate) use self::numbers::SequenceNumberStore;
 pub(crate) use self::replies::ReplyIds;
 pub(crate) use self::route::{

@@ -30,3 +30,5 @@ mod tcp;
 mod template;
 mod tls;
 mod webhook;
+
+pub use inbound::{control_id_of, patient_of};

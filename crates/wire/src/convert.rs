@@ -8,7 +8,7 @@ use ordo_core::{
     OnFailure, OnReject, StageConfig, Status, WallTime, limits,
 };
 
-pub use ordo_core::{TRACE_HEADERS, digest};
+pub use ordo_core::{TRACE_HEADERS, digest, digest_in_any_order};
 
 /// Converts a header from protobuf.
 #[must_use]

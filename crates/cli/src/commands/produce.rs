@@ -2,6 +2,7 @@
 
 mod encoding;
 pub(super) mod hl7_file;
+mod hl7_labels;
 mod id_retention;
 mod item;
 mod lines;
@@ -74,8 +75,12 @@ pub struct Args {
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<proto::Header>,
     /// Key for every message, such as a patient or order id, given as text or as `hex:` followed by hexadecimal digits.
+    /// With --hl7-dir, the default is each message's patient id (PID-3.1).
     #[arg(long, value_name = "KEY", value_parser = values::key)]
     key: Option<Bytes>,
+    /// Give the messages of --hl7-dir no key.
+    #[arg(long, requires = "hl7_dir", conflicts_with = "key")]
+    no_key: bool,
     /// Number the messages under this producer name, so that a rerun with the same input stores nothing twice. Repeats
     /// that are older than --keep-ids are refused, with status 4. Give it from the first run on, and use a new name for
     /// each input: a run with other input stops before it stores anything.
@@ -88,6 +93,12 @@ pub struct Args {
     /// Stop at the first refused message, so that nothing overtakes it while you repair it. Sends one message at a time.
     #[arg(long)]
     stop_on_refusal: bool,
+}
+
+impl Args {
+    fn takes_patient_as_key(&self) -> bool {
+        self.hl7_dir.is_some() && self.key.is_none() && !self.no_key
+    }
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -122,6 +133,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         waiting: VecDeque::new(),
         progress: ProduceProgress::new(cluster.admin().timeout(global.call_timeout()), &args),
         is_numbered: !args.producer.is_empty(),
+        takes_patient_as_key: args.takes_patient_as_key(),
         summary: Summary::default(),
         worst: None,
     };
@@ -164,6 +176,8 @@ struct ProduceRun {
     /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
     /// alone, as for HL7 files, works only for a limited time.
     is_numbered: bool,
+    /// True if each key comes from the payload. A duplicate is then about the same patient, whatever key the first copy has.
+    takes_patient_as_key: bool,
     summary: Summary,
     /// The failure that determines the exit status: the one with the highest status so far, and the earliest of those.
     worst: Option<anyhow::Error>,
@@ -265,6 +279,9 @@ impl ProduceRun {
                 digest: None,
                 key: args.key.clone().unwrap_or_default(),
             };
+            if args.hl7_dir.is_some() {
+                hl7_labels::add(&mut message, args.takes_patient_as_key());
+            }
             let compares_key = is_numbered && message_id.is_none() && !message.key.is_empty();
             if compares_key {
                 message = self
@@ -417,7 +434,8 @@ impl ProduceRun {
                 "whose dead letter was discarded; it is not delivered again unless its contents or its id change",
             );
         }
-        if original.has_other_key {
+        let has_other_key = original.has_other_key && !self.takes_patient_as_key;
+        if has_other_key {
             warn(
                 "which has another key; it was not stored, so give it its own id if it is another message",
             );
@@ -431,7 +449,7 @@ impl ProduceRun {
             sequence: Some(sequence),
             duplicate: Some(duplicate),
             original_discarded: original.is_discarded.then_some(true),
-            other_key: original.has_other_key.then_some(true),
+            other_key: has_other_key.then_some(true),
             original_rejected: original.is_rejected.then_some(true),
             error: None,
         })

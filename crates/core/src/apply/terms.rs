@@ -33,14 +33,12 @@ impl InterfaceContext<'_> {
         key: Option<&MessageKey>,
         headers: &[Header],
     ) -> Vec<IndexKey> {
-        let indexed = &self.interface.config.indexed_headers;
+        let config = &self.interface.config;
         let mut terms: Vec<IndexKey> = key.into_iter().map(IndexKey::key).collect();
-        if !indexed.is_empty() {
-            let headers = headers
-                .iter()
-                .filter(|header| indexed.contains(&header.name));
-            terms.extend(headers.map(|header| IndexKey::header(&header.name, &header.value)));
-        }
+        let headers = headers
+            .iter()
+            .filter(|header| config.indexes_header(&header.name, self.level));
+        terms.extend(headers.map(|header| IndexKey::header(&header.name, &header.value)));
         terms
     }
 

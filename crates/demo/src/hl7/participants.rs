@@ -204,11 +204,6 @@ fn gateway_config(
             .messages
             .headers
             .extend(HEADER_FIELDS.into_iter().filter_map(KeyField::parse));
-        listen.messages.key = if messages.are_generated {
-            KeyField::parse(PATIENT_FIELD)
-        } else {
-            None
-        };
     }
     let mut send = Vec::new();
     for (index, (destination, addresses)) in LABS.iter().zip(labs).enumerate() {

@@ -8,9 +8,9 @@ use ordo_server::config::{Layer, Reader, Table, TlsKey};
 use serde::Deserialize;
 
 use super::{
-    FieldName, GatewayConfig, InboundConfig, InvalidSetting, KeyField, ListenConfig, MessageConfig,
-    OnReply, OnUnknownInterface, OutboundConfig, ReplyAfter, ReplyPolicy, SendConfig, security,
-    webhook,
+    FieldName, GatewayConfig, InboundConfig, InvalidSetting, KeyField, KeySource, ListenConfig,
+    MessageConfig, OnReply, OnUnknownInterface, OutboundConfig, ReplyAfter, ReplyPolicy,
+    SendConfig, security, webhook,
 };
 
 /// A range that allows any number. Ranges are enforced in `check`, which also validates configurations built in code.
@@ -31,8 +31,7 @@ const IDENTITY_ALLOWED: &str = "\"control_id\", \"control_id_and_time\", \"conte
 const IGNORED_ALLOWED: &str = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
 const HEADERS_ALLOWED: &str =
     "a list of fields or components, such as [\"MSH-10\", \"ORC-2.1\"], except MSH-1 and MSH-2";
-const KEY_ALLOWED: &str =
-    "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
+const KEY_ALLOWED: &str = "\"none\", or a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
 
 /// Reads the configuration. Each unusable value is replaced by its default, and returned as a problem.
 pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<InvalidSetting>) {
@@ -248,9 +247,10 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
     table.set("sequence_numbers", sequence_numbers, "true or false");
     let key: Option<String> = table.get("key", KEY_ALLOWED);
     if let Some(name) = key {
-        messages.key = KeyField::parse(&name);
-        if messages.key.is_none() {
-            table.invalid("key", format!("{name:?}"), KEY_ALLOWED);
+        match KeyField::parse(&name) {
+            Some(field) => messages.key = KeySource::Field(field),
+            None if name == "none" => messages.key = KeySource::None,
+            None => table.invalid("key", format!("{name:?}"), KEY_ALLOWED),
         }
     }
     let mut headers: Vec<String> = Vec::new();

@@ -27,6 +27,7 @@ reply_within_ms = "5s"
 [[listen]]
 address = "127.0.0.1:2576"
 interface = "lab/CHEM"
+key = "none"
 
 [[listen]]
 address = "127.0.0.1:2577"
@@ -101,10 +102,12 @@ fn every_key_is_read() {
         identity: MessageIdentity::ControlIdAndTime,
         ignored: names.into(),
         sequence_numbers: true,
-        key: KeyField::parse("PID-3.1"),
+        key: KeySource::Field(KeyField::parse("PID-3.1").unwrap()),
         headers: vec![KeyField::parse("MSH-10").unwrap()],
     };
     assert_eq!(config.listen[0].messages, messages);
+    assert_eq!(config.listen[1].messages.key, KeySource::None);
+    assert_eq!(config.listen[2].messages.key, KeySource::Patient);
     let reply_after = ReplyAfter {
         timeout: Duration::from_secs(5),
         ..ReplyAfter::new("validate")
@@ -322,8 +325,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
     let name = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
     let charset = "the name of a character set other than UTF-16, such as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
     let fields = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
-    let key =
-        "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
+    let key = "\"none\", or a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
     let plaintext = "a loopback address, any address that requires TLS, or allow_plaintext = true on a trusted network";
     let expected = [
         format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),

@@ -255,10 +255,10 @@ impl<K: IngestSink> InboundListener<K> {
         check_controls(payload)?;
         let known_by = canonical(payload, &read, &self.messages.ignored);
         let id = message_id(self.messages.identity, &read.msh(), &known_by)?;
-        let mut message = ordo_client::Message::new(payload.clone()).known_by(&known_by);
-        if let Some(field) = &self.messages.key {
-            message = message.with_key(payload.slice_ref(key_of(field, &read)?));
-        }
+        let key = payload.slice_ref(key_of(&self.messages.key, &read)?);
+        let mut message = ordo_client::Message::new(payload.clone())
+            .known_by(&known_by)
+            .with_key(key);
         message.headers = headers_of(&self.messages.headers, &read);
         let msh = read.msh();
         self.check_number(&msh)?;

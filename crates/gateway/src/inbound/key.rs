@@ -1,13 +1,21 @@
 //! Extracts a message's key and searchable headers from the HL7 fields that the listener's configuration names. The key
 //! is shared by related messages, such as those of one patient or one lab order.
 
+use std::sync::LazyLock;
+
 use ordo_client::Header;
 use ordo_hl7::ack::{AckRefusal, ErrorCondition};
 use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::is_blank;
 use ordo_wire::limits::KEY_BYTES_MAX;
+use ordo_wire::request::check_headers;
 
-use crate::config::KeyField;
+use crate::config::{KeyField, KeySource};
+
+static PATIENT: LazyLock<KeyField> =
+    LazyLock::new(|| KeyField::parse("PID-3.1").expect("it is well-formed"));
+static CONTROL_ID: LazyLock<KeyField> =
+    LazyLock::new(|| KeyField::parse("MSH-10").expect("it is well-formed"));
 
 /// Returns the raw bytes of a field's first repetition, or of the named component in that repetition. Returns an empty
 /// slice if the value is missing or blank.
@@ -25,28 +33,65 @@ fn value_of<'a>(name: &KeyField, message: &Hl7Message<'a>) -> &'a [u8] {
     if is_blank(value) { &[] } else { value }
 }
 
-/// Builds one header for each of the fields in `names`, named after the field. A value that is missing, or longer than
-/// the limit for keys, is left out.
-pub(super) fn headers_of(names: &[KeyField], message: &Hl7Message<'_>) -> Vec<Header> {
-    let values = names.iter().map(|name| (name, value_of(name, message)));
-    let values = values.filter(|(_, value)| (1..=KEY_BYTES_MAX).contains(&value.len()));
-    let headers = values.map(|(name, value)| Header {
+/// Builds the header for a field, named after the field. `None` if the value is missing, or longer than the limit for
+/// keys.
+fn header_of(name: &KeyField, message: &Hl7Message<'_>) -> Option<Header> {
+    let value = value_of(name, message);
+    (1..=KEY_BYTES_MAX).contains(&value.len()).then(|| Header {
         name: name.to_string(),
         value: (message.msh().charset().read(value))
             .unwrap_or_else(|| String::from_utf8_lossy(value))
             .into_owned(),
-    });
-    headers.collect()
+    })
 }
 
-/// Extracts the message's key from the field `name`.
+/// Builds the headers for the fields in `names`, and for MSH-10 if they leave room for it.
+pub(super) fn headers_of(names: &[KeyField], message: &Hl7Message<'_>) -> Vec<Header> {
+    let mut headers: Vec<_> = names
+        .iter()
+        .filter_map(|name| header_of(name, message))
+        .collect();
+    if !names.contains(&CONTROL_ID)
+        && let Some(control_id) = control_id_of(message)
+    {
+        headers.push(control_id);
+        if check_headers(&headers).is_err() {
+            headers.pop();
+        }
+    }
+    headers
+}
+
+/// Returns the header by which a message is found under its control id, if it has a usable one.
+#[must_use]
+pub fn control_id_of(message: &Hl7Message<'_>) -> Option<Header> {
+    header_of(&CONTROL_ID, message)
+}
+
+/// Returns a message's default key, PID-3.1. It is empty if that is missing or too long for a key.
+#[must_use]
+pub fn patient_of<'a>(message: &Hl7Message<'a>) -> &'a [u8] {
+    let patient = value_of(&PATIENT, message);
+    if patient.len() <= KEY_BYTES_MAX {
+        patient
+    } else {
+        &[]
+    }
+}
+
+/// Extracts the message's key.
 ///
-/// A key that is too long causes a refusal, like any other invalid field. The key cannot simply be dropped, because the
-/// message could then overtake an earlier message of the same patient.
+/// In a field that the configuration names, a key that is too long causes a refusal, like any other invalid field. The
+/// key cannot simply be dropped, because the message could then overtake an earlier message of the same patient.
 pub(super) fn key_of<'a>(
-    name: &KeyField,
+    source: &KeySource,
     message: &Hl7Message<'a>,
 ) -> Result<&'a [u8], AckRefusal> {
+    let name = match source {
+        KeySource::Patient => return Ok(patient_of(message)),
+        KeySource::Field(name) => name,
+        KeySource::None => return Ok(&[]),
+    };
     let key = value_of(name, message);
     if key.len() <= KEY_BYTES_MAX {
         return Ok(key);
@@ -68,7 +113,7 @@ mod tests {
 
     fn key(name: &str, text: &str) -> Result<Vec<u8>, AckRefusal> {
         let message = Hl7Message::read(text.as_bytes()).unwrap();
-        key_of(&KeyField::parse(name).unwrap(), &message).map(<[u8]>::to_vec)
+        key_of(&KeySource::Field(KeyField::parse(name).unwrap()), &message).map(<[u8]>::to_vec)
     }
 
     #[test]
@@ -101,7 +146,9 @@ mod tests {
             "MSH|^~\\&|HIS||||||ORM|7\rPID|1||{}\rORC|NW|A^1\r",
             "9".repeat(256)
         );
-        let headers = headers_of(&names, &Hl7Message::read(order.as_bytes()).unwrap());
+        let message = Hl7Message::read(order.as_bytes()).unwrap();
+        assert_eq!(headers_of(&[], &message), headers_of(&names[..1], &message));
+        let headers = headers_of(&names, &message);
         let headers = headers
             .iter()
             .map(|there| (there.name.as_str(), there.value.as_str()));
@@ -128,7 +175,10 @@ mod tests {
                 headers_of(std::slice::from_ref(&name), &message)[0].value,
                 text
             );
-            assert_eq!(key_of(&name, &message).unwrap(), bytes);
+            assert_eq!(
+                key_of(&KeySource::Field(name.clone()), &message).unwrap(),
+                bytes
+            );
         }
     }
 

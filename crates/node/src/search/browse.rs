@@ -290,7 +290,7 @@ fn add_progress(merge: &BrowseMerge, response: &mut v1::BrowseMessagesResponse) 
         response.messages_total += total;
         response.messages_passed += source.count(&stream.passed);
         let mut add = |kind, messages| gaps::add(&mut response.gaps, kind, &source.name, messages);
-        if total > 0 && merge.query.criteria.lacks_index(&source.config) {
+        if total > 0 && source.lacks_index {
             add(SearchGapKind::HeaderNotIndexed, 0);
         }
         if source.expired.is_some() {

@@ -8,7 +8,7 @@ use crate::calls::arguments::page_size_of;
 use crate::calls::response_size::ResponseSize;
 use crate::leader::LeaderView;
 use crate::queries::StateReader;
-use ordo_core::{IndexKey, Interface, InterfaceConfig, InterfaceId, Sequence};
+use ordo_core::{FeatureLevel, IndexKey, Interface, InterfaceConfig, InterfaceId, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
@@ -26,6 +26,7 @@ const OUTLIVED_AT_ONCE: usize = 1_000;
 struct SearchedInterface {
     id: InterfaceId,
     config: Arc<InterfaceConfig>,
+    level: FeatureLevel,
     last: Sequence,
     forgotten: Sequence,
     finished: Sequence,
@@ -53,7 +54,7 @@ impl StateReader {
         let id = query.id;
         let origin = query.origin;
         let from_ms = accepted.start;
-        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
             let finished = interface.finished_through();
             let disorder_ms = interface.time_disorder_ms();
             let from_ms = from_ms.saturating_sub(disorder_ms);
@@ -65,6 +66,7 @@ impl StateReader {
             SearchedInterface {
                 id: interface.id,
                 config: Arc::clone(&interface.config),
+                level: view.state.level(),
                 last: interface.last_sequence,
                 forgotten: interface.forgotten_through,
                 finished,
@@ -90,7 +92,7 @@ impl StateReader {
         };
         let mut in_memory = self.read_interface(name, request.stale_ok, look).await?;
         if let Some(header) = &request.header
-            && query.lacks_index(&in_memory.config)
+            && query.lacks_index(&in_memory.config, in_memory.level)
         {
             return Err(not_indexed(header, name, &in_memory.config));
         }

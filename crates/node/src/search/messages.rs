@@ -38,6 +38,7 @@ struct InterfaceSearch {
     /// The last sequence that this time slice of the search covers, if the interface continues in the next slice.
     through: Option<Sequence>,
     is_readable: bool,
+    lacks_index: bool,
     hours: Vec<u32>,
     /// Sequences whose records have outlived the search index, and so must be read directly.
     outlived: Vec<Sequence>,
@@ -173,6 +174,7 @@ impl MessageSearchSlice {
             position: visit.position.clone(),
             through: None,
             is_readable: self.readable.contains(&interface.name),
+            lacks_index: query.lacks_index(&interface.config, visit.level),
             hours: Vec::new(),
             outlived: Vec::new(),
             found: BTreeMap::new(),
@@ -272,7 +274,7 @@ impl InterfaceSearch {
     ) {
         if !self.is_readable && query.is_text() {
             response.interfaces_ids_only += 1;
-        } else if query.lacks_index(&self.config) {
+        } else if self.lacks_index {
             response.interfaces_not_indexed += 1;
             if response.not_indexed_examples.len() < EXAMPLES_MAX {
                 response

@@ -1,7 +1,10 @@
 //! The criteria of a message search. Error messages never echo the search terms, which may identify a patient.
 
 use ordo_core::limits::{HEADER_BYTES_MAX, NAME_BYTES_MAX};
-use ordo_core::{IndexKey, InterfaceConfig, InterfaceId, MessageId, MessageKey, Sequence};
+use ordo_core::{
+    CONTROL_ID_HEADER, FeatureLevel, IndexKey, InterfaceConfig, InterfaceId, MessageId, MessageKey,
+    Sequence,
+};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::{check_bytes, message_key_of, uuid_of};
 use ordo_wire::status::Failure;
@@ -10,8 +13,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use uuid::Uuid;
 
-/// The header in which a gateway stores the HL7 message control id.
-const CONTROL_ID: &str = "MSH-10";
 const TEXT_BYTES_MAX: usize = 1_024;
 
 /// A validated message search. A free-text search sets every field that the text could be: id, key, header value and
@@ -118,10 +119,9 @@ impl MessageSearchQuery {
     }
 
     /// Returns true if the interface does not index the wanted header or, for a free-text search, the control id.
-    pub(super) fn lacks_index(&self, config: &InterfaceConfig) -> bool {
+    pub(super) fn lacks_index(&self, config: &InterfaceConfig, level: FeatureLevel) -> bool {
         self.header.as_ref().is_some_and(|(name, _)| {
-            let name = name.as_deref().unwrap_or(CONTROL_ID);
-            !config.indexed_headers.iter().any(|indexed| indexed == name)
+            !config.indexes_header(name.as_deref().unwrap_or(CONTROL_ID_HEADER), level)
         })
     }
 
@@ -156,7 +156,7 @@ impl MessageSearchQuery {
                     .as_ref()
                     .and_then(|details| details.key.as_ref());
                 let mut terms: Vec<_> = key.into_iter().map(IndexKey::key).collect();
-                if self.header.is_some() && !config.indexed_headers.is_empty() {
+                if self.header.is_some() {
                     let headers = store.stored_headers(interface, sequence, &record)?;
                     terms.extend(
                         headers
@@ -197,16 +197,20 @@ impl MessageSearchQuery {
                 .map(|term| (term, MatchedField::by(MatchedBy::Key))),
         );
         if let Some((wanted, value)) = &self.header {
-            let names = config.indexed_headers.iter();
-            for name in names.filter(|name| wanted.as_ref().is_none_or(|wanted| wanted == *name)) {
+            let names = config.indexed_headers.iter().map(String::as_str);
+            let names = names
+                .filter(|name| *name != CONTROL_ID_HEADER)
+                .chain([CONTROL_ID_HEADER]);
+            for name in names.filter(|name| wanted.as_deref().is_none_or(|wanted| wanted == *name))
+            {
                 let term = hashed
-                    .entry(name.clone())
+                    .entry(name.to_owned())
                     .or_insert_with(|| IndexKey::header(name, value));
-                let matched = match name.as_str() {
-                    CONTROL_ID => MatchedField::by(MatchedBy::ControlId),
+                let matched = match name {
+                    CONTROL_ID_HEADER => MatchedField::by(MatchedBy::ControlId),
                     _ => MatchedField {
                         by: MatchedBy::Header,
-                        header: name.clone(),
+                        header: name.to_owned(),
                     },
                 };
                 terms.push((*term, matched));

@@ -35,6 +35,7 @@ pub(super) struct Visit {
     pub(super) position: WalkPosition,
     /// The remaining work budget of this time slice on the machine thread.
     pub(super) work: usize,
+    pub(super) level: ordo_core::FeatureLevel,
 }
 
 /// A function that visits one interface and updates the state `S`. Returns the last processed sequence if the visit
@@ -152,7 +153,11 @@ impl Walk {
                 if work == 0 {
                     return (state, Some(position));
                 }
-                let mut visit = Visit { position, work };
+                let mut visit = Visit {
+                    position,
+                    work,
+                    level: view.state.level(),
+                };
                 if let Some(through) = visitor(&mut state, interface, &mut visit) {
                     return (state, Some(visit.position.after(through)));
                 }

@@ -240,3 +240,45 @@ async fn a_message_that_suspends_its_stage_lets_others_pass_and_can_be_set_aside
     shell.ok("ordo resolve I 6 skip").await;
     assert_eq!(rest(&shell).await, "other");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hl7_files_are_found_by_patient_and_control_id_and_repeat_messages_without_them() {
+    let shell = Shell::new().await;
+    let order = |id: &str, patient: &str| {
+        format!("MSH|^~\\&|A|B|C|D|||ORM^O01|{id}|P|2.5\rPID|1||{patient}\r")
+    };
+    let orders = [
+        order("C1", "P1"),
+        order("C2", "P2^^^HOSP"),
+        order("C3", &"9".repeat(256)),
+    ];
+    shell
+        .ok("mkdir in; ordo interface create I && ordo interface create bare")
+        .await;
+    shell.write("in/a.hl7", &orders.concat());
+    // The first order has its id, the user's headers and nothing else.
+    let id = ordo_hl7::msh::Msh::scan(orders[0].as_bytes())
+        .unwrap()
+        .message_id()
+        .unwrap();
+    let first = ordo_client::Message::new(orders[0].clone())
+        .with_id(id)
+        .with_header("b", "1")
+        .with_header("a", "2");
+    let producer = shell.nodes.cluster().unwrap().producer().start().unwrap();
+    producer.send("I", first).await.unwrap();
+
+    let produced = shell
+        .ok("ordo produce I --hl7-dir in --header b=1 --header a=2 2>&1")
+        .await;
+    assert!(!produced.contains("another key"), "{produced}");
+    assert_eq!(
+        shell.json("ordo interface show I").await["last_sequence"],
+        3
+    );
+    shell.ok("ordo produce bare --hl7-dir in --no-key").await;
+    for (text, expected) in [("P2", 1), ("C2", 2), ("C3", 2)] {
+        let found = shell.json(&format!("ordo message find --all {text}")).await;
+        assert_eq!(found.as_array().unwrap().len(), expected, "{text}: {found}");
+    }
+}

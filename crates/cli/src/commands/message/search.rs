@@ -58,7 +58,7 @@ fn notes(results: &SearchResults, request: &SearchMessagesRequest) -> Vec<String
             ),
             None => format!(
                 "control ids are not indexed in {interfaces}, such as {examples}; to find future messages there, use \
-                 `ordo interface update --index-header MSH-10`, and headers = [\"MSH-10\"] in the gateway"
+                 `ordo interface update --index-header MSH-10`, or finish the upgrade to feature level 10"
             ),
         });
     }

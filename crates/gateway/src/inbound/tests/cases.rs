@@ -3,7 +3,7 @@
 mod exact;
 
 use super::*;
-use crate::config::{BatchPolicy, KeyField, ReplyCodes};
+use crate::config::{BatchPolicy, KeyField, KeySource, ReplyCodes};
 
 /// Sends an input and takes as many messages and replies as are expected, each message accepted.
 struct Exchange {
@@ -240,7 +240,7 @@ async fn a_refusal_for_which_no_reply_is_wanted_leaves_a_row() {
 #[tokio::test]
 async fn a_message_has_the_key_that_its_listener_finds_in_it_and_none_overtakes_for_its_length() {
     let messages = MessageConfig {
-        key: KeyField::parse("PID-3.1"),
+        key: KeySource::Field(KeyField::parse("PID-3.1").unwrap()),
         ..MessageConfig::default()
     };
     let (mut bench, mut sender) = Bench::reading(InboundConfig::default(), messages)
@@ -266,6 +266,31 @@ async fn a_message_has_the_key_that_its_listener_finds_in_it_and_none_overtakes_
         "{}",
         refused.text
     );
+}
+
+#[tokio::test]
+async fn the_default_key_refuses_nothing_and_changes_neither_id_nor_digest() {
+    let long = "9".repeat(256);
+    for (patient, key) in [("4711^^^HOSP", "4711"), ("", ""), (&long, "")] {
+        let order = format!("MSH|^~\\&|A|B|C|D|||ORM^O01|1|P|2.5\rPID|1||{patient}\r");
+        let mut known_by = Vec::new();
+        for (source, key) in [(KeySource::default(), key), (KeySource::None, "")] {
+            let messages = MessageConfig {
+                key: source,
+                ..MessageConfig::default()
+            };
+            let (mut bench, mut sender) = Bench::reading(InboundConfig::default(), messages)
+                .with_sender()
+                .await;
+            sender.send(order.as_str()).await.unwrap();
+            let request = bench.request().await;
+            assert_eq!(request.key, key);
+            known_by.push((request.id, request.digest));
+        }
+        assert_eq!(known_by[0], known_by[1]);
+        let without_headers = ordo_wire::convert::digest(order.as_bytes(), &[]);
+        assert_eq!(known_by[0].1, Some(without_headers.0));
+    }
 }
 
 #[tokio::test]

@@ -6,9 +6,9 @@ use crate::calls::convert::messages::was_delivered;
 use crate::calls::convert::results::NotedReply;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{
-    Attempts, Destination, DestinationNumber, DestinationSet, EventRow, GiveUpCause, Header,
-    IndexKey, InterfaceConfig, MessageKey, Record, Sequence, Slot, Status, UndeliveredCause,
-    WallTime,
+    Attempts, Destination, DestinationNumber, DestinationSet, EventRow, FeatureLevel, GiveUpCause,
+    Header, IndexKey, InterfaceConfig, MessageKey, Record, Sequence, Slot, Status,
+    UndeliveredCause, WallTime,
 };
 use ordo_wire::request::{check_bytes, message_key_of};
 use ordo_wire::status::Failure;
@@ -183,9 +183,9 @@ impl Criteria {
             || self.is_by_reply()
     }
 
-    pub(super) fn lacks_index(&self, config: &InterfaceConfig) -> bool {
+    pub(super) fn lacks_index(&self, config: &InterfaceConfig, level: FeatureLevel) -> bool {
         let header = self.header.as_ref();
-        header.is_some_and(|header| !config.indexed_headers.contains(&header.name))
+        header.is_some_and(|header| !config.indexes_header(&header.name, level))
     }
 
     pub(super) fn lacks_destination(&self, config: &InterfaceConfig) -> bool {

@@ -344,7 +344,7 @@ impl BrowseQuery {
     /// Returns true if no message of the interface can match, because the interface lacks the requested header index or
     /// destination.
     fn excludes(&self, source: &BrowseSource) -> bool {
-        self.criteria.lacks_index(&source.config) || self.criteria.lacks_destination(&source.config)
+        source.lacks_index || self.criteria.lacks_destination(&source.config)
     }
 
     /// Returns the sort key of a message. A time that lies before the cursor in the call's direction is clamped to the

@@ -58,6 +58,8 @@ pub(super) struct BrowseSource {
     pub(super) id: InterfaceId,
     pub(super) name: Arc<str>,
     pub(super) config: Arc<InterfaceConfig>,
+    /// True if the filters name a header that the interface does not index.
+    pub(super) lacks_index: bool,
     /// A copy of the interface's destinations. Empty unless the filters need them.
     pub(super) destinations: Vec<Destination>,
     pub(super) latest_ms: u64,
@@ -124,6 +126,7 @@ impl BrowseSource {
             id: interface.id,
             name: Arc::clone(&interface.name),
             config: Arc::clone(&interface.config),
+            lacks_index: criteria.lacks_index(&interface.config, visit.level),
             destinations: if criteria.needs_destinations() {
                 interface.destinations.clone()
             } else {

@@ -142,7 +142,7 @@ async fn a_text_is_tried_in_every_way_that_the_caller_may_use() {
         .into_inner();
     let keys = page.hits.iter().map(|hit| hit.message.clone().unwrap().key);
     assert_eq!(keys.collect::<Vec<_>>(), ["", "MARK-key-2"]);
-    assert!(page.withheld && page.not_indexed_examples == ["lab/b"]);
+    assert!(page.withheld && page.not_indexed_examples.is_empty());
     let by_key = v1::SearchMessagesRequest {
         key: "MARK-key-2".into(),
         ..Default::default()
