@@ -384,6 +384,7 @@ fn grant_at_once(view: StateView<'_>, event: &SubscribeEvent) -> Option<()> {
         incarnation: interface.incarnation,
         has_breaker: false,
         expects_position: false,
+        needs_evidence: false,
     };
     event.push.send(granted).ok()
 }

@@ -32,7 +32,7 @@ use tokio::time::sleep;
 use tonic::Code;
 use uuid::Uuid;
 
-pub use delivery::{Answer, Content, Delivery, Held};
+pub use delivery::{Answer, AnswerBasis, Content, Delivery, Held};
 pub use positions::PositionStore;
 pub use prefix::{Offer, PrefixEvent, PrefixSubscription};
 pub use subscription::{RelayEvent, Subscription};
@@ -183,7 +183,8 @@ impl SubscribeTo {
     /// Subscribes as a *relay*, which passes messages on to a receiver that cannot discard repeats. A relay gets a
     /// message only after the previous answer is committed, and its answers survive a change of leader. The relay must
     /// read events with [`Subscription::next_event`], and call [`Delivery::try_begin`] immediately before sending each
-    /// message.
+    /// message. Its rejections count as the receiver's [bare status](AnswerBasis::BareStatus), unless
+    /// [`Delivery::answer_as`] says otherwise.
     #[must_use]
     pub fn relay(mut self) -> Self {
         self.is_relay = true;

@@ -39,9 +39,9 @@ pub use bytes::Bytes;
 pub use cluster::{Cluster, ClusterBuilder};
 pub use connector::{Connect, TcpConnector, endpoint};
 pub use consumer::{
-    Answer, Checkpoint, Consumer, ConsumerBuilder, Content, Delivery, GrantState, Held, Offer,
-    Position, PositionStore, PrefixEvent, PrefixSubscription, RelayEvent, Standing, SubscribeTo,
-    Subscription,
+    Answer, AnswerBasis, Checkpoint, Consumer, ConsumerBuilder, Content, Delivery, GrantState,
+    Held, Offer, Position, PositionStore, PrefixEvent, PrefixSubscription, RelayEvent, Standing,
+    SubscribeTo, Subscription,
 };
 pub use credentials::Credentials;
 pub use error::{

@@ -187,6 +187,13 @@ impl Assignment {
         self.link.map_or(self.wire().attempts, |_| 0)
     }
 
+    /// Returns true if retries fail the message only once another has passed the stage. False below feature level 10,
+    /// and without the circuit breaker.
+    #[must_use]
+    pub fn needs_evidence(&self) -> bool {
+        self.wire().needs_evidence
+    }
+
     /// Number of times that this stage has deferred the message.
     #[must_use]
     pub fn deferrals(&self) -> u32 {

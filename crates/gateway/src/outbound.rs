@@ -27,7 +27,7 @@ use crate::backoff::PROBE_EVERY;
 
 pub(crate) use self::address::AddressState;
 pub(crate) use self::late_replies::{LateReplies, Reporter};
-pub(crate) use self::sender::{MllpSender, SendContext, answer};
+pub(crate) use self::sender::{MllpSender, SendContext, answer_as};
 
 /// Time after the end of a retry pause for which the metrics still count the message as waiting at this gateway. A
 /// message that is not redelivered by then is assumed to have gone to another gateway.

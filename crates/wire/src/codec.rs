@@ -118,6 +118,7 @@ fn assignment(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::WorkAssignm
         key: of.slice(tag::KEY, frame),
         idempotency_key: of.slice(tag::IDEMPOTENCY_KEY, frame),
         chain: of.messages(tag::CHAIN, |of| chained_stage(of, frame)),
+        needs_evidence: of.number(tag::NEEDS_EVIDENCE) != 0,
     })
 }
 
@@ -310,6 +311,7 @@ mod tests {
             deferrals: 5,
             defer_state: "booked".into(),
             stage_generation: 6,
+            needs_evidence: true,
             key: "patient".into(),
             idempotency_key: vec![7; 16].into(),
             chain: vec![v1::WorkChainedStage {

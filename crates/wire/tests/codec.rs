@@ -62,6 +62,7 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
                 deferrals: n[5],
                 defer_state: contents.2,
                 stage_generation: n[6],
+                needs_evidence: n[6] % 2 == 1,
                 key,
                 idempotency_key,
                 chain,

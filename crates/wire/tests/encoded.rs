@@ -88,6 +88,7 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
                 deferrals: small[5],
                 defer_state: body.2,
                 stage_generation: small[6],
+                needs_evidence: small[6] % 2 == 1,
                 key: body.3,
                 idempotency_key: names.4,
                 chain,
@@ -217,6 +218,7 @@ fn write_assignment(of: &v1::WorkAssignment, to: &mut EncodedMessage) {
         deferrals: of.deferrals,
         defer_state: &of.defer_state,
         stage_generation: of.stage_generation,
+        needs_evidence: of.needs_evidence,
         key: &of.key,
         idempotency_key: uuid(&of.idempotency_key),
     }

@@ -344,9 +344,10 @@ def test_only_what_any_message_would_get_is_an_outage(tmp_path):
         errors.SequenceGeneratorLimitExceeded(),
         errors.IndexCorrupted(),
         TimeoutError("timed out"),
+        TimeoutError(),
     ):
         assert ordo.is_outage(error)
-    for error in (errors.UniqueViolation(), errors.ProgramLimitExceeded(), TimeoutError(), FileNotFoundError()):
+    for error in (errors.UniqueViolation(), errors.ProgramLimitExceeded(), FileNotFoundError()):
         assert not ordo.is_outage(error)
     assert not ordo.is_outage(after(ConnectionResetError(), errors.RaiseException()))
     assert ordo.is_outage(after(errors.DeadlockDetected(), errors.InFailedSqlTransaction()))

@@ -62,6 +62,8 @@ async fn http_endpoints_are_receivers_and_stages() {
         Box::pin(stages::only_what_the_endpoint_meant_replaces_a_payload(
             &world
         )),
+        Box::pin(deliveries::by_default_only_the_applications_own_rejection_fails_at_once(&world)),
+        Box::pin(stages::by_default_a_bare_status_is_a_failed_attempt(&world)),
         Box::pin(security::secrets_rotate_without_a_restart(&world)),
         Box::pin(security::https_needs_a_trusted_endpoint_and_a_client_certificate(&world)),
         Box::pin(security::check_names_an_unusable_secret_without_showing_it(
@@ -171,8 +173,10 @@ impl World {
         Gateway { process, log, http }
     }
 
+    /// Creates an interface without the circuit breaker, so that a message's own responses decide whether it fails.
     async fn create(&self, interface: &str, stages: &[&str]) {
         let config = proto::InterfaceConfig {
+            breaker_failures: Some(0),
             keep_payload_hours: 1,
             ..staged(stages)
         };

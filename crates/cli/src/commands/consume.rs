@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ordo_client::proto::DeliveredMessage;
-use ordo_client::{Answer, Delivery, SubscribeTo, Subscription};
+use ordo_client::{Answer, AnswerBasis, Delivery, GrantState, SubscribeTo, Subscription};
 use serde::Serialize;
 
 use self::tally::FailureTally;
@@ -35,14 +35,16 @@ const REDELIVERY_DELAY: Duration = Duration::from_secs(1);
                           The program receives the payload on standard input and reports the result with its exit \
                           status:\n  \
                           0         Acknowledge the message\n  \
-                          65, 77    Reject the message\n  \
+                          65        Reject the message: it fails at once\n  \
                           69        The receiver is unavailable: retry without counting an attempt\n  \
                           75        Retry and count an attempt\n  \
+                          77        Reject the message: it fails once the program has accepted another\n  \
                           126, 127  The shell could not run the program: same as 69\n\n\
                           Any other status is treated as 75. The last line on standard error is recorded as the \
                           reason. If a signal or --exec-timeout ends the program, the message may have reached the \
                           receiver; it is redelivered without counting an attempt. The same goes for the statuses \
-                          137 and 143 while this command is stopping. If the program has used up a message's \
+                          137 and 143 while this command is stopping. At other times a signal is a crash, which counts \
+                          toward the destination's max_losses. If the program has used up a message's \
                           attempts and accepted no message, this command ends with exit status 1.\n\n\
                           The program's environment contains ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, \
                           ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, ORDO_MESSAGE_ID and ORDO_KEY. ORDO_REPEATS is above 0 \
@@ -162,6 +164,9 @@ async fn consume(
             error = &mut refused => return Err(error.into()),
         };
         let Some(delivery) = next else { break };
+        if let GrantState::Granted { checkpoint, .. } = subscription.state() {
+            tally.settle_through(checkpoint);
+        }
         let mut is_killed = false;
         let second_signal = async {
             signals.recv().await;
@@ -174,12 +179,18 @@ async fn consume(
             signals.recv().await;
             is_killed = true;
         };
-        let answer = tokio::select! {
+        let aborted = |reason| {
+            (
+                Answer::unavailable_sent(REDELIVERY_DELAY, reason),
+                AnswerBasis::Application,
+            )
+        };
+        let (answer, basis) = tokio::select! {
             biased;
             answer = receiver.receive(&delivery) => answer?,
             // The grant is revoked: abort the handler now, before another consumer can start on the same message.
-            () = delivery.revoked() => Answer::unavailable_sent(REDELIVERY_DELAY, "the grant may have passed to another consumer"),
-            () = second_signal => Answer::unavailable_sent(REDELIVERY_DELAY, "the program was killed: its consumer was interrupted"),
+            () = delivery.revoked() => aborted("the grant may have passed to another consumer"),
+            () = second_signal => aborted("the program was killed: its consumer was interrupted"),
         };
         let sequence = delivery.sequence();
         let is_done = answer == Answer::Ack;
@@ -187,11 +198,11 @@ async fn consume(
         if is_done {
             done += 1;
         }
-        if let Err(error) = delivery.answer(answer.clone()) {
+        if let Err(error) = delivery.answer_as(basis, answer.clone(), None) {
             // The message will be redelivered under the next grant.
             tracing::debug!(%error, "answer not given");
         } else {
-            tally.add(waiter, &delivery, &answer).await;
+            tally.add(waiter, &delivery, &answer, basis).await;
         }
         reported?;
         ensure!(
@@ -272,7 +283,7 @@ impl<'a> Received<'a> {
 }
 
 impl MessageSink {
-    async fn receive(&self, delivery: &Delivery) -> Result<Answer> {
+    async fn receive(&self, delivery: &Delivery) -> Result<(Answer, AnswerBasis)> {
         match self {
             Self::Print(output) if output.is_json() => {
                 output.json_line(&Received::new(delivery, true))?
@@ -281,7 +292,7 @@ impl MessageSink {
             Self::Directory(directory, _) => write(directory, delivery)?,
             Self::Program(exec, _) => return Ok(run_program(exec, delivery).await),
         }
-        Ok(Answer::Ack)
+        Ok((Answer::Ack, AnswerBasis::Application))
     }
 
     /// Prints the outcome of a delivery. The caller sends the answer even if printing fails.
@@ -355,9 +366,9 @@ fn print_summary(output: Output, delivery: &Delivery) -> Result<()> {
     }
 }
 
-async fn run_program(exec: &Exec, delivery: &Delivery) -> Answer {
+async fn run_program(exec: &Exec, delivery: &Delivery) -> (Answer, AnswerBasis) {
     let Some(message) = delivery.message() else {
-        return Answer::Ack;
+        return (Answer::Ack, AnswerBasis::Application);
     };
     let position = delivery.position();
     let variables = [
@@ -377,8 +388,14 @@ async fn run_program(exec: &Exec, delivery: &Delivery) -> Answer {
     )
 }
 
-fn answer_of(verdict: ExecVerdict) -> Answer {
-    match verdict {
+fn answer_of(verdict: ExecVerdict) -> (Answer, AnswerBasis) {
+    let basis = match verdict {
+        ExecVerdict::Crashed(_) => AnswerBasis::Crash,
+        // Some programs exit with 77 in an outage, such as curl without its CA file.
+        ExecVerdict::Filter(_) => AnswerBasis::BareStatus,
+        _ => AnswerBasis::Application,
+    };
+    let answer = match verdict {
         ExecVerdict::Done(_) => Answer::Ack,
         ExecVerdict::Retry(reason) | ExecVerdict::InvalidDefer(reason) => {
             Answer::retry(REDELIVERY_DELAY, reason)
@@ -391,9 +408,12 @@ fn answer_of(verdict: ExecVerdict) -> Answer {
         ),
         ExecVerdict::Unavailable(reason) => Answer::unavailable(REDELIVERY_DELAY, reason),
         // The program was killed before it gave a result. Only a result from the receiver counts as an attempt.
-        ExecVerdict::Killed(reason) => Answer::unavailable_sent(REDELIVERY_DELAY, reason),
+        ExecVerdict::Killed(reason) | ExecVerdict::Crashed(reason) => {
+            Answer::unavailable_sent(REDELIVERY_DELAY, reason)
+        }
         ExecVerdict::Reject(reason) | ExecVerdict::Filter(reason) => Answer::reject(reason),
-    }
+    };
+    (answer, basis)
 }
 
 #[cfg(test)]
@@ -402,22 +422,35 @@ mod tests {
 
     #[test]
     fn a_programs_verdict_becomes_an_answer() {
-        assert_eq!(answer_of(ExecVerdict::Done("x".into())), Answer::Ack);
-        assert_eq!(
-            answer_of(ExecVerdict::Reject("r".into())),
-            Answer::reject("r")
-        );
-        assert_eq!(
-            answer_of(ExecVerdict::Unavailable("u".into())),
-            Answer::unavailable(REDELIVERY_DELAY, "u")
-        );
-        assert_eq!(
-            answer_of(ExecVerdict::Retry("t".into())),
-            Answer::retry(REDELIVERY_DELAY, "t")
-        );
-        assert_eq!(
-            answer_of(ExecVerdict::Killed("k".into())),
-            Answer::unavailable_sent(REDELIVERY_DELAY, "k")
-        );
+        use AnswerBasis::{Application, BareStatus, Crash};
+        let reason = || "why".to_owned();
+        let sent = Answer::unavailable_sent(REDELIVERY_DELAY, "why");
+        for (verdict, answer, basis) in [
+            (ExecVerdict::Done("x".into()), Answer::Ack, Application),
+            (
+                ExecVerdict::Reject(reason()),
+                Answer::reject("why"),
+                Application,
+            ),
+            (
+                ExecVerdict::Filter(reason()),
+                Answer::reject("why"),
+                BareStatus,
+            ),
+            (
+                ExecVerdict::Unavailable(reason()),
+                Answer::unavailable(REDELIVERY_DELAY, "why"),
+                Application,
+            ),
+            (
+                ExecVerdict::Retry(reason()),
+                Answer::retry(REDELIVERY_DELAY, "why"),
+                Application,
+            ),
+            (ExecVerdict::Killed(reason()), sent.clone(), Application),
+            (ExecVerdict::Crashed(reason()), sent, Crash),
+        ] {
+            assert_eq!(answer_of(verdict), (answer, basis));
+        }
     }
 }

@@ -128,9 +128,11 @@ pub enum ExecVerdict {
     Filter(String),
     /// Exit status 69, or the program could not be run.
     Unavailable(String),
-    /// The program was killed by a signal or by the timeout, or exited with status 137 or 143 while this process was
-    /// stopping. The message may or may not have been handled.
+    /// The program was killed by the timeout, or by a signal while this process was stopping, which the statuses 137
+    /// and 143 also show. The message may or may not have been handled.
     Killed(String),
+    /// A signal ended the program while this process was not stopping. The message may or may not have been handled.
+    Crashed(String),
 }
 
 impl std::fmt::Debug for ExecVerdict {
@@ -151,6 +153,7 @@ impl std::fmt::Debug for ExecVerdict {
             Self::Filter(reason) => f.debug_tuple("Filter").field(reason).finish(),
             Self::Unavailable(reason) => f.debug_tuple("Unavailable").field(reason).finish(),
             Self::Killed(reason) => f.debug_tuple("Killed").field(reason).finish(),
+            Self::Crashed(reason) => f.debug_tuple("Crashed").field(reason).finish(),
         }
     }
 }
@@ -249,12 +252,14 @@ impl Exec {
         let mut stopping = self.stopping.subscribe();
         let stop = stopping.wait_for(|is_stopping| *is_stopping);
         let is_stopping = timeout(STOP_GRACE, stop).await.is_ok();
-        if status.code().is_some() && !is_stopping {
+        if is_stopping {
+            ExecVerdict::Killed(reason)
+        } else if status.code().is_some() {
             // Status 137 or 143 outside a shutdown counts as an attempt, because the message may be the cause, for
             // example by making a command run out of memory.
             ExecVerdict::Retry(reason)
         } else {
-            ExecVerdict::Killed(reason)
+            ExecVerdict::Crashed(reason)
         }
     }
 
@@ -600,7 +605,7 @@ mod tests {
     async fn a_program_that_is_killed_has_not_answered() {
         assert_eq!(
             run("kill -9 $$", "").await,
-            ExecVerdict::Killed("the program was ended by signal 9".into())
+            ExecVerdict::Crashed("the program was ended by signal 9".into())
         );
     }
 

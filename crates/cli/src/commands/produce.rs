@@ -176,7 +176,8 @@ struct ProduceRun {
     /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
     /// alone, as for HL7 files, works only for a limited time.
     is_numbered: bool,
-    /// True if each key comes from the payload. A duplicate is then about the same patient, whatever key the first copy has.
+    /// True if each key comes from the payload. A duplicate is then about the same patient, whatever key the first
+    /// copy has.
     takes_patient_as_key: bool,
     summary: Summary,
     /// The failure that determines the exit status: the one with the highest status so far, and the earliest of those.

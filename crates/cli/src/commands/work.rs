@@ -28,8 +28,8 @@ const INITIAL_SUSPENSION: Duration = Duration::from_secs(1);
                           75        Retry later and count an attempt\n  \
                           77        Filter: the message is skipped (see --filter-status)\n  \
                           126, 127  The shell could not run the program: same as 69\n\n\
-                          Any other status is treated as 75. The last line on standard error is recorded as the \
-                          reason. While the worker is stopping, a program that fails or is killed counts no \
+                          Any other status, or a crash, is treated as 75. The last line on standard error is recorded \
+                          as the reason. While the worker is stopping, a program that fails or is killed counts no \
                           attempt.\n\n\
                           To defer a message without counting an attempt, print a line such as `defer 15m` first \
                           on standard output and exit with 75. The message is assigned again after that time, and \
@@ -186,7 +186,9 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> ExecVerdict {
         .await;
     let verdict = match verdict {
         // The signal that is stopping the worker has probably killed the program too, so do not count an attempt.
-        ExecVerdict::Retry(reason) | ExecVerdict::Killed(reason) if exec.is_stopping() => {
+        ExecVerdict::Retry(reason) | ExecVerdict::Killed(reason) | ExecVerdict::Crashed(reason)
+            if exec.is_stopping() =>
+        {
             ExecVerdict::Unavailable(format!("the worker was stopping: {reason}"))
         }
         verdict => verdict,
@@ -222,7 +224,8 @@ fn report_of(verdict: ExecVerdict) -> Outcome {
         ExecVerdict::Done(output) => Outcome::complete_with(output),
         ExecVerdict::Retry(reason)
         | ExecVerdict::InvalidDefer(reason)
-        | ExecVerdict::Killed(reason) => Outcome::retry(reason),
+        | ExecVerdict::Killed(reason)
+        | ExecVerdict::Crashed(reason) => Outcome::retry(reason),
         ExecVerdict::Defer { after, state, .. } => Outcome::defer(after, state),
         ExecVerdict::Unavailable(reason) => Outcome::unavailable(INITIAL_SUSPENSION, reason),
         ExecVerdict::Reject(reason) => Outcome::reject(reason),

@@ -55,7 +55,8 @@ pub enum Answer {
         /// Human-readable reason.
         reason: String,
     },
-    /// The receiver will never take the message, which becomes a dead letter for this destination.
+    /// The receiver will never take the message, which becomes a dead letter for this destination. That happens at
+    /// once, even during an outage, unless the rejection is only a [bare status](AnswerBasis::BareStatus).
     Reject {
         /// Human-readable reason.
         reason: String,
@@ -73,6 +74,21 @@ pub enum Answer {
         /// Human-readable reason.
         reason: String,
     },
+}
+
+/// What an [`Answer`] rests on, for [`Delivery::answer_as`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnswerBasis {
+    /// The application has judged this very message, so a rejection is believed at once. This is the default, except
+    /// for a [relay](SubscribeTo::relay).
+    Application,
+    /// A status that receivers also send during outages, such as HL7's AR or HTTP's 400. A rejection fails the message
+    /// only once the receiver has accepted another.
+    BareStatus,
+    /// The program that had the message has crashed. [`Answer::unavailable_sent`] then counts toward the destination's
+    /// `max_losses`.
+    Crash,
 }
 
 impl Answer {
@@ -262,10 +278,17 @@ impl Delivery {
 
     /// Returns true if the interface has the circuit breaker enabled. The leader then spaces out the attempts during an
     /// outage, so the handler need not increase the pause of [`Answer::Unavailable`]. While the breaker is open, a
-    /// retry does not count as an attempt, and a rejected message is redelivered.
+    /// retry does not count as an attempt, and a message that was rejected with a bare status is redelivered.
     #[must_use]
     pub fn has_breaker(&self) -> bool {
         self.received.grant.has_breaker
+    }
+
+    /// Returns true if retries and [bare](AnswerBasis::BareStatus) rejections fail the message only once the receiver
+    /// has accepted another. False below feature level 10, and without the circuit breaker.
+    #[must_use]
+    pub fn needs_evidence(&self) -> bool {
+        self.received.grant.needs_evidence
     }
 
     /// Returns the message, or the skip marker that replaces it.
@@ -461,7 +484,7 @@ impl Delivery {
     /// # Errors
     /// See [`AnswerError`]. On error, no answer is sent.
     pub fn answer(&self, answer: Answer) -> Result<(), AnswerError> {
-        self.send_answer(answer, None)
+        self.answer_as(self.usual_basis(), answer, None)
     }
 
     /// Like [`Delivery::answer`], but also records the receiver's reply, or the fact that there was none, for a
@@ -472,10 +495,29 @@ impl Delivery {
     /// # Errors
     /// See [`AnswerError`]. On error, no answer is sent.
     pub fn answer_with(&self, answer: Answer, reply: ReceiverReply) -> Result<(), AnswerError> {
-        self.send_answer(answer, Some(bounded_reply(reply)))
+        self.answer_as(self.usual_basis(), answer, Some(reply))
     }
 
-    fn send_answer(&self, answer: Answer, reply: Option<ReceiverReply>) -> Result<(), AnswerError> {
+    fn usual_basis(&self) -> AnswerBasis {
+        if self.subscription.to.is_relay {
+            AnswerBasis::BareStatus
+        } else {
+            AnswerBasis::Application
+        }
+    }
+
+    /// Like [`Delivery::answer`], or with a `reply` like [`Delivery::answer_with`], but also says what the answer rests
+    /// on.
+    ///
+    /// # Errors
+    /// See [`AnswerError`]. On error, no answer is sent.
+    pub fn answer_as(
+        &self,
+        basis: AnswerBasis,
+        answer: Answer,
+        reply: Option<ReceiverReply>,
+    ) -> Result<(), AnswerError> {
+        let reply = reply.map(bounded_reply);
         let kind = match answer {
             Answer::Ack => {
                 self.acknowledge(None, reply);
@@ -486,7 +528,7 @@ impl Delivery {
                 reason: bounded_reason(reason),
             }),
             Answer::Reject { reason } => Kind::Reject(AnswerReject {
-                is_own: false,
+                is_own: basis == AnswerBasis::Application,
                 reason: bounded_reason(reason),
             }),
             Answer::Unavailable {
@@ -495,7 +537,7 @@ impl Delivery {
                 hold,
                 reason,
             } => Kind::Unavailable(AnswerUnavailable {
-                has_crashed: false,
+                has_crashed: sent && basis == AnswerBasis::Crash,
                 after_ms: pause_ms(after),
                 reason: bounded_reason(reason),
                 sent,
@@ -526,9 +568,13 @@ impl Delivery {
     }
 
     fn acknowledge(&self, note: Option<AnswerAck>, reply: Option<ReceiverReply>) {
-        let hint = self
-            .subscription
-            .ack(self.received.grant, self.sequence(), note, reply);
+        let hint = self.subscription.ack(
+            self.received.grant,
+            self.received.previous,
+            self.sequence(),
+            note,
+            reply,
+        );
         self.shared.schedule_answers(&self.subscription, hint);
     }
 }

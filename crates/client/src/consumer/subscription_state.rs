@@ -47,6 +47,7 @@ pub(super) struct DeliveryGrant {
     pub(super) incarnation: u32,
     pub(super) has_breaker: bool,
     pub(super) expects_position: bool,
+    pub(super) needs_evidence: bool,
 }
 
 /// A delivery received from the leader, with the context needed to answer it.
@@ -56,6 +57,16 @@ pub(super) struct ReceivedDelivery {
     /// The sequence of the previous delivery under this grant, or the grant's checkpoint for the first delivery.
     pub(super) previous: u64,
     pub(super) wire: v1::Delivery,
+}
+
+/// An acknowledgment that has to reach the cluster as an answer, because a position cannot carry its reply.
+#[derive(Clone)]
+struct UnconfirmedAck {
+    /// See [`ReceivedDelivery::previous`].
+    previous: u64,
+    sequence: u64,
+    note: AnswerAck,
+    reply: Option<ReceiverReply>,
 }
 
 pub(super) struct SubscriptionInner {
@@ -78,9 +89,9 @@ pub(super) struct SubscriptionInner {
     /// start at the grant's checkpoint.
     received: u64,
     acked: u64,
-    /// Receivers' replies to handled deliveries that the node has not confirmed yet, as (sequence, reply code and text,
-    /// whole reply) in ascending order. The subscription's credits bound their number.
-    replies: VecDeque<(u64, AnswerAck, Option<ReceiverReply>)>,
+    /// Receivers' replies to handled deliveries that the node has not confirmed yet, in ascending order. The
+    /// subscription's credits bound their number.
+    replies: VecDeque<UnconfirmedAck>,
     /// An answer other than an acknowledgment that is waiting to be sent: the sequence, the answer, and the receiver's
     /// reply.
     answer: Option<(u64, Kind, Option<ReceiverReply>)>,
@@ -201,7 +212,7 @@ impl SubscriptionState {
     pub(super) fn confirm_replies(&self, checkpoint: u64) {
         let replies = &mut self.state().replies;
         while replies
-            .pop_front_if(|reply| reply.0 <= checkpoint)
+            .pop_front_if(|ack| ack.sequence <= checkpoint)
             .is_some()
         {}
     }
@@ -226,6 +237,7 @@ impl SubscriptionState {
             incarnation: granted.incarnation,
             has_breaker: granted.has_breaker,
             expects_position: granted.expects_position,
+            needs_evidence: granted.needs_evidence,
         };
         if state.grant.is_some_and(|held| held.epoch >= grant.epoch) {
             return;
@@ -252,7 +264,7 @@ impl SubscriptionState {
         }
         state
             .replies
-            .retain(|(sequence, ..)| same.is_some() && *sequence > granted.checkpoint);
+            .retain(|ack| same.is_some() && ack.sequence > granted.checkpoint);
         let sequence = same
             .map_or(0, |handled| handled.sequence)
             .max(granted.checkpoint);
@@ -310,10 +322,12 @@ impl SubscriptionState {
         Some(next)
     }
 
-    /// Marks all sequences up to and including `through` as handled. `note` and `reply` apply only to `through`.
+    /// Marks all sequences up to and including `through` as handled. `note` and `reply` apply only to `through`,
+    /// and `previous` is the delivery before it.
     pub(super) fn ack(
         &self,
         grant: DeliveryGrant,
+        previous: u64,
         through: u64,
         note: Option<AnswerAck>,
         reply: Option<ReceiverReply>,
@@ -331,9 +345,12 @@ impl SubscriptionState {
             // before this message until the acknowledgment is recorded. If that position acknowledged the message
             // instead, the cluster would not count the relay's send.
             if note.is_some() || reply.is_some() || self.to.is_relay {
-                state
-                    .replies
-                    .push_back((through, note.unwrap_or_default(), reply));
+                state.replies.push_back(UnconfirmedAck {
+                    previous,
+                    sequence: through,
+                    note: note.unwrap_or_default(),
+                    reply,
+                });
             }
             // Drop queued deliveries up to `through`, because a later grant may have redelivered these sequences in the
             // meantime.
@@ -508,11 +525,16 @@ impl SubscriptionState {
         let mut replies = 0;
         let mut unsent = state
             .replies
-            .partition_point(|reply| reply.0 <= state.acked);
-        while let Some((sequence, note, reply)) = state
+            .partition_point(|ack| ack.sequence <= state.acked);
+        while let Some(UnconfirmedAck {
+            sequence,
+            note,
+            reply,
+            ..
+        }) = state
             .replies
             .get(unsent)
-            .filter(|reply| reply.0 <= through)
+            .filter(|ack| ack.sequence <= through)
             .cloned()
         {
             unsent += 1;
@@ -603,10 +625,13 @@ impl SubscriptionState {
 
 impl SubscriptionInner {
     /// Returns the position to send when subscribing, which is normally the last handled delivery. A position cannot
-    /// carry a receiver's reply, so it stops before the first delivery with an unconfirmed reply. That delivery is then
-    /// redelivered, and acknowledged with its reply without being handled again.
+    /// carry a receiver's reply, so it stops at the delivery before the first one with an unconfirmed reply. That one
+    /// is then redelivered, and acknowledged with its reply without being handled again.
+    ///
+    /// For example, the receiver refuses 5, and accepts 6 in a look-ahead. The position is 4, since 5 would acknowledge
+    /// the refused message.
     pub(super) fn position(&self) -> Option<Position> {
-        let before_reply = self.replies.front().map_or(u64::MAX, |reply| reply.0 - 1);
+        let before_reply = self.replies.front().map_or(u64::MAX, |ack| ack.previous);
         self.position_before_restore
             .or(self.handled.map(|handled| Position {
                 sequence: handled.sequence.min(before_reply),

@@ -32,6 +32,7 @@ fn granted(subscription: u32, epoch: u64, checkpoint: u64) -> DeliverResponse {
             incarnation: 1,
             has_breaker: false,
             expects_position: false,
+            needs_evidence: false,
         }),
     )
 }

@@ -106,6 +106,12 @@ impl Interface {
         self.config.breaker_failures > 0
     }
 
+    /// Returns true if, at this feature level, a message of the interface fails only where another has passed.
+    #[must_use]
+    pub fn needs_evidence(&self, level: crate::FeatureLevel) -> bool {
+        level >= crate::FeatureLevel::FAILURE_EVIDENCE && self.has_breaker()
+    }
+
     pub(crate) fn is_bypassed_in(&self, stage: StageNumber, sequence: Sequence) -> bool {
         self.stages
             .get(&stage)

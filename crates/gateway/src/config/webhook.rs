@@ -65,8 +65,9 @@ pub struct WebhookConfig {
     pub concurrency: u32,
     /// Longest pause that `Retry-After` can ask for.
     pub retry_after_max: Duration,
-    /// Number of consecutive rejections at which delivery is held or the stage suspended; 0 for never.
-    pub rejects_max: u32,
+    /// Number of consecutive rejections at which delivery is held or the stage suspended; 0 for never. If
+    /// unset, there is a limit only for interfaces whose failures need no evidence.
+    pub rejects_max: Option<u32>,
     /// Overrides of how each HTTP status is treated.
     pub status: StatusRules,
     /// Whether a 2xx response is accepted only if it has the header `ordo-outcome`, and a response body only if its
@@ -109,7 +110,7 @@ pub enum OnStatus {
     Ack,
     /// The message is sent again after a pause, and an attempt is counted.
     Retry,
-    /// The message has failed.
+    /// The endpoint has refused the message. Without `ordo-outcome: reject`, that may also be an outage.
     Reject,
     /// The endpoint is down: the message is sent again after a pause, and no attempt is counted.
     Unavailable,
@@ -133,11 +134,18 @@ impl WebhookConfig {
             timeout: Duration::from_secs(30),
             concurrency: 16,
             retry_after_max: Duration::from_secs(60 * 60),
-            rejects_max: 5,
+            rejects_max: None,
             status: StatusRules::default(),
             require_outcome: false,
             orders_as_json: false,
         }
+    }
+
+    /// Returns the `rejects_max` that applies to an interface. Where a failure `needs_evidence`, the cluster already
+    /// keeps a broken endpoint from turning the queue into dead letters.
+    pub(crate) fn rejects_max_for(&self, needs_evidence: bool) -> u32 {
+        let default = if needs_evidence { 0 } else { 5 };
+        self.rejects_max.unwrap_or(default)
     }
 
     pub(crate) fn posts_hl7(&self) -> bool {
@@ -306,7 +314,7 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     table.set("concurrency", &mut webhook.concurrency, allowed);
     set_time(table, "retry_after_ms_max", &mut webhook.retry_after_max);
     let allowed = "a number from 0 to 1000000";
-    table.set("rejects_max", &mut webhook.rejects_max, allowed);
+    webhook.rejects_max = table.get("rejects_max", allowed);
     let status = table.get_if("status", STATUS_ALLOWED, StatusRules::is_valid);
     webhook.status = status.unwrap_or_default();
     table.set(
@@ -458,7 +466,7 @@ impl GatewayConfig {
             ),
             (
                 "rejects_max",
-                webhook.rejects_max.into(),
+                webhook.rejects_max.unwrap_or(0).into(),
                 "a number",
                 0,
                 1_000_000,

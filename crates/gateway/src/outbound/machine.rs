@@ -66,6 +66,7 @@ pub(super) struct DeliveryJob {
     pub(super) attempts: u32,
     pub(super) repeats: u32,
     pub(super) has_breaker: bool,
+    pub(super) needs_evidence: bool,
     pub(super) header: OutgoingHeader,
 }
 

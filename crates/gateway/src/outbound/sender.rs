@@ -9,8 +9,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered, SelectAll, unfold};
 use futures_util::{FutureExt, StreamExt};
 use ordo_client::{
-    Admin, Answer, ConsumeError, Consumer, Delivery, Held, PrefixEvent, ReceiverReply, RelayEvent,
-    Subscription,
+    Admin, Answer, AnswerBasis, ConsumeError, Consumer, Delivery, Held, PrefixEvent, ReceiverReply,
+    RelayEvent, Subscription,
 };
 use ordo_wire::phrases::gateway::{CUT_OFF, REVOKED};
 use tokio::sync::{Semaphore, mpsc};
@@ -305,7 +305,12 @@ impl<'a> SendDriver<'a> {
                     is_absent: true,
                     ..Default::default()
                 };
-                return answer(&delivery, Answer::reject(reason), Some(absent));
+                return answer_as(
+                    &delivery,
+                    AnswerBasis::Application,
+                    Answer::reject(reason),
+                    Some(absent),
+                );
             }
         };
         let job = DeliveryJob {
@@ -315,6 +320,7 @@ impl<'a> SendDriver<'a> {
             attempts: delivery.attempts(),
             repeats: delivery.repeats(),
             has_breaker: delivery.has_breaker(),
+            needs_evidence: delivery.needs_evidence(),
             header,
         };
         self.machine().deliver(id, job);
@@ -476,14 +482,20 @@ impl InterfaceHandles {
     }
 }
 
+/// Answers for an MLLP receiver, none of whose reply codes tells an invalid message from an outage.
+fn answer(delivery: &Delivery, answer: Answer, reply: Option<ReceiverReply>) {
+    answer_as(delivery, AnswerBasis::BareStatus, answer, reply);
+}
+
 /// Sends the answer for a delivery to the cluster. A failure is only logged, because the message is then delivered
 /// again.
-pub(crate) fn answer(delivery: &Delivery, answer: Answer, reply: Option<ReceiverReply>) {
-    let answered = match reply {
-        Some(reply) => delivery.answer_with(answer, reply),
-        None => delivery.answer(answer),
-    };
-    if let Err(error) = answered {
+pub(crate) fn answer_as(
+    delivery: &Delivery,
+    basis: AnswerBasis,
+    answer: Answer,
+    reply: Option<ReceiverReply>,
+) {
+    if let Err(error) = delivery.answer_as(basis, answer, reply) {
         tracing::info!(?delivery, %error, "the answer was not sent; the message will be delivered again");
     }
 }

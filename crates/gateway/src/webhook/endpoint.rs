@@ -81,6 +81,12 @@ impl WebhookResponse {
         let text = self.headers.get("ordo-reason")?.to_str().ok();
         text.filter(|text| !text.is_empty())
     }
+
+    /// Returns true if the application itself has rejected the message. A status alone may come from a proxy.
+    pub(super) fn says_reject(&self) -> bool {
+        let mut outcomes = self.headers.get_all("ordo-outcome").iter();
+        outcomes.any(|outcome| outcome == "reject")
+    }
 }
 
 /// The failure of a request that got no complete response.
@@ -146,10 +152,11 @@ impl WebhookEndpoint {
     }
 
     /// Like [`Self::meaning`], but for a delivery instead of a stage. With `require_outcome`, the header `ordo-outcome`
-    /// decides how a 2xx response is treated, and an unknown value holds the destination.
+    /// decides how a 2xx response is treated, and an unknown value holds the destination. Without that setting, only
+    /// the value `reject` counts.
     pub(super) fn answer(&self, response: &WebhookResponse) -> OnStatus {
         let meaning = self.meaning(response);
-        if meaning != OnStatus::Ack || !self.config.require_outcome {
+        if meaning != OnStatus::Ack || !(self.config.require_outcome || response.says_reject()) {
             return meaning;
         }
         let mut outcomes = response
@@ -194,11 +201,6 @@ impl WebhookEndpoint {
             }
             None => reason,
         }
-    }
-
-    /// Returns true if one more rejection, after `earlier` consecutive rejections, reaches `rejects_max`.
-    pub(super) fn reaches_rejects_max(&self, earlier: u32) -> bool {
-        self.config.rejects_max > 0 && earlier.saturating_add(1) >= self.config.rejects_max
     }
 
     async fn connection(&self) -> Result<WebhookConnection, String> {
@@ -261,6 +263,11 @@ impl WebhookEndpoint {
     fn idle(&self) -> MutexGuard<'_, Vec<WebhookConnection>> {
         self.idle.lock()
     }
+}
+
+/// Returns true if one more rejection, after `earlier` consecutive rejections, reaches `rejects_max`.
+pub(super) fn reaches_rejects_max(earlier: u32, rejects_max: u32) -> bool {
+    rejects_max > 0 && earlier.saturating_add(1) >= rejects_max
 }
 
 impl RequestSlot<'_> {

@@ -10,14 +10,16 @@ use aws_lc_rs::digest::{SHA256, digest};
 use futures_util::StreamExt;
 use ordo_client::proto::DeliveredMessage;
 use ordo_client::{
-    Answer, CallError, ConsumeError, Delivery, GrantState, Offer, Position, PrefixEvent,
-    ReceiverReply, RelayEvent, Subscription, Uuid,
+    Answer, AnswerBasis, CallError, ConsumeError, Delivery, GrantState, Offer, Position,
+    PrefixEvent, ReceiverReply, RelayEvent, Subscription, Uuid,
 };
 use ordo_wire::phrases::gateway::{CUT_OFF, REVOKED};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
-use super::endpoint::{RequestFailure, WebhookEndpoint, WebhookRequest, WebhookResponse};
+use super::endpoint::{
+    RequestFailure, WebhookEndpoint, WebhookRequest, WebhookResponse, reaches_rejects_max,
+};
 use super::headers::{self, set};
 use crate::backoff::Backoff;
 use crate::config::{OnStatus, SendConfig};
@@ -47,6 +49,8 @@ struct WebhookSender {
     is_held: bool,
     /// The endpoint's response to the last try, kept until it is sent to the cluster with the answer.
     reply: Option<ReceiverReply>,
+    /// Whether the endpoint's last response was the application's own rejection, or only a status.
+    basis: AnswerBasis,
 }
 
 struct UnsettledMessage {
@@ -85,6 +89,7 @@ impl WebhookReceiver {
             head: None,
             is_held: false,
             reply: None,
+            basis: AnswerBasis::BareStatus,
         }
     }
 
@@ -229,7 +234,12 @@ impl WebhookSender {
             return Ok(newer.or((!is_void).then_some(delivery)));
         };
         self.record(&delivery, &answer);
-        outbound::answer(&newer.unwrap_or(delivery), answer, self.reply.take());
+        outbound::answer_as(
+            &newer.unwrap_or(delivery),
+            self.basis,
+            answer,
+            self.reply.take(),
+        );
         Ok(None)
     }
 
@@ -316,6 +326,11 @@ impl WebhookSender {
             ..ReceiverReply::default()
         };
         self.reply = (meaning != OnStatus::Ack).then(|| reply.clone());
+        self.basis = if response.says_reject() {
+            AnswerBasis::Application
+        } else {
+            AnswerBasis::BareStatus
+        };
         match meaning {
             OnStatus::Ack => {
                 let status = response.status;
@@ -348,7 +363,10 @@ impl WebhookSender {
 
     async fn answer_for_rejection(&self, delivery: &Delivery, reason: String) -> Answer {
         let to = &self.to;
-        let rejects_max = to.endpoint.config.rejects_max;
+        let rejects_max = to
+            .endpoint
+            .config
+            .rejects_max_for(delivery.needs_evidence());
         let earlier = if rejects_max <= 1 {
             Ok(0)
         } else {
@@ -359,7 +377,7 @@ impl WebhookSender {
             }
         };
         match earlier {
-            Ok(earlier) if to.endpoint.reaches_rejects_max(earlier) => hold(
+            Ok(earlier) if reaches_rejects_max(earlier, rejects_max) => hold(
                 delivery,
                 format!("{reason}; {rejects_max} messages in a row were rejected"),
             ),

@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::body::{has_no_length, is_placeholder, is_truncated_json};
-use super::endpoint::{BODY_BYTES_MAX, WebhookEndpoint, WebhookRequest, WebhookResponse};
+use super::endpoint::{
+    BODY_BYTES_MAX, WebhookEndpoint, WebhookRequest, WebhookResponse, reaches_rejects_max,
+};
 use super::headers::{self, HEADERS, KEY, STATE, get_bytes, retry_after, set, set_bytes};
 use super::hl7;
 use crate::config::{OnStatus, StageConfig};
@@ -178,8 +180,8 @@ impl WebhookStage {
                 "ignoring the body of a response, so the payload stays as it is; respond with 200 to replace it, or with 204 to keep it (logged once a minute)"
             );
         }
-        let earlier =
-            self.count_rejections(assignment.interface_id(), assignment.sequence(), meaning);
+        let rejects_max = endpoint.config.rejects_max_for(assignment.needs_evidence());
+        let earlier = self.count_rejections(assignment, meaning, rejects_max);
         let pause = endpoint.pause(&response, self.pause_min);
         match meaning {
             OnStatus::Ack => check_not_truncated(&response, endpoint.config.require_outcome)
@@ -196,12 +198,13 @@ impl WebhookStage {
                     Outcome::retry(format!("{address}: the response is invalid: {error}"))
                 }),
             OnStatus::Retry => Outcome::retry(reason),
-            OnStatus::Reject if endpoint.reaches_rejects_max(earlier) => {
-                let count = endpoint.config.rejects_max;
-                Outcome::unavailable(
-                    pause,
-                    format!("{reason}; {count} messages in a row were rejected"),
-                )
+            OnStatus::Reject if reaches_rejects_max(earlier, rejects_max) => Outcome::unavailable(
+                pause,
+                format!("{reason}; {rejects_max} messages in a row were rejected"),
+            ),
+            // The cluster believes every rejection of a stage, but a bare status may come from an outage.
+            OnStatus::Reject if assignment.needs_evidence() && !response.says_reject() => {
+                Outcome::retry(reason)
             }
             OnStatus::Reject => Outcome::reject(reason),
             OnStatus::Unavailable | OnStatus::Hold => Outcome::unavailable(pause, reason),
@@ -259,12 +262,19 @@ impl WebhookStage {
 
     /// Updates an interface's run of consecutive rejections with a response. For a rejection, returns the number of
     /// other messages in the run. A message counts once, however often the circuit breaker retries it.
-    fn count_rejections(&self, interface_id: Uuid, sequence: u64, meaning: OnStatus) -> u32 {
+    fn count_rejections(
+        &self,
+        assignment: &Assignment,
+        meaning: OnStatus,
+        rejects_max: u32,
+    ) -> u32 {
+        let interface_id = assignment.interface_id();
+        let sequence = assignment.sequence();
         let mut counts = self.rejections.lock();
         if meaning == OnStatus::Ack {
             counts.remove(&interface_id);
         }
-        if meaning != OnStatus::Reject || self.endpoint.config.rejects_max == 0 {
+        if meaning != OnStatus::Reject || rejects_max == 0 {
             return 0;
         }
         if counts.len() > COUNTED_INTERFACES_MAX {
@@ -273,7 +283,7 @@ impl WebhookStage {
         let rejected = counts.entry(interface_id).or_default();
         rejected.remove(&sequence);
         let others = u32::try_from(rejected.len()).unwrap_or(u32::MAX);
-        if !self.endpoint.reaches_rejects_max(others) {
+        if !reaches_rejects_max(others, rejects_max) {
             rejected.insert(sequence);
         }
         others

@@ -409,6 +409,7 @@ impl Side {
             incarnation: 1,
             has_breaker: false,
             expects_position: false,
+            needs_evidence: false,
         }));
         let delivery = |(content, sequence)| Delivery {
             sequence,

@@ -14,8 +14,8 @@ use super::relays::RelayExchange;
 use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
-    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, GapPhase, Incarnation,
-    Interface, Sequence, Slot, Turn, WallTime,
+    ClusterTime, ConsumerId, Destination, DestinationNumber, Epoch, FeatureLevel, GapPhase,
+    Incarnation, Interface, Sequence, Slot, Turn, WallTime,
 };
 use ordo_wire::convert::skip_reason;
 use ordo_wire::lease::SILENCE_MAX;
@@ -257,7 +257,12 @@ impl DeliveryQueue {
     ///
     /// For example, 5 to 8 are sent under epoch 3, and the consumer acknowledges 5 and reconnects. Under epoch 4
     /// sending restarts at 6, and `sent_before` records that everything up to 8 may have been sent.
-    pub(super) fn sync_grant(&mut self, interface: &Interface, destination: &Destination) {
+    pub(super) fn sync_grant(
+        &mut self,
+        interface: &Interface,
+        destination: &Destination,
+        level: FeatureLevel,
+    ) {
         self.note_answer(destination);
         let holder = destination.holder.as_ref().map(|holder| holder.consumer);
         let granted = holder
@@ -285,6 +290,7 @@ impl DeliveryQueue {
             incarnation: interface.incarnation,
             has_breaker: interface.has_breaker(),
             expects_position: destination.stores_positions,
+            needs_evidence: interface.needs_evidence(level),
         };
         // A send error can be ignored: a stream that has ended notifies the releaser itself.
         let _ = subscriber.push.send(granted);

@@ -686,6 +686,7 @@ impl Dispatcher {
                 header_rows: slot.header_rows,
                 lease_ms,
                 stage_generation: chains::generation(interface, slot.stage),
+                needs_evidence: interface.needs_evidence(state.level()),
                 details: slot.details.clone(),
                 chain: self.queues[queue].chain_of(interface, following),
             });

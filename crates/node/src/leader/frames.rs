@@ -125,6 +125,8 @@ pub struct Assignment {
     /// The stage's generation, which counts its suspensions, resumptions and failed probes. A worker's `unavailable`
     /// report counts only under the current generation.
     pub stage_generation: u32,
+    /// True if a message of the interface fails only where another has passed.
+    pub needs_evidence: bool,
     /// The message's rarely used fields, such as its key and defer state.
     pub details: Option<Box<MessageDetails>>,
     /// The stages that the worker may run after this one without waiting for a commit, if there are any.
@@ -276,6 +278,8 @@ pub enum DeliverPush {
         has_breaker: bool,
         /// True if the receiver must have a position for the last acknowledged message.
         expects_position: bool,
+        /// True if a message of the interface fails only where another has passed.
+        needs_evidence: bool,
     },
     /// A batch of queries for the receiver's positions.
     PositionQueries(Vec<ordo_wire::v1::PositionQuery>),

@@ -37,7 +37,7 @@ impl Releaser {
         queue.count_acknowledged(destination, &mut self.acknowledged, now.instant);
         let before = queue.active_subscriber().map(|holder| holder.key);
         let is_new_epoch = !queue.has_same_grant(interface, destination);
-        queue.sync_grant(interface, destination);
+        queue.sync_grant(interface, destination, state.level());
         queue.update_relay(interface, destination, now.cluster);
         queue.mark_changed(&mut self.changed);
         if queue.active_subscriber().map(|holder| holder.key) != before {

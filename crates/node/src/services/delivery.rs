@@ -497,6 +497,7 @@ impl DeliveryStreamTask {
                 incarnation,
                 has_breaker,
                 expects_position,
+                needs_evidence,
             } => {
                 let granted = SubscriptionGrant {
                     interface,
@@ -515,6 +516,7 @@ impl DeliveryStreamTask {
                     incarnation: incarnation.0,
                     has_breaker,
                     expects_position,
+                    needs_evidence,
                 };
                 (number, State::Granted(granted))
             }

@@ -545,6 +545,7 @@ fn assign(
         deferrals: details.map_or(0, |details| details.deferrals),
         defer_state: details.map_or(&[], |details| &details.defer_state),
         stage_generation: assignment.stage_generation,
+        needs_evidence: assignment.needs_evidence,
         key: key.map_or(&[], |key| key.bytes()),
         idempotency_key,
     }
@@ -600,6 +601,7 @@ mod tests {
             header_rows: 1,
             lease_ms: 10,
             stage_generation: 11,
+            needs_evidence: true,
             details: Some(Box::new(details)),
             chain: Some(Arc::new(vec![ChainedStage {
                 name: "route".into(),
@@ -636,6 +638,7 @@ mod tests {
             deferrals: 12,
             defer_state: "booked".into(),
             stage_generation: 11,
+            needs_evidence: true,
             key: "patient".into(),
             idempotency_key: Bytes::copy_from_slice(key.as_bytes()),
             chain: vec![v1::WorkChainedStage {

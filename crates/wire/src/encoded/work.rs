@@ -31,6 +31,7 @@ pub struct BorrowedAssignment<'a> {
     pub stage_generation: u32,
     pub key: &'a [u8],
     pub idempotency_key: Uuid,
+    pub needs_evidence: bool,
 }
 
 /// A [`WorkChainedStage`](crate::v1::WorkChainedStage) that borrows its fields.
@@ -77,6 +78,7 @@ impl BorrowedAssignment<'_> {
                     to.number(chained::STAGE_GENERATION, next.stage_generation);
                 });
             }
+            to.number(tag::NEEDS_EVIDENCE, self.needs_evidence);
         });
     }
 }

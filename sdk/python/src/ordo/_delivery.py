@@ -317,8 +317,11 @@ class Answer:
 
     @classmethod
     def reject(cls, reason: str) -> Answer:
-        """The receiver will never take the message. By default it becomes a dead letter for this destination."""
-        return cls("reject", pb.AnswerReject(reason=values.to_reason(reason)))
+        """The receiver will never take the message. By default it becomes a dead letter for this destination.
+
+        That happens at once, even during an outage. For a status that a receiver also sends in outages, use `retry`.
+        """
+        return cls("reject", pb.AnswerReject(reason=values.to_reason(reason), is_own=True))
 
     @classmethod
     def unavailable(cls, reason: str, *, after: Duration = 1.0, sent: bool = False, hold: bool = False) -> Answer:

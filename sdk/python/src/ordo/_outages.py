@@ -32,6 +32,7 @@ _TYPES = {
     "smtplib": {"SMTPConnectError", "SMTPServerDisconnected"},
     "sqlalchemy": {"DisconnectionError", "TimeoutError"},
     "ssl": {"SSLCertVerificationError", "SSLEOFError", "SSLZeroReturnError"},
+    "subprocess": {"TimeoutExpired"},
     "urllib3": {"EmptyPoolError", "TimeoutError"},
 }
 # These packages use one type for outages and for other errors.
@@ -80,7 +81,7 @@ _OUTAGE_STATES = (
     *("0A", "26", "42704", "42804", "42P05"),  # A changed type, or a prepared statement that is out of date.
     *("2200H", "53", "58", "XX001", "XX002"),  # An exhausted sequence, resources, system errors and damage.
 )
-_HTTP_STATUSES = (429, 502, 503, 504)
+_HTTP_STATUSES = (408, 429, 502, 503, 504)
 
 
 def is_outage(error: BaseException) -> bool:
@@ -154,11 +155,11 @@ def _says_outage(error: BaseException) -> bool:
         return state.startswith(_OUTAGE_STATES)
     if isinstance(error, (ConnectionError, socket.gaierror)) or (isinstance(error, OSError) and error.errno in _ERRNOS):
         return True
-    # A socket says so, unlike the time limit of some computation.
-    if isinstance(error, TimeoutError) and str(error).endswith("timed out"):
+    # The receiver may still act on a call that timed out, so no later message may overtake this one.
+    if isinstance(error, TimeoutError):
         return True
     if isinstance(error, (grpc.Call, grpc.aio.AioRpcError)):
-        return error.code() is grpc.StatusCode.UNAVAILABLE
+        return error.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
     if _matches(error, _TYPES, _TEXTS):
         return True
     status = getattr(error, "status", None) or getattr(getattr(error, "response", None), "status_code", None)

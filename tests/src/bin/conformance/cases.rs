@@ -58,6 +58,8 @@ pub const ALL: &[Definition] = cases![
     Shared: chains::slow_chain,
     Shared: consumer::consumer_answers,
     Shared: consumer::consumer_outages,
+    Shared: consumer::own_rejection,
+    Shared: consumer::look_ahead,
     Shared: consumer::breaker,
     Shared: consumer::position,
     Shared: consumer::slow_consumer,

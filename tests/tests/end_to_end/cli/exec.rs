@@ -185,7 +185,7 @@ async fn a_program_that_fails_is_taken_neither_for_a_filter_nor_for_a_success() 
         )
         .await;
 
-    shell.ok("ordo interface create I --destination default,max_attempts=1 && seq 4 | ordo produce I").await;
+    shell.ok("ordo interface create I --destination default,max_attempts=1 --breaker-failures 0 && seq 4 | ordo produce I").await;
     shell
         .says(
             "ordo consume I --exec 'grep -q 2 || exit 1; ! mkdir killed || kill -9 $$' --count 1",
@@ -195,4 +195,15 @@ async fn a_program_that_fails_is_taken_neither_for_a_filter_nor_for_a_success() 
         .await;
     let until_stopped = "ordo consume I --exec 'exit 137' & until ordo dlq show I 4; do sleep 0.1; done; kill $!; wait $!";
     shell.says(until_stopped, 1, "2 dead letters").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_crashes_its_program_fails_once_a_later_one_is_accepted() {
+    let shell = crate::support::shell::Shell::new().await;
+    shell
+        .ok("ordo interface create I --destination default,max_losses=1 && seq 2 | ordo produce I")
+        .await;
+    let consume = "ordo consume I --count 1 --exec 'grep 2 >>got || kill -9 $$'";
+    shell.says(consume, 0, "1 dead letter").await;
+    assert_eq!(shell.ok("ordo dlq show I 1 >&2 && cat got").await, "2\n");
 }

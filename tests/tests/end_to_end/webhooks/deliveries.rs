@@ -134,6 +134,24 @@ pub async fn five_rejections_in_a_row_hold_across_a_restart(world: &World) {
     gateway.stop().await;
 }
 
+pub async fn by_default_only_the_applications_own_rejection_fails_at_once(world: &World) {
+    const NAME: &str = "verdicts";
+    let config = proto::InterfaceConfig::default();
+    world.admin.create_interface(NAME, config).await.unwrap();
+    for status in [200, 422, 422, 422, 422, 422] {
+        let own = json!({ "status": status, "headers": { "ordo-outcome": "reject" } });
+        world.send(NAME, json!([own, { "status": 204 }])).await;
+    }
+    world
+        .send(NAME, json!([{ "status": 400 }, { "status": 204 }]))
+        .await;
+    let gateway = world.gateway(&world.send_table(NAME));
+    world.delivered(NAME, 7).await;
+    let (sequences, _): (Vec<_>, Vec<_>) = world.dead_letters(NAME).await.into_iter().unzip();
+    assert_eq!(sequences, [1, 2, 3, 4, 5, 6]);
+    gateway.stop().await;
+}
+
 pub async fn a_prefix_is_delivered_in_order_over_few_connections(world: &World) {
     let names: Vec<_> = (0..6).map(|n| format!("many/{n}")).collect();
     for name in &names {

@@ -14,6 +14,7 @@ pub async fn a_response_replaces_routes_filters_defers_or_rejects(world: &World)
     };
     let config = proto::InterfaceConfig {
         destinations: vec![destination("default"), destination("archive")],
+        breaker_failures: Some(0),
         ..staged(&["enrich"])
     };
     world.admin.create_interface(NAME, config).await.unwrap();
@@ -74,6 +75,28 @@ pub async fn a_response_replaces_routes_filters_defers_or_rejects(world: &World)
     let log = std::fs::read_to_string(&gateway.log).unwrap();
     assert!(log.contains("ignoring the body of a response"), "{log}");
     assert!(!log.contains("not a payload"), "{log}");
+    gateway.stop().await;
+}
+
+pub async fn by_default_a_bare_status_is_a_failed_attempt(world: &World) {
+    const NAME: &str = "judged";
+    let config = staged(&["judge"]);
+    world.admin.create_interface(NAME, config).await.unwrap();
+    let own = json!({ "status": 422, "headers": { "ordo-outcome": "reject" } });
+    for script in [
+        json!([{ "status": 400 }, { "status": 204 }]),
+        json!([own, { "status": 204 }]),
+    ] {
+        world.send(NAME, script).await;
+    }
+    let gateway = world.gateway(&format!("[[stage]]\nname = 'judge'\n{}", world.endpoint()));
+    eventually("both outcomes", async || {
+        let state = world.admin.get_interface(NAME).await.unwrap();
+        (state.watermark == 2).then_some(())
+    })
+    .await;
+    let (sequences, _): (Vec<_>, Vec<_>) = world.dead_letters(NAME).await.into_iter().unzip();
+    assert_eq!(sequences, [2]);
     gateway.stop().await;
 }
 

@@ -6,6 +6,7 @@ const FIRST: DeliveryGrant = DeliveryGrant {
     incarnation: 1,
     has_breaker: false,
     expects_position: false,
+    needs_evidence: false,
 };
 
 fn reply(sequence: u64) -> AnswerAck {
@@ -23,6 +24,7 @@ fn grant(subscription: &SubscriptionState, epoch: u64, checkpoint: u64) {
         incarnation: 1,
         has_breaker: false,
         expects_position: false,
+        needs_evidence: false,
     });
 }
 
@@ -42,7 +44,7 @@ fn what_is_acknowledged_after_it_came_again_under_the_next_grant_is_not_handled_
     let in_hand = next();
     subscription.stream_ended();
     deliver(2);
-    subscription.ack(in_hand.grant, 5, Some(reply(5)), None);
+    subscription.ack(in_hand.grant, 4, 5, Some(reply(5)), None);
     assert_eq!(next().wire.sequence, 6);
     let mut answers = Vec::new();
     subscription.take_answers(&mut answers);
@@ -66,7 +68,7 @@ fn a_reply_that_was_sent_and_not_confirmed_is_sent_again_under_the_next_grant() 
         });
         grant(&subscription, epoch, 1);
         subscription.on_deliveries(epoch, deliveries.collect());
-        subscription.ack(FIRST, 3, None, Some(ReceiverReply::default()));
+        subscription.ack(FIRST, 2, 3, None, Some(ReceiverReply::default()));
         let mut answers = Vec::new();
         subscription.take_answers(&mut answers);
         subscription.stream_ended();
@@ -94,6 +96,7 @@ fn replies_stay_with_their_sequences_and_come_before_any_other_answer() {
     for sequence in 1..=601 {
         subscription.ack(
             FIRST,
+            sequence - 1,
             sequence,
             (sequence % 2 == 0).then(|| reply(sequence)),
             None,
@@ -164,7 +167,7 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
     let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
     let presented = || subscription.subscribe(&Bytes::new(), "").position.unwrap();
     grant(&subscription, 1, 5);
-    subscription.ack(FIRST, 6, Some(reply(6)), None);
+    subscription.ack(FIRST, 5, 6, Some(reply(6)), None);
     subscription.stream_ended();
     // The position stops before 6, whose reply the node has not confirmed.
     assert_eq!((presented().incarnation, presented().sequence), (1, 5));
@@ -177,10 +180,11 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
         incarnation: 77,
         has_breaker: false,
         expects_position: false,
+        needs_evidence: false,
     });
     assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
     assert_eq!(subscription.held_status(FIRST, 7), HeldMessageStatus::Gone);
-    subscription.ack(FIRST, 7, Some(reply(7)), None);
+    subscription.ack(FIRST, 6, 7, Some(reply(7)), None);
     assert!(subscription.state().replies.is_empty());
     // A second restore must still learn what the receiver has.
     assert_eq!((presented().incarnation, presented().sequence), (1, 5));
@@ -190,6 +194,30 @@ fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
     };
     subscription.on_deliveries(epoch, vec![new]);
     let next = SubscriptionState::take_next(&mut subscription.state()).unwrap();
-    subscription.ack(next.grant, 5, None, None);
+    subscription.ack(next.grant, 4, 5, None, None);
     assert_eq!((presented().incarnation, presented().sequence), (77, 5));
+}
+
+#[test]
+fn a_relay_whose_look_ahead_was_accepted_presents_no_position_at_the_refused_head() {
+    let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders").relay());
+    let look_ahead = |epoch| {
+        grant(&subscription, epoch, 4);
+        let later = v1::Delivery {
+            sequence: 6,
+            ..v1::Delivery::default()
+        };
+        subscription.on_deliveries(epoch, vec![later]);
+        SubscriptionState::take_next(&mut subscription.state())
+    };
+    let later = look_ahead(2).unwrap();
+    subscription.ack(later.grant, later.previous, 6, None, None);
+    subscription.stream_ended();
+    let presented = subscription.subscribe(&Bytes::new(), "").position;
+    assert_eq!(presented.unwrap().sequence, 4);
+    assert!(look_ahead(3).is_none(), "it is not sent again");
+    let mut answers = Vec::new();
+    subscription.take_answers(&mut answers);
+    let answered: Vec<_> = answers.iter().map(|it| (it.epoch, it.sequence)).collect();
+    assert_eq!(answered, [(3, 6)]);
 }

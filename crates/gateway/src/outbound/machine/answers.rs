@@ -212,6 +212,7 @@ impl SendMachine {
         awaited: Option<AwaitedReply>,
     ) {
         self.note_receiver_available(id);
+        self.interfaces[id].is_refusing = false;
         let header = &flight.job.header;
         let mut kept = ReceiverReply::default();
         let mut note = Default::default();
@@ -286,6 +287,7 @@ impl SendMachine {
             }
         };
         if meaning != OnReply::Unavailable {
+            self.interfaces[id].is_refusing = true;
             self.note_receiver_available(id);
         }
         let mut kept = reply.to_proto(&self.to);
@@ -298,6 +300,10 @@ impl SendMachine {
     ///
     /// The message itself is at fault if the receiver has accepted another message since this message's previous error,
     /// or if this is the only message with the error and five minutes have passed.
+    ///
+    /// Where a failure needs evidence, the cluster decides after those five minutes, however many messages have the
+    /// error. The messages of its look-ahead get no five minutes of their own. The cluster repeats a try that is
+    /// answered as unavailable, so the receiver's recovery would otherwise fail the head.
     fn count_internal_error(
         &mut self,
         id: InterfaceId,
@@ -312,7 +318,13 @@ impl SendMachine {
         // not count as the only message with this error.
         let is_first = self.address.note_error(job.position, self.now).is_some()
             && (interface.tries.has_predecessor || !interface.update.has_failed_last);
-        if self.address.has_accepted_after(last) || (is_first && self.now >= first + SUSPECT_FOR) {
+        let has_waited = self.now >= first + SUSPECT_FOR;
+        let counts = if job.needs_evidence {
+            has_waited || interface.is_refusing
+        } else {
+            has_waited && is_first
+        };
+        if counts || self.address.has_accepted_after(last) {
             return false;
         }
         let is_application_failing = &self.address.is_application_failing;

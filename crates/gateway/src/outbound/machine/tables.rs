@@ -39,6 +39,9 @@ pub(super) struct InterfaceDelivery {
     /// The receiver's count of answered messages at this interface's first failed try. A higher count later shows that
     /// the receiver is answering other interfaces.
     pub(super) answers_before: u64,
+    /// True if the gateway has answered with a retry or a rejection since the receiver last accepted a message of this
+    /// interface. The next message may then be a look-ahead.
+    pub(super) is_refusing: bool,
     /// The position of the message that the cluster delivered last, to which `tries` refers.
     pub(super) current: Option<Position>,
     pub(super) tries: TryHistory,

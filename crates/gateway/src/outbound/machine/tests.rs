@@ -27,6 +27,7 @@ struct Script {
     /// MSH-5 and MSH-6 of the replies.
     addressee: &'static str,
     has_breaker: bool,
+    needs_evidence: bool,
     /// TCP acknowledges each message at once.
     is_network_up: bool,
     /// The seconds of each `unavailable`.
@@ -62,6 +63,7 @@ impl Script {
             rivals: Vec::new(),
             addressee: "|",
             has_breaker: false,
+            needs_evidence: false,
             is_network_up: true,
             pauses: Vec::new(),
             dialed: 0,
@@ -173,6 +175,7 @@ impl Script {
             attempts: 0,
             repeats: 0,
             has_breaker: self.has_breaker,
+            needs_evidence: self.needs_evidence,
             header: OutgoingHeader::read(payload.as_bytes(), &self.machine.to).unwrap(),
         }
     }
@@ -514,6 +517,26 @@ fn an_internal_error_is_an_outage_for_five_minutes_and_without_a_limit_at_the_ne
     script.deliver(1, 1, "");
     script.reply(1, "AA|1");
     assert_eq!(script.internal_error(0, 2), "retry");
+}
+
+#[test]
+fn a_look_ahead_during_internal_errors_can_return_to_the_head() {
+    let mut script = Script::new("");
+    script.needs_evidence = true;
+    for (sequence, seconds, expected) in [
+        (1, 0, "unavailable"),
+        (1, 300, "retry"),
+        (2, 0, "retry"),
+        (3, 0, "retry"),
+        (1, 0, "retry"),
+    ] {
+        script.wait(seconds);
+        assert_eq!(script.internal_error(0, sequence), expected);
+    }
+    script.deliver(0, 1, "");
+    assert_eq!(script.reply(0, "AA|1"), "accept");
+    script.wait(1);
+    assert_eq!(script.internal_error(0, 2), "unavailable");
 }
 
 #[test]

@@ -97,15 +97,77 @@ pub async fn consumer_outages(case: &Case) -> Result<()> {
     Ok(())
 }
 
+/// A handler's rejection is marked as the application's own, so it needs no evidence that the receiver works.
+pub async fn own_rejection(case: &Case) -> Result<()> {
+    let interface = case.create("0", with_stages(&[])).await?;
+    all_accepted(case.client.producer().await?.send_many(&interface, 1)).await?;
+    let consumer = case.client.consumer(&[&interface]).await?;
+    let mut is_first = true;
+    consumer.serve(move |_| {
+        require!(
+            std::mem::take(&mut is_first),
+            "own_rejections_are_believed",
+            "a message was delivered again after its handler had rejected it"
+        );
+        Ok(Outcome::Reject {
+            reason: "rejected".to_owned(),
+        })
+    });
+    let state = case.acknowledged(&interface, 1).await?;
+    require!(
+        state.dead_letters == 1,
+        "own_rejections_are_believed",
+        "the rejection left no dead letter"
+    );
+    Ok(())
+}
+
+/// In a look-ahead the handler gets later messages while the checkpoint stays, and then the head again. None is
+/// acknowledged unseen.
+pub async fn look_ahead(case: &Case) -> Result<()> {
+    let interface = case.create("0", with_stages(&[])).await?;
+    all_accepted(case.client.producer().await?.send_many(&interface, 2)).await?;
+    let mut consumer = case.client.consumer(&[&interface]).await?;
+    let mut expect = async |sequence: u64, outcome: Outcome| -> Result<()> {
+        let call = consumer.next().await?;
+        require!(
+            call.position.sequence == sequence,
+            "look_ahead_reaches_the_handler",
+            "expected sequence {sequence}, and got {}",
+            call.position.sequence
+        );
+        consumer.answer(&call, outcome);
+        Ok(())
+    };
+    for sequence in [1, 1, 1, 2] {
+        expect(sequence, retry()).await?;
+    }
+    for sequence in [1, 2] {
+        expect(sequence, Outcome::Ack).await?;
+    }
+    all_accepted(case.client.producer().await?.send_many(&interface, 2)).await?;
+    for sequence in [3, 3, 3] {
+        expect(sequence, retry()).await?;
+    }
+    expect(4, Outcome::Ack).await?;
+    case.acknowledged(&interface, 4).await?;
+    let failed = case.message(&interface, 3).await?;
+    has_event(&failed, MessageEventKind::DeliveryRejected, "")
+}
+
+fn retry() -> Outcome {
+    Outcome::Retry {
+        after_ms: Some(1),
+        reason: "refused".to_owned(),
+    }
+}
+
 /// A consumer's subscriptions share a circuit breaker, and so do consumers that name the same receiver. A message whose
-/// rejection it has excused is handled again.
+/// attempt it has excused is handled again.
 pub async fn breaker(case: &Case) -> Result<()> {
     let config = InterfaceConfig {
         breaker_failures: Some(2),
         ..with_stages(&[])
-    };
-    let reject = || Outcome::Reject {
-        reason: "rejected".to_owned(),
     };
     let producer = case.client.producer().await?;
     for (kind, receiver) in [("unnamed", None), ("named", Some(case.name.clone()))] {
@@ -120,8 +182,16 @@ pub async fn breaker(case: &Case) -> Result<()> {
         let mut one = case.client.consumer_with(subscriptions).await?;
         all_accepted(producer.send_many(&first, 1)).await?;
         let call = one.next().await?;
-        one.answer(&call, reject());
-        case.acknowledged(&first, 1).await?;
+        // The long pause keeps this message out of the way.
+        let postponed = Outcome::Retry {
+            after_ms: Some(3_600_000),
+            reason: "refused".to_owned(),
+        };
+        one.answer(&call, postponed);
+        case.interface_when(&first, "a failed attempt", |it| {
+            it.destinations[0].attempts == 1
+        })
+        .await?;
 
         let mut other = match receiver {
             Some(_) => case.client.consumer_with(vec![to(&second)]).await?,
@@ -129,16 +199,15 @@ pub async fn breaker(case: &Case) -> Result<()> {
         };
         all_accepted(producer.send_many(&second, 2)).await?;
         let call = other.next().await?;
-        other.answer(&call, reject());
+        other.answer(&call, retry());
         let again = other.next().await?;
         require!(
             again.position == call.position && again.attempts == 0,
             "receivers_share_a_breaker",
-            "the second rejection of the {kind} receiver was not excused"
+            "the second failure of the {kind} receiver was not excused"
         );
         other.answer(&again, Outcome::Ack);
-        let next = other.next().await?;
-        other.answer(&next, Outcome::Ack);
+        other.ack_all();
         case.acknowledged(&second, 2).await?;
     }
     Ok(())

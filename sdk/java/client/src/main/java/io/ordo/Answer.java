@@ -31,8 +31,8 @@ public final class Answer {
   }
 
   /**
-   * Counts a failed attempt, and delivers the message again after the pause. The destination's last
-   * attempt rejects it.
+   * Counts a failed attempt, and delivers the message again after the pause. After the
+   * destination's last attempt, the message fails once the receiver has accepted another.
    */
   public static Answer retry(Duration pause, String reason) {
     return new Answer(
@@ -45,12 +45,13 @@ public final class Answer {
 
   /**
    * Says that the receiver will never take the message. By default it becomes a dead letter of this
-   * destination.
+   * destination at once, even during an outage. For a status that a receiver also sends in outages,
+   * use {@link #retry}.
    */
   public static Answer reject(String reason) {
     return new Answer(
         DeliveryOuterClass.Answer.newBuilder()
-            .setReject(AnswerReject.newBuilder().setReason(Wire.reason(reason))));
+            .setReject(AnswerReject.newBuilder().setReason(Wire.reason(reason)).setIsOwn(true)));
   }
 
   /**

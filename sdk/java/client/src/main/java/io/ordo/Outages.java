@@ -40,6 +40,8 @@ final class Outages {
           "java.net.SocketException",
           "java.net.SocketTimeoutException",
           "java.net.http.HttpTimeoutException",
+          "java.util.concurrent.TimeoutException",
+          "io.netty.handler.timeout.TimeoutException",
           "org.springframework.web.client.HttpClientErrorException$TooManyRequests",
           "org.springframework.web.client.HttpServerErrorException$BadGateway",
           "org.springframework.web.client.HttpServerErrorException$GatewayTimeout",

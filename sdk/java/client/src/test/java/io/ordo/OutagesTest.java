@@ -14,11 +14,19 @@ import java.sql.SQLTimeoutException;
 import java.sql.SQLTransactionRollbackException;
 import java.sql.SQLTransientConnectionException;
 import java.util.List;
+import java.util.concurrent.TimeoutException;
 import org.junit.jupiter.api.Test;
 
 class OutagesTest {
   private static final String POOL_TIMEOUT =
       "HikariPool-1 - Connection is not available, request timed out after 30000ms";
+
+  @Test
+  void aFutureThatTimedOutIsAnOutageAndMayHaveSent() {
+    Throwable thrown = new IllegalStateException(new TimeoutException());
+    assertThat(Outages.isOutage(thrown)).isTrue();
+    assertThat(Outages.mayHaveSent(thrown)).isTrue();
+  }
 
   @Test
   void aMessageMayHaveBeenSentUnlessThereWasNoConnection() {
