@@ -230,6 +230,8 @@ bugs! {
     IgnoredOrderStopsOthers,
     /// A gateway treats a receiver's internal error as a rejection of the lab order.
     OutageRejectsOrders,
+    /// A final rejection leaves no dead letter although its sender has stopped waiting for it.
+    UntoldRejectionSilent,
     /// A repair drops the repeat of a later message although the redrive before the repeat succeeded.
     NeededRepeatDropped,
     /// A repair does not move a key's later waiting messages behind the copy that it appends.
@@ -255,6 +257,7 @@ impl Bug {
             | Self::LateRejectionMisread
             | Self::ConnectionOutlivesGrant
             | Self::IgnoredOrderStopsOthers
+            | Self::UntoldRejectionSilent
             | Self::OutageRejectsOrders => Scenario::Gateway,
             Self::NeededRepeatDropped | Self::LaterMessagesNotMoved => Scenario::Repairs,
             _ => Scenario::Faults,

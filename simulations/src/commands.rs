@@ -44,7 +44,7 @@ table! {
     Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
     // Commands of the gateway.
-    TrackReplies | CountUnmatched => Actor(Gateway),
+    TrackReplies | CountUnmatched | ForgoVerdicts => Actor(Gateway),
     // Commands of repairs, and the expiry of records, which only this scenario reaches because it shortens an hour of
     // retention to a second.
     RepairMessages | ManageRepair | ForgetFinished => Actor(Repairs),

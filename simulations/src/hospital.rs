@@ -9,6 +9,7 @@ mod judge;
 mod lab;
 mod link;
 mod plan;
+mod validation;
 mod wards;
 
 use crate::network::{self, PUBLIC};
@@ -16,6 +17,7 @@ use crate::run::Notes;
 use crate::workload::ScenarioClients;
 use lab::Lab;
 use ordo_client::Cluster;
+use parking_lot::Mutex;
 use plan::{HospitalChange, HospitalPlan};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -23,6 +25,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use turmoil::Sim;
@@ -35,6 +38,8 @@ const RESULTS_PORT: u16 = 2576;
 /// The port of a second laboratory, to which wards may move. `ARCHIVE_PORT` is that of an archive.
 const SECOND_PORT: u16 = 2577;
 const ARCHIVE_PORT: u16 = 2578;
+/// The port on which the gateways listen for the orders of the clinic, which are validated.
+const CLINIC_PORT: u16 = 2579;
 const WARDS: usize = 4;
 
 const REPEATS: &str = "orders that arrived again";
@@ -42,9 +47,21 @@ const LATE_REJECTIONS: &str = "late rejections matched";
 const HOLDS: &str = "holds confirmed";
 const CANCELS: &str = "ignored orders canceled";
 const OUTAGES: &str = "outages reported as 207";
+const TOLD: &str = "rejections told to their senders";
+const UNTOLD: &str = "rejections after an acceptance";
+const REVALIDATED: &str = "rejected orders accepted unchanged";
 
 /// The counters that must be nonzero after a full sweep of seeds in the gateway scenario.
-pub(crate) const COVERAGE: &[&str] = &[REPEATS, LATE_REJECTIONS, HOLDS, CANCELS, OUTAGES];
+pub(crate) const COVERAGE: &[&str] = &[
+    REPEATS,
+    LATE_REJECTIONS,
+    HOLDS,
+    CANCELS,
+    OUTAGES,
+    TOLD,
+    UNTOLD,
+    REVALIDATED,
+];
 
 /// Identifies a lab order by the ward's index and the ward's running order number.
 type Order = (usize, u64);
@@ -77,6 +94,7 @@ pub struct Hospital {
     /// by then.
     unasked: RefCell<BTreeMap<Order, u32>>,
     are_wards_done: Cell<bool>,
+    clinic: Arc<Mutex<validation::ClinicRecord>>,
 }
 
 impl ScenarioClients for Rc<Hospital> {
@@ -107,10 +125,14 @@ impl Hospital {
             is_changed: Cell::new(false),
             unasked: RefCell::default(),
             are_wards_done: Cell::new(false),
+            clinic: Arc::default(),
         });
         hospital.host(sim, LAB, lab::run);
         hospital.host(sim, "wards", wards::run);
         hospital.host(sim, "clerk", clerk::run);
+        hospital.host(sim, "clinic", validation::send);
+        hospital.host(sim, "validator", validation::validate);
+        hospital.host(sim, "receiver", validation::receive);
         for (at, name) in GATEWAYS.into_iter().enumerate() {
             hospital.host(sim, name, move |hospital| gateways::run(hospital, at));
         }

@@ -301,6 +301,10 @@ impl Rules for FaultyRules {
         !has(Bug::NeverGivesWay)
     }
 
+    fn is_sender_told(&self, awaits_verdict: bool) -> bool {
+        has(Bug::UntoldRejectionSilent) || Production.is_sender_told(awaits_verdict)
+    }
+
     fn writes_audit_row(&self, index: u64) -> bool {
         !(has(Bug::AuditRowLost) && index.is_multiple_of(3)) && Production.writes_audit_row(index)
     }

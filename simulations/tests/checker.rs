@@ -344,6 +344,7 @@ fn with_messages(count: u64) -> State {
             session: None,
             key: None,
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         })
     };
     let commands = [Command::CreateInterface(Box::new(create))]

@@ -165,6 +165,7 @@ fn entries(size: Size) -> impl Iterator<Item = std::io::Result<(Entry, Option<Re
             key: None,
             payload: payload.into(),
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         })
     });
     let members = BTreeMap::from([(1, Member::default())]);

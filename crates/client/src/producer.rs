@@ -49,6 +49,8 @@ pub struct Message {
     pub digest: Option<[u8; 16]>,
     /// A value shared by related messages, such as a patient or order id. At most 255 bytes; empty for no key.
     pub key: Bytes,
+    /// Whether the caller tells the message's source of a final rejection; see [`Message::awaiting_verdict`].
+    pub awaits_verdict: bool,
 }
 
 impl Message {
@@ -72,6 +74,15 @@ impl Message {
     #[must_use]
     pub fn with_key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = key.into();
+        self
+    }
+
+    /// Promises that the message's source is told if a stage rejects the message finally. The rejection then leaves no
+    /// dead letter. If [`Receipt::awaits_verdict`] is true, get the answer from [`Cluster::verdicts`] before you confirm
+    /// the message to its source.
+    #[must_use]
+    pub const fn awaiting_verdict(mut self) -> Self {
+        self.awaits_verdict = true;
         self
     }
 
@@ -147,7 +158,14 @@ pub struct Original {
 
 /// The full result of a successful send: the acceptance, information about the earlier message if this one is a
 /// duplicate, and the reason if that earlier message got a final rejection in a stage.
-type Acceptance = (Accepted, Original, Option<Box<str>>);
+type Acceptance = (Accepted, Original, Verdict);
+
+/// What the response to an accepted message says about the stages' verdict.
+#[derive(Debug, Default)]
+struct Verdict {
+    is_awaited: bool,
+    rejection_reason: Option<Box<str>>,
+}
 
 /// How a producer handles a message that gets a transient refusal (window full, interface paused, node full).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -469,6 +487,7 @@ impl Producer {
                 .unwrap_or_default(),
             key: message.key,
             random_id: message.message_id.is_none() || self.handle.settings.random_ids,
+            awaits_verdict: message.awaits_verdict,
         };
         Ok(ValidatedMessage {
             message,
@@ -516,7 +535,7 @@ impl Producer {
         }
         Ok(Receipt {
             answer,
-            rejection_reason: None,
+            verdict: Verdict::default(),
         })
     }
 }
@@ -551,7 +570,7 @@ impl fmt::Debug for Producer {
 #[must_use = "await the receipt to learn whether the message was accepted"]
 pub struct Receipt {
     answer: oneshot::Receiver<Result<Acceptance, SendError>>,
-    rejection_reason: Option<Box<str>>,
+    verdict: Verdict,
 }
 
 impl Future for Receipt {
@@ -577,7 +596,14 @@ impl Receipt {
     /// Available only after the receipt has been awaited.
     #[must_use]
     pub fn rejection_reason(&self) -> Option<&str> {
-        self.rejection_reason.as_deref()
+        self.verdict.rejection_reason.as_deref()
+    }
+
+    /// Returns true if the message was sent [awaiting its verdict](Message::awaiting_verdict), and the interface has a
+    /// stage that gives one. Available only after the receipt has been awaited.
+    #[must_use]
+    pub const fn awaits_verdict(&self) -> bool {
+        self.verdict.is_awaited
     }
 
     fn poll_answer(
@@ -586,8 +612,8 @@ impl Receipt {
     ) -> Poll<Result<(Accepted, Original), SendError>> {
         ready!(poll_budget(context));
         Poll::Ready(match ready!(Pin::new(&mut self.answer).poll(context)) {
-            Ok(result) => result.map(|(accepted, original, reason)| {
-                self.rejection_reason = reason;
+            Ok(result) => result.map(|(accepted, original, verdict)| {
+                self.verdict = verdict;
                 (accepted, original)
             }),
             Err(_) => {

@@ -30,6 +30,7 @@ mod interface;
 mod kept_headers;
 mod keys;
 mod level;
+mod listed_rejections;
 mod migration;
 mod operator_hold;
 mod orders;
@@ -51,6 +52,7 @@ mod settle;
 mod stage;
 mod steps;
 mod terms;
+mod verdict;
 mod watch;
 
 pub use delivery::{note_text, split_note};
@@ -71,6 +73,7 @@ impl CommandContext<'_> {
         let reply = match command {
             Command::Ingest(command) => self.ingest(command),
             Command::RefuseIngest(command) => self.refuse_ingest(command.clone()),
+            Command::ForgoVerdicts(command) => self.forgo_verdicts(command),
             Command::Report(command) => self.report(command),
             Command::Loss(command) => self.loss(command.clone()),
             Command::Grant(command) => self.grant(command.clone()),

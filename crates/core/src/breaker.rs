@@ -112,6 +112,13 @@ impl Breaker {
         self.has_many_failures(now) && !self.is_confined()
     }
 
+    /// Returns true if the dependency [is failing](Self::is_failing), and at most four messages have passed since its
+    /// last failure.
+    #[must_use]
+    pub fn keeps_failing(&self, now: ClusterTime) -> bool {
+        self.is_failing(now) && !self.failures.have_stopped()
+    }
+
     pub(crate) fn has_many_failures(&self, now: ClusterTime) -> bool {
         self.failures.are_many(now) && !self.extension.first_tries.mostly_pass(now)
     }

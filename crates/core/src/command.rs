@@ -34,7 +34,7 @@ pub use migration::{
     EndDeliveryHold, HoldDelivery, InterfaceStart, SetFirstSequence, SetForwarding,
 };
 pub use order::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, NewItem};
-pub use producer::{ForgetIds, Ingest, RefuseIngest, SetProducerSequence};
+pub use producer::{ForgetIds, ForgoVerdicts, Ingest, RefuseIngest, SetProducerSequence};
 pub use repair::{
     ManageRepair, RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart, RepairRedrive,
     RepairStep,
@@ -135,6 +135,7 @@ pub enum Command {
     SetFirstSequence(SetFirstSequence),
     SetForwarding(SetForwarding),
     SetProducerSequence(SetProducerSequence),
+    ForgoVerdicts(ForgoVerdicts),
     ProbeStage(ProbeStage),
     ExpireDeadline(ExpireDeadline),
     Resolve(Resolve),
@@ -163,7 +164,7 @@ pub enum Command {
 }
 
 const _: () = assert!(
-    size_of::<Command>() <= 184,
+    size_of::<Command>() <= 192,
     "every message takes several commands: box a variant that is larger than `Ingest`"
 );
 
@@ -202,6 +203,7 @@ impl Command {
             Self::SetForwarding(command) => command.interface,
             Self::Restore(_) | Self::ReleaseInterfaces(_) => InterfaceId(Uuid::nil()),
             Self::SetProducerSequence(command) => command.interface,
+            Self::ForgoVerdicts(command) => command.interface,
             Self::ProbeStage(command) => command.interface,
             Self::ExpireDeadline(command) => command.interface,
             Self::Resolve(command) => command.interface,

@@ -53,11 +53,14 @@ pub use destination::{
     DeliveryTry, Destination, DestinationDetails, DestinationExtension, FormerDestinationNumber,
     GapPhase, GrantHolder, HeadRefusal, OperatorHold, ReceiverGap, TryKind,
 };
-pub use details::{GiveUpCause, MessageDetails};
+pub use details::{GiveUpCause, MessageDetails, SenderState};
 pub use extras::InterfaceExtras;
-pub use final_rejections::{FinalRejections, ListedRejection, RejectionAlarm, RejectionPlace};
+pub use final_rejections::{
+    FinalRejections, LatestRejection, ListedRejection, RejectionAlarm, RejectionPlace,
+};
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
+pub use known::SentAs;
 pub use lineage::{EditStart, Lineage, OperatorEdit};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use rejected::RejectedMessages;

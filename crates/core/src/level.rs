@@ -250,6 +250,9 @@ impl FeatureLevel {
     /// Below this level, a message fails without evidence that its stage or receiver works, no destination looks ahead,
     /// and a circuit breaker can excuse an application's own rejection.
     pub const FAILURE_EVIDENCE: Self = Self::V10;
+    /// Below this level, no sender marks a message as awaiting its verdict. A final rejection then never leaves a dead
+    /// letter, is listed if it is one of many, and is not validated again when its sender repeats the message.
+    pub const AWAITED_VERDICTS: Self = Self::V10;
     /// Below this level, an interface that does not set `breaker_failures` has no circuit breaker, a destination that
     /// does not set `max_losses` has no such limit, and a configuration does not record that either was turned off.
     pub const FAILURE_DEFAULTS: Self = Self::V10;

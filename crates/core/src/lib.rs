@@ -53,8 +53,8 @@ pub use command::{
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
     DiscardDeadLetter, DiscardDeadLetters, DismissFinalRejections, DismissOverdue,
     DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder,
-    FinishOrder, ForgetFinished, ForgetIds, Grant, GrantEnd, GrantPrefix, HashState, Header,
-    HoldDelivery, Ingest, InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived,
+    FinishOrder, ForgetFinished, ForgetIds, ForgoVerdicts, Grant, GrantEnd, GrantPrefix, HashState,
+    Header, HoldDelivery, Ingest, InterfaceStart, LiftQuarantine, Loss, ManageRepair, MarkReceived,
     NewItem, NoteDelivery, Operate, Outcome, PresentPosition, ProbeStage, QuarantineInterface,
     RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
     ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart,
@@ -95,6 +95,7 @@ pub use interface::{
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,
 };
+pub use interface::{LatestRejection, SenderState, SentAs};
 pub use level::FeatureLevel;
 pub use load::LoadError;
 pub use mutation::{
@@ -110,5 +111,5 @@ pub use state::{HeldInterfaces, State};
 pub use stored_ids::{Lookup, StoredId};
 pub use terms::{BlockAbsence, CONTROL_ID_HEADER, INDEX_BLOCK, IndexKey};
 pub use timings::{BUCKET_BOUNDS_MS, Durations, Timings};
-pub use variants::IdVariant;
+pub use variants::{IdVariant, VariantRejection};
 pub use watch::{WatchEvent, WatchGroup, WatchKind, WatchRow};

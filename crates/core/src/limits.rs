@@ -150,6 +150,12 @@ pub const CASUALTIES_MAX: usize = 10_000;
 /// The cluster-wide limit on final rejections that are listed for an operator. At the limit, further rejections are not
 /// final and leave dead letters.
 pub const LISTED_REJECTIONS_MAX: u64 = 1_000_000;
+/// The cluster-wide limit on the dead letters of final rejections, which no other cap counts. At the limit, a rejection
+/// is final only if its sender awaits the verdict.
+pub const UNTOLD_REJECTIONS_MAX: u64 = 5_000_000;
+/// How long the alarm about a dependency's final rejections outlasts the latest one, in milliseconds, if no message
+/// passes.
+pub const REJECTION_ALARM_MS: u64 = 3_600_000;
 /// The longest time between two probes of a failing dependency, in milliseconds.
 pub const PROBE_MS: u64 = 15_000;
 /// The maximum length in bytes of the operator name that an audit row records.

@@ -161,7 +161,13 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         enough_have_passed
     }
 
-    /// Returns true if a final rejection is listed for an operator (guarantee 9).
+    /// Returns true if a stage's final rejection leaves no dead letter, because the sender is told (guarantee 9).
+    #[must_use]
+    fn is_sender_told(&self, awaits_verdict: bool) -> bool {
+        awaits_verdict
+    }
+
+    /// Returns true if a final rejection is listed for an operator, below feature level 10 (guarantee 9).
     #[must_use]
     fn lists_rejection(&self, is_alarm: bool) -> bool {
         is_alarm

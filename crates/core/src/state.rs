@@ -61,6 +61,8 @@ pub(crate) struct ClusterTotals {
     pub(crate) unreceived: u64,
     /// The number of dead letters, including parked messages.
     pub(crate) dead_letters: u64,
+    /// The number of those that belong to final rejections.
+    pub(crate) untold_rejections: u64,
     /// The number of discarded messages whose ids are retained for deduplication.
     pub(crate) discarded: u64,
     /// The number of final rejections that are listed for an operator.
@@ -154,6 +156,12 @@ impl State {
     #[must_use]
     pub const fn dead_letters(&self) -> u64 {
         self.totals.dead_letters
+    }
+
+    /// Number of dead letters that count toward the cluster-wide cap, which those of final rejections do not.
+    #[must_use]
+    pub const fn capped_dead_letters(&self) -> u64 {
+        self.totals.dead_letters - self.totals.untold_rejections
     }
 
     /// Returns an interface's effective `dedup_messages`. This is less than the configured value if all interfaces

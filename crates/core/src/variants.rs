@@ -6,7 +6,7 @@
 //! the message is finished and its dead letter was replaced. Variants are therefore rare, and most interfaces have
 //! none.
 
-use crate::ids::{ClusterTime, Digest, MessageId, Sequence};
+use crate::ids::{ClusterTime, DeadLetterKey, Digest, MessageId, ProducerSession, Sequence};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +30,19 @@ pub struct IdVariant {
     /// id known to deduplication. Since feature level 3.
     #[serde(skip)]
     pub retained_since: Option<ClusterTime>,
+    /// The message's latest final rejection, unless an operator has discarded the message since. Since feature level
+    /// 10.
+    #[serde(skip)]
+    pub rejection: Option<VariantRejection>,
+}
+
+/// A final rejection after which the sender may correct the message, or have it validated again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VariantRejection {
+    /// The dead letter that the rejection left, which may belong to a copy; `None` if the sender was told.
+    pub dead_letter: Option<DeadLetterKey>,
+    /// The session that sent the message. Its replays are not new tries.
+    pub session: Option<ProducerSession>,
 }
 
 /// An interface's [`IdVariant`] entries by sequence, with indexes by the id that the producer sent and by discard time.

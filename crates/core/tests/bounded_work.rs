@@ -370,6 +370,10 @@ fn dead_letters(measured: &mut Measured) {
             interface,
             destination: DestinationNumber(0),
         }),
+        Command::ForgoVerdicts(ordo_core::ForgoVerdicts {
+            interface,
+            sequences: (1..=1_000).map(Sequence).collect(),
+        }),
         Command::DismissFinalRejections(ordo_core::DismissFinalRejections {
             interface,
             destination: None,
@@ -523,7 +527,7 @@ kinds!(
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
     Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding Reprocess
-    DismissRejections RepairMessages GrantPrefix PresentPosition
+    DismissRejections RepairMessages GrantPrefix PresentPosition ForgoVerdicts
 );
 
 #[test]

@@ -349,6 +349,7 @@ fn repair() -> impl Strategy<Value = Op> {
         2 => destination().prop_map(|destination| Op::GrantEnd { destination, old: false, excused: false }),
         6 => destination().prop_map(|destination| Op::Grant { destination, position: None, incarnation: 1 }),
         4 => (-2i8..2, destination()).prop_map(|(at, number)| Op::Cancel { at, destination: Some(number) }),
+        2 => (0i8..3).prop_map(|at| Op::ForgoVerdict { at }),
         8 => decision().boxed(),
         1 => later_rules(),
     ];

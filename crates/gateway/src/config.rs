@@ -12,7 +12,8 @@
 //! sequence_numbers = false         # MSH-13 is ignored
 //! reply_codes = "common"           # AE: send it again, AR: change it; "standard": the other way round, as HL7 defines
 //! # headers = ["MSH-10"]            # fields that are copied into message headers, for searching
-//! # reply_after = "validate"       # replies wait for this stage, for at most reply_within_ms (3000)
+//! reply_within_ms = 3000           # how long replies wait for a stage with on_reject = final
+//! # reply_after = "validate"       # wait for this stage instead
 //! # key = "PID-3"                  # the field that related messages share; by default there is no key
 //!
 //! [[send]]                         # MLLP out: each (interface, destination) goes to one address
@@ -184,28 +185,11 @@ pub struct ListenConfig {
     pub unknown: OnUnknownInterface,
     /// TLS settings of this listening address.
     pub tls: Settings,
-    /// The stage that replies wait for; `None` to reply as soon as a message is stored.
-    pub reply_after: Option<ReplyAfter>,
-}
-
-/// The stage that a message must pass before the listener replies, so that senders learn of final rejections.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplyAfter {
-    /// The stage's name.
-    pub stage: String,
-    /// The maximum time that the reply to an MLLP frame waits for the `reply_after` stage, counted from when the
-    /// frame's messages are stored.
-    pub timeout: Duration,
-}
-
-impl ReplyAfter {
-    /// Waits for `stage` with the default time limit.
-    pub fn new(stage: impl Into<String>) -> Self {
-        Self {
-            stage: stage.into(),
-            timeout: Duration::from_secs(3),
-        }
-    }
+    /// The stage that replies wait for; `None` for the interface's last stage with `on_reject = final`, if any.
+    pub reply_after: Option<String>,
+    /// The maximum time that the reply to an MLLP frame waits for that stage, counted from when the frame's messages
+    /// are stored.
+    pub reply_within: Duration,
 }
 
 impl ListenConfig {
@@ -220,6 +204,7 @@ impl ListenConfig {
             unknown: OnUnknownInterface::Refuse,
             tls: Settings::default(),
             reply_after: None,
+            reply_within: Duration::from_secs(3),
         }
     }
 }

@@ -256,15 +256,13 @@ impl Gateway {
             } else {
                 gateway.health.denials.clone()
             };
-            let stage_wait = listen.reply_after.clone().map(|reply_after| {
-                StageWait::new(
-                    reply_after,
-                    Box::new(cluster.clone()),
-                    Arc::clone(&waiting_calls),
-                    gateway.metrics.clone(),
-                    (gateway.stop.clone(), config.shutdown),
-                )
-            });
+            let stage_wait = Some(StageWait::new(
+                (listen.reply_after.clone(), listen.reply_within),
+                Box::new(cluster.clone()),
+                Arc::clone(&waiting_calls),
+                gateway.metrics.clone(),
+                (gateway.stop.clone(), config.shutdown),
+            ));
             let inbound = Arc::new(InboundListener {
                 tls: port.clone(),
                 denials,

@@ -21,7 +21,7 @@
 //! only half-closed the connection still gets a reply that comes within the frame timeout. Its message is dropped if
 //! the message has had to wait and a later message has overtaken it.
 //!
-//! With `reply_after`, the replies to a frame also wait for a stage (see [`stage_wait`]). On every listener, a
+//! The replies to a frame also wait for a stage with `on_reject = final` (see [`stage_wait`]). A
 //! duplicate is refused as long as the first copy's final rejection stands (see [`verdicts`]).
 //!
 //! # Refusals
@@ -116,7 +116,7 @@ pub(crate) struct InboundListener<K> {
     /// The store of each sender's last HL7 sequence number (MSH-13). `None` unless the listener uses the sequence
     /// number protocol.
     pub(crate) numbers: Option<Box<dyn SequenceNumberStore>>,
-    /// Delays replies until a stage has processed the messages. `None` unless the listener has `reply_after`.
+    /// Delays replies until a stage has processed the messages. `None` in tests without a cluster.
     pub(crate) stage_wait: Option<Arc<StageWait>>,
     pub(crate) refusals: RefusalList,
     pub(crate) refused_frames: Option<RefusedFrames>,

@@ -85,7 +85,7 @@ ordo_server::metrics! {
             "Number of inbound messages, including repeats, that were refused because a stage has finally rejected them")]
         stage_rejections: Family<InterfaceLabel, Counter>,
         #[metric("stage_waits",
-            "Number of inbound messages on listeners with reply_after, by the result of the wait for the stage")]
+            "Number of inbound messages whose replies depend on a stage's verdict, by the result of the wait for the stage")]
         stage_waits: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("unread_closes",
             "Number of idle connections that were closed although their senders ask for no replies, and so may not notice")]
@@ -262,7 +262,7 @@ impl Metrics {
         self.0.unread_closes.inc();
     }
 
-    /// Counts messages on a listener with `reply_after`, by the `result` of their wait for the stage.
+    /// Counts messages by the `result` of their wait for a stage.
     pub(crate) fn stage_waits(&self, result: &'static str, messages: usize) {
         let labels = [("result", result)];
         self.0

@@ -17,10 +17,9 @@ const NAMED_MAX: usize = 3;
 pub async fn warnings(config: &GatewayConfig, admin: &Admin) -> Vec<String> {
     let mut warnings = Vec::new();
     for (index, listen) in config.listen.iter().enumerate() {
-        let Some(reply_after) = &listen.reply_after else {
+        let Some(stage) = &listen.reply_after else {
             continue;
         };
-        let stage = &reply_after.stage;
         let setting = format!("listen[{index}].reply_after is {stage:?}");
         let mut interfaces = match interfaces_of(listen, admin).await {
             Ok(interfaces) => interfaces,

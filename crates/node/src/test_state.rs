@@ -74,6 +74,10 @@ impl TestState {
 
     /// Ingests a message into the interface `name`. An empty `key` means no key.
     pub(crate) fn ingest(&mut self, name: &str, key: &str) {
+        self.ingest_as(name, key, false);
+    }
+
+    pub(crate) fn ingest_as(&mut self, name: &str, key: &str, awaits_verdict: bool) {
         let message_id = Uuid::new_v5(&id(name).0, &self.index.to_be_bytes());
         self.apply_ok(Command::Ingest(Ingest {
             interface: id(name),
@@ -85,6 +89,7 @@ impl TestState {
             session: None,
             key: MessageKey::new(key.as_bytes()),
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict,
         }));
     }
 

@@ -4,7 +4,7 @@ use ordo_client::proto::{self, MessageEventKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// A rejection under `on_reject = final`. It leaves no dead letter.
+/// A rejection under `on_reject = final`. It holds nothing back, and leaves a dead letter unless its sender was told.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct FinalRejection {
     /// The stage that rejected the message, for all destinations; empty if a receiver did.

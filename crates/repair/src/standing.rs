@@ -337,6 +337,13 @@ impl<'a> DeliveryHistory<'a> {
         ) && !self.is_corrected()
     }
 
+    /// Returns true if the version in effect is the dead letter of a final rejection.
+    fn has_untold_rejection(&self) -> bool {
+        self.state == VersionState::Waiting(WaitingPlace::Failed)
+            && (self.newest.is_rejected_in_stage()
+                || self.has_event(self.newest, EventKind::RejectionFinal))
+    }
+
     /// Returns why the message must not be sent unless an operator selects it by sequence: a correction, a
     /// cancellation, a discard, a final rejection, a dismissed rejection, or the expiry of the history that would show
     /// such a decision.
@@ -566,10 +573,10 @@ impl<'a> DeliveryHistory<'a> {
     ) -> Option<Result<Approval<'a>, RepairReason>> {
         let is_wanted = match request.selection() {
             RepairSelection::Named => true,
-            RepairSelection::Rejected => self.state == VersionState::FinallyRejected,
+            RepairSelection::Rejected => self.state != VersionState::FinalRejectionDismissed,
             _ => false,
         };
-        if !is_wanted || !self.is_finally_rejected() {
+        if !is_wanted || !(self.is_finally_rejected() || self.has_untold_rejection()) {
             return None;
         }
         let approval = match request.kind() {
@@ -733,7 +740,7 @@ fn settled_state(
                 .iter()
                 .any(|event| event.kind == EventKind::RejectionFinal && event.place == target.name)
     {
-        Some(if has(EventKind::Dismissed) {
+        Some(if has(EventKind::Dismissed) || has(EventKind::Discarded) {
             VersionState::FinalRejectionDismissed
         } else {
             VersionState::FinallyRejected

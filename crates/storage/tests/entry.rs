@@ -178,6 +178,7 @@ fn ingests() -> impl Strategy<Value = Command> {
                 session,
                 key,
                 lookup: ordo_core::Lookup::Found(Sequence(300)),
+                awaits_verdict: true,
             })
         },
     );
@@ -649,6 +650,10 @@ fn decisions() -> impl Strategy<Value = Command> {
                     destination,
                 }),
                 Command::DismissUnmatched(dismiss),
+                Command::ForgoVerdicts(ordo_core::ForgoVerdicts {
+                    interface,
+                    sequences: vec![Sequence(7), Sequence(9)],
+                }),
                 Command::DismissFinalRejections(ordo_core::DismissFinalRejections {
                     interface,
                     destination: Some(destination).filter(|number| number.0 > 0),

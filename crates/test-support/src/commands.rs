@@ -53,6 +53,7 @@ pub fn message(interface: InterfaceId, message_id: MessageId, payload: impl Into
         session: None,
         key: None,
         lookup: ordo_core::Lookup::Skipped,
+        awaits_verdict: false,
     }
 }
 

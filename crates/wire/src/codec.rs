@@ -206,6 +206,7 @@ fn ingested(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::IngestMessage
         digest: of.slice(tag::DIGEST, frame),
         key: of.slice(tag::KEY, frame),
         random_id: of.number(tag::RANDOM_ID) != 0,
+        awaits_verdict: of.number(tag::AWAITS_VERDICT) != 0,
     })
 }
 
@@ -281,6 +282,7 @@ mod tests {
             digest: id.clone(),
             key: "patient".into(),
             random_id: false,
+            awaits_verdict: true,
         };
         let batch = v1::IngestBatch {
             interface: "lab".to_owned(),

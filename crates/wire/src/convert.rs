@@ -43,9 +43,12 @@ pub const fn skip_reason(status: Status) -> Option<SkipReason> {
         Status::Failed(FailCause::Losses) => SkipReason::Losses,
         Status::Failed(FailCause::Deadline) => SkipReason::Deadline,
         Status::Failed(
-            FailCause::DeliveryRejected | FailCause::DeliveryAttempts | FailCause::DeliveryLosses,
+            FailCause::DeliveryRejected
+            | FailCause::DeliveryAttempts
+            | FailCause::DeliveryLosses
+            | FailCause::FinalDeliveryRejection,
         ) => SkipReason::Refused,
-        Status::Failed(FailCause::Rejected) => SkipReason::Rejected,
+        Status::Failed(FailCause::Rejected | FailCause::FinalRejection) => SkipReason::Rejected,
         Status::Filtered => SkipReason::Filtered,
         Status::Cancelled => SkipReason::Cancelled,
         Status::Parked | Status::Failed(FailCause::HeldKey) => SkipReason::HeldKey,

@@ -206,6 +206,7 @@ pub fn ingest_of(
         session: NonZeroU64::new(session)
             .map(|session| (ProducerSession(session), Sequence(received))),
         lookup: ordo_core::Lookup::Skipped,
+        awaits_verdict: message.awaits_verdict && config.has_verdicts(),
     };
     Ok(CheckedIngest {
         ingest,

@@ -158,6 +158,7 @@ fn ingested() -> impl Strategy<Value = v1::IngestRequest> {
             digest,
             key,
             random_id: producer_sequence % 2 == 1,
+            awaits_verdict: producer_sequence % 3 == 1,
         },
     );
     let messages = prop::collection::vec(message, 0..4);

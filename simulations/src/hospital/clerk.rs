@@ -3,7 +3,7 @@
 use super::flow::check_flow;
 use super::judge::judge;
 use super::plan::{AFFINITY_MS, IGNORED};
-use super::{CANCELS, HOLDS, Hospital, Phase, WARDS, interface_of, until};
+use super::{CANCELS, HOLDS, Hospital, Phase, WARDS, interface_of, until, validation};
 use ordo_client::proto::{CancelMessageRequest, DestinationConfig, InterfaceConfig};
 use ordo_client::{Admin, CallError, Cluster, Message};
 use ordo_operations::hold_confirmation;
@@ -27,7 +27,9 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
         destinations: [DESTINATION, COPY].map(destination).into(),
         ..Default::default()
     };
-    for name in (0..WARDS).map(interface_of).chain(["results".to_owned()]) {
+    let plain = (0..WARDS).map(interface_of).chain(["results".to_owned()]);
+    let clinic = (validation::INTERFACE.to_owned(), validation::config());
+    for (name, config) in plain.map(|name| (name, config.clone())).chain([clinic]) {
         while admin.get_interface(&name).await.is_err() {
             // Ignore errors: the next iteration checks whether the interface exists.
             let _ = admin.create_interface(&name, config.clone()).await;
@@ -52,6 +54,7 @@ pub(super) async fn run(hospital: Rc<Hospital>) -> turmoil::Result {
         drain(&hospital, &admin).await;
     }
     judge(&hospital, &cluster).await?;
+    validation::judge(&hospital, &admin).await?;
     // Skip the flow checks if the laboratory limits its connections, because that alone makes wards wait.
     if !hospital.plan.lab.serves_few {
         check_flow(&hospital, &cluster).await?;

@@ -1,7 +1,8 @@
 //! The seed's random choices for the wards, the laboratory and the gateways, and the text of the lab orders.
 
 use super::clerk::COPY;
-use super::{ARCHIVE_PORT, LAB, ORDERS_PORT, Order, RESULTS_PORT, SECOND_PORT, WARDS};
+use super::validation::{INTERFACE, REPLY_WITHIN_MS};
+use super::{ARCHIVE_PORT, CLINIC_PORT, LAB, ORDERS_PORT, Order, RESULTS_PORT, SECOND_PORT, WARDS};
 use crate::bugs::{self, Bug};
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -319,6 +320,10 @@ impl HospitalPlan {
              [[listen]]
              address = '0.0.0.0:{RESULTS_PORT}'
              interface = 'results'
+             [[listen]]
+             address = '0.0.0.0:{CLINIC_PORT}'
+             interface = '{INTERFACE}'
+             reply_within_ms = {REPLY_WITHIN_MS}
              {tables}
              [outbound]
              ack_ms = {ack_ms}

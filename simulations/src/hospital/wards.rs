@@ -59,6 +59,14 @@ async fn write(gateway: usize, port: u16, text: &str) -> Option<Framed<TcpStream
     Some(connection)
 }
 
+/// Sends a message over a new connection, and returns the reply's code if one comes in time.
+pub(super) async fn exchange(gateway: usize, port: u16, text: &str) -> Option<String> {
+    let reply = async { write(gateway, port, text).await?.next().await?.ok() };
+    let reply = timeout(PATIENCE, reply).await.ok()??;
+    let reply = String::from_utf8_lossy(&reply);
+    Some(reply.split_once("MSA|")?.1.get(..2)?.to_owned())
+}
+
 pub(super) async fn send_until_accepted(hospital: &Hospital, port: u16, text: &str) {
     loop {
         // When two gateways concurrently match indistinguishable application replies by counting them, the replies stay
@@ -69,12 +77,7 @@ pub(super) async fn send_until_accepted(hospital: &Hospital, port: u16, text: &s
         } else {
             hospital.draw(0..GATEWAYS.len() as u64) as usize
         };
-        let exchange = async { write(gateway, port, text).await?.next().await?.ok() };
-        if let Ok(Some(reply)) = timeout(PATIENCE, exchange).await
-            && reply
-                .windows(6)
-                .any(|bytes| matches!(bytes, b"MSA|AA" | b"MSA|CA"))
-        {
+        if let Some("AA" | "CA") = exchange(gateway, port, text).await.as_deref() {
             return;
         }
         hospital.pause(50..200).await;

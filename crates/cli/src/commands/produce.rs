@@ -8,6 +8,7 @@ mod item;
 mod lines;
 mod progress;
 mod source;
+mod verdicts;
 
 use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
@@ -17,10 +18,12 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
+use ordo_client::proto::StageOutcomeKind as Kind;
 use ordo_client::{
     Accepted, Admin, Message, OnRefusal, Original, Producer, Reason, Receipt, SendError, Uuid,
     proto,
 };
+use ordo_format::escape::one_line;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -28,6 +31,7 @@ use tokio::time::timeout;
 use self::item::InputItem;
 use self::progress::ProduceProgress;
 use self::source::InputSource;
+use self::verdicts::{StoredInput, Verdicts};
 use super::EXPLAIN_WAIT_AFTER;
 use super::shutdown::Signals;
 use crate::args::{self, Global};
@@ -51,7 +55,9 @@ const NUMBERED_ID_NAMESPACE: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6
                   UTF-16 with a byte order mark is converted to UTF-8, and blank lines are skipped. HL7 batch files \
                   are refused.\n\n\
                   Without --stop-on-refusal, a refused message does not stop the ones after it. If you send it later, \
-                  it arrives after them."
+                  it arrives after them.\n\n\
+                  If a stage has on_reject=final, the command waits for its verdicts, and a rejection counts as a \
+                  refusal. It does not wait for a stage that is down or stalls; `ordo status` then shows the rejections."
 )]
 pub struct Args {
     /// The interface's name.
@@ -131,6 +137,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             UNANSWERED_MAX
         },
         waiting: VecDeque::new(),
+        verdicts: Verdicts::new(cluster.clone(), &args.interface),
         progress: ProduceProgress::new(cluster.admin().timeout(global.call_timeout()), &args),
         is_numbered: !args.producer.is_empty(),
         takes_patient_as_key: args.takes_patient_as_key(),
@@ -149,9 +156,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         sent = sending => sent?,
         () = signals.recv() => {
             // Ignore errors and the timeout: messages that remain unanswered are reported below.
+            run.verdicts.stop_waiting();
             let _ = timeout(EXPLAIN_WAIT_AFTER, run.await_responses(0)).await;
             run.bar.finish_and_clear();
-            let unanswered = run.waiting.front().map(|first| (first.label.as_str(), run.waiting.len()));
+            let stored = run.verdicts.stored.iter().map(|input| input.label.as_str());
+            let labels: Vec<_> = stored.chain(run.waiting.iter().map(|input| input.label.as_str())).collect();
+            let unanswered = labels.first().map(|first| (*first, labels.len()));
             bail!("interrupted: {}", run.progress.where_to_continue(unanswered));
         }
     }
@@ -172,6 +182,7 @@ struct ProduceRun {
     interface: String,
     unanswered_max: usize,
     waiting: VecDeque<UnansweredInput>,
+    verdicts: Verdicts,
     progress: ProduceProgress,
     /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
     /// alone, as for HL7 files, works only for a limited time.
@@ -197,6 +208,10 @@ struct Summary {
     accepted: u64,
     duplicates: u64,
     refused: u64,
+    /// The number of refused messages that a stage has rejected.
+    rejected: u64,
+    /// The number of accepted messages whose verdict was not awaited.
+    undecided: u64,
     first_sequence: u64,
     last_sequence: u64,
 }
@@ -279,6 +294,7 @@ impl ProduceRun {
                 producer: None,
                 digest: None,
                 key: args.key.clone().unwrap_or_default(),
+                awaits_verdict: true,
             };
             if args.hl7_dir.is_some() {
                 hl7_labels::add(&mut message, args.takes_patient_as_key());
@@ -370,15 +386,60 @@ impl ProduceRun {
             let label = first.label.clone();
             match answer {
                 Ok((accepted, original)) => {
-                    self.record_accepted(&label, message_id, accepted, original)?
+                    self.progress.has_repeats |= accepted.duplicate;
+                    let receipt = &first.receipt;
+                    let input = StoredInput {
+                        label,
+                        message_id,
+                        accepted,
+                        original,
+                        is_marked: receipt.awaits_verdict() && !original.is_rejected,
+                    };
+                    self.verdicts.stored.push(input);
                 }
                 Err(error) => {
+                    self.report_stored().await?;
                     self.progress
                         .handle_send_error(&label, number, message_id, &error);
                     self.record_send_error(&label, Some(message_id), error)?;
                 }
             }
             self.waiting.pop_front();
+            if self.verdicts.are_due() {
+                self.report_stored().await?;
+            }
+        }
+        if unanswered == 0 {
+            self.report_stored().await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the verdicts of the stored messages, and reports each as accepted or rejected.
+    async fn report_stored(&mut self) -> Result<()> {
+        for (input, outcome) in self.verdicts.take().await? {
+            let label = input.label.as_str();
+            let sequence = input.accepted.sequence;
+            let failure = match outcome.kind() {
+                Kind::Rejected => {
+                    self.summary.rejected += 1;
+                    format!("#{sequence} was rejected: {}", one_line(&outcome.reason))
+                }
+                Kind::Unknown | Kind::Unspecified => format!(
+                    "stored as #{sequence}, but the node could not read whether a stage has rejected it"
+                ),
+                kind => {
+                    if kind != Kind::Done {
+                        self.summary.undecided += 1;
+                    }
+                    self.record_accepted(label, input.message_id, input.accepted, input.original)?;
+                    continue;
+                }
+            };
+            self.record_refusal(label, Some(input.message_id), &failure)?;
+            self.worst
+                .get_or_insert_with(|| anyhow!("{label}: {failure}"));
+            self.progress.handle_rejection(label, self.is_numbered);
         }
         Ok(())
     }
@@ -411,7 +472,6 @@ impl ProduceRun {
         let summary = &mut self.summary;
         if duplicate {
             summary.duplicates += 1;
-            self.progress.has_repeats = true;
         } else {
             summary.accepted += 1;
             summary.last_sequence = sequence;
@@ -420,11 +480,15 @@ impl ProduceRun {
             }
         }
         self.bar.inc(1);
+        let bar = &self.bar;
         let warn = |text: &str| {
             let text = format!("warning: {label} is a duplicate of #{sequence}, {text}");
-            self.bar.suspend(|| output::note(&text));
+            bar.suspend(|| output::note(&text));
         };
         if original.is_rejected {
+            self.progress.handle_rejection(label, self.is_numbered);
+            self.worst
+                .get_or_insert_with(|| anyhow!("{label}: #{sequence} was rejected"));
             warn(
                 "which a stage has finally rejected (`ordo message show` says why); correct its contents and send it again",
             );
@@ -527,9 +591,16 @@ impl ProduceRun {
             accepted,
             duplicates,
             refused,
+            rejected,
+            undecided,
             first_sequence,
             last_sequence,
         } = self.summary;
+        if undecided > 0 {
+            output::note(&format!(
+                "{undecided} accepted without a stage's verdict; `ordo status` will show any that it rejects"
+            ));
+        }
         let mut printed = Ok(());
         if !self.output.is_json() {
             let mut text = format!("{accepted} accepted");
@@ -539,13 +610,17 @@ impl ProduceRun {
             if duplicates > 0 {
                 text.push_str(&format!(", {duplicates} deduplicated"));
             }
-            if refused > 0 {
-                text.push_str(&format!(", {refused} refused"));
+            if refused > rejected {
+                text.push_str(&format!(", {} refused", refused - rejected));
+            }
+            if rejected > 0 {
+                text.push_str(&format!(", {rejected} rejected"));
             }
             printed = output::line(&text);
         }
         let what = match self.progress.stop_reason {
             Some(why) => format!("{why}; main error"),
+            None if refused == 0 => "a repeated message stands rejected".to_owned(),
             None => format!("{refused} not accepted; main error"),
         };
         match self.worst {

@@ -305,12 +305,15 @@ impl SendQueues {
                     is_rejected: accepted.original_rejection.is_some(),
                     is_unreadable: accepted.original_unreadable,
                 };
-                let reason = accepted.original_rejection.map(String::into_boxed_str);
+                let verdict = super::Verdict {
+                    is_awaited: accepted.awaits_verdict,
+                    rejection_reason: accepted.original_rejection.map(String::into_boxed_str),
+                };
                 let accepted = Accepted {
                     sequence: accepted.sequence,
                     duplicate: accepted.duplicate,
                 };
-                self.answer(entry, Ok((accepted, original, reason)));
+                self.answer(entry, Ok((accepted, original, verdict)));
             }
             Some(Item::Refused(refused)) if refused.refusal == 0 => {
                 let mut refusal = Refusal::of_item(refused.reason, refused.text, 0);

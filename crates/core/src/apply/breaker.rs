@@ -146,9 +146,34 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts a final rejection toward the alarm that reports a failing dependency, and queues any rejections that must
-    /// now be listed for an operator. A final rejection never helps to open the breaker.
+    /// Counts a final rejection toward the alarm that reports a failing dependency, unless the message has failed
+    /// before. A final rejection never helps to open the breaker.
     fn count_final_rejection(
+        &mut self,
+        dependency: DependencyId,
+        key: DeadLetterKey,
+        overtaking: OvertakeCounts,
+        alarm: RejectionAlarm,
+    ) {
+        if self.level < FeatureLevel::AWAITED_VERDICTS {
+            return self.count_and_list_rejection(dependency, key, overtaking, alarm);
+        }
+        let id = self.interface.id;
+        let now = self.clock.cluster_time;
+        let is_redrive = self.is_redrive(key.sequence);
+        let breaker = self.touch_breaker(dependency);
+        if !is_redrive {
+            let first_tries = &mut breaker.extension.first_tries;
+            first_tries.count_failure(id, overtaking.is_overtaken(), now);
+            breaker.failures.count_in_rate((id, key), now);
+        }
+        let is_failing = breaker.is_failing(now);
+        self.note_latest_rejection(dependency, key, alarm, is_failing);
+    }
+
+    /// Counts a final rejection below feature level 10, and queues any rejections that must now be listed for an
+    /// operator.
+    fn count_and_list_rejection(
         &mut self,
         dependency: DependencyId,
         key: DeadLetterKey,

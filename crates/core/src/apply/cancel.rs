@@ -7,7 +7,7 @@ use super::report::AssignmentRef;
 use super::{CommandContext, InterfaceContext};
 use crate::command::Cancel;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
-use crate::interface::{Decider, GiveUpCause, MessageDetails, ReplyKind, Status};
+use crate::interface::{Decider, MessageDetails, ReplyKind, Status};
 use crate::invariants::{DEAD_LETTERS_ARE_COUNTED, SLOTS_ARE_THE_UNFINISHED};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -77,6 +77,7 @@ impl InterfaceContext<'_> {
     /// again changes nothing.
     fn cancel_unreleased(&mut self, sequence: Sequence) -> Result<(), Refusal> {
         self.check_unreleased(sequence)?;
+        let is_rejected_for_good = self.interface.is_rejected_for_good(sequence);
         let Some(slot) = self.interface.slot_mut(sequence) else {
             self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             return Ok(());
@@ -87,7 +88,7 @@ impl InterfaceContext<'_> {
         match status {
             Status::Cancelled => return Ok(()),
             Status::Filtered | Status::Parked => return Err(Refusal::SkipMarker(sequence)),
-            Status::Failed(_) if slot.given_up() == Some(GiveUpCause::Rejected) => {
+            Status::Failed(_) if is_rejected_for_good => {
                 return Err(Refusal::FinallyRejected(sequence));
             }
             Status::Pending | Status::Ready | Status::Failed(_) => {}

@@ -1,5 +1,5 @@
-//! Corrections: a producer sends a different payload under the id of a message whose dead letter was discarded
-//! (guarantee 4).
+//! Corrections: a producer sends a different payload under the id of a message that was finally rejected, or
+//! whose dead letter was discarded (guarantee 4). A rejected message that is sent again unchanged is a correction too.
 //!
 //! The rest of the state machine relies on each message having a unique id. A correction therefore gets a derived id. A
 //! `Variant` (`variants.rs`) links the derived id to the id that the producer sent, so that duplicates of either
@@ -11,15 +11,20 @@ use crate::ids::{DeadLetterKey, MessageId, Sequence};
 use crate::level::FeatureLevel;
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::Reply;
-use crate::variants::IdVariant;
+use crate::variants::{IdVariant, VariantRejection};
 
 impl InterfaceContext<'_> {
     /// Allows the producer to correct a message that was discarded or got a final rejection, by sending a different
-    /// payload under the same id, for as long as deduplication knows that id.
+    /// payload under the same id, for as long as deduplication knows that id. After a `rejection`, the producer may also
+    /// send the same payload again.
     ///
     /// `sequence` must be the message's origin, because the producer's id belongs to the origin and not to a redrive.
     /// Does nothing if the message was already corrected, for example after another destination rejected it.
-    pub(super) fn allow_correction(&mut self, sequence: Sequence) {
+    pub(super) fn allow_correction(
+        &mut self,
+        sequence: Sequence,
+        rejection: Option<VariantRejection>,
+    ) {
         let interface = &*self.interface;
         let Some(mut variant) = interface.variant_of(sequence) else {
             return;
@@ -30,8 +35,21 @@ impl InterfaceContext<'_> {
         };
         if newest == Some(sequence) {
             variant.discarded = true;
+            variant.rejection = rejection;
             self.put_variant(sequence, variant);
         }
+    }
+
+    /// Withdraws the producer's right to correct a message that an operator sends again, because the receiver would
+    /// otherwise get both versions. Returns false if the producer had no such right.
+    pub(super) fn withdraw_correction(&mut self, origin: Sequence) -> bool {
+        let variant = self.interface.variants.get(origin).copied();
+        let Some(mut variant) = variant.filter(|variant| variant.discarded) else {
+            return false;
+        };
+        variant.discarded = false;
+        self.put_variant(origin, variant);
+        true
     }
 
     /// Keeps an origin's id known to deduplication for as long as any copy of the origin can still be delivered. A copy
@@ -67,10 +85,8 @@ impl InterfaceContext<'_> {
         let Some((message_id, digest)) = self.interface.identity_of(sequence) else {
             return;
         };
-        if let Some(mut variant) = self.interface.variants.get(old).copied() {
-            variant.discarded = false;
-            self.put_variant(old, variant);
-        }
+        let rejection = self.interface.variants.get(old).and_then(|it| it.rejection);
+        self.withdraw_correction(old);
         let variant = IdVariant {
             sent_as,
             message_id,
@@ -78,11 +94,15 @@ impl InterfaceContext<'_> {
             corrects: Some(old),
             discarded: false,
             retained_since: None,
+            rejection: None,
         };
         self.put_variant(sequence, variant);
         self.unlist_rejection(DeadLetterKey::of(old));
         if self.interface.has_history(old) {
             self.record_copy(old, EventKind::Corrected, String::new(), sequence);
+        }
+        if let Some(key) = rejection.and_then(|rejection| rejection.dead_letter) {
+            self.close_untold_rejection(key);
         }
     }
 

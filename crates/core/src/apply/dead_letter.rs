@@ -8,7 +8,9 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::RedriveDeadLetter;
 use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence};
-use crate::interface::{DeadLetter, DeadLetterSummary, FailCause, Interface, Slot, Status};
+use crate::interface::{
+    DeadLetter, DeadLetterSummary, FailCause, Interface, SenderState, Slot, Status,
+};
 use crate::invariants::{DEAD_LETTERS_ARE_COUNTED, SLOTS_ARE_THE_UNFINISHED};
 use crate::level::FeatureLevel;
 use crate::limits::DERIVED_IDS_TRIED;
@@ -186,6 +188,9 @@ impl InterfaceContext<'_> {
             return self.mark_broken(DEAD_LETTERS_ARE_COUNTED);
         };
         self.interface.unindex_parked(key, &dead_letter);
+        if dead_letter.cause.is_final_rejection() {
+            self.withdraw_correction(dead_letter.body.origin());
+        }
         dead_letter.parked = false;
         dead_letter.redriven_as = Some(sequence);
         self.put_dead_letter(key, dead_letter);
@@ -335,6 +340,10 @@ impl InterfaceContext<'_> {
                 (details.made_at, details.settlements) = Default::default();
                 if key.destination.is_some() {
                     details.only_for = DestinationSet::NONE;
+                    if !failure.cause.is_final_rejection() {
+                        // Other destinations may have received the message.
+                        details.sender = SenderState::Accepted;
+                    }
                 }
                 details
             }),
@@ -353,6 +362,7 @@ impl InterfaceContext<'_> {
         interface.count_dead_letter(key.sequence, dead_letter.body, dead_letter.payload_bytes);
         interface.index_parked(key, &dead_letter);
         self.totals.dead_letters += 1;
+        self.totals.untold_rejections += u64::from(dead_letter.cause.is_final_rejection());
         if let Some(replaced) = self.put_dead_letter(key, dead_letter) {
             self.uncount_dead_letter(&replaced);
         }
@@ -386,6 +396,7 @@ impl InterfaceContext<'_> {
     fn uncount_dead_letter(&mut self, dead_letter: &DeadLetterSummary) {
         let bytes = u64::from(dead_letter.payload_bytes);
         self.totals.dead_letters -= 1;
+        self.totals.untold_rejections -= u64::from(dead_letter.cause.is_final_rejection());
         match self.interface.dead_letter_bytes.checked_sub(bytes) {
             Some(left) => self.interface.extras.dead_letter_bytes = left,
             None => self.mark_broken(DEAD_LETTERS_ARE_COUNTED),

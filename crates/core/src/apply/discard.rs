@@ -41,7 +41,7 @@ impl CommandContext<'_> {
 impl InterfaceContext<'_> {
     /// Discards all the given dead letters, or none if any of them is refused. The watermark moves only after all of
     /// them have been removed.
-    fn discard(&mut self, keys: &[DeadLetterKey]) -> Result<Reply, Refusal> {
+    pub(super) fn discard(&mut self, keys: &[DeadLetterKey]) -> Result<Reply, Refusal> {
         for key in keys {
             self.idle_dead_letter(*key)?;
         }
@@ -77,7 +77,7 @@ impl InterfaceContext<'_> {
             && key.destination.is_none()
             && self.has_other_versions(key.sequence, event.origin);
         self.emit_watch_events(key.destination, &[event]);
-        self.allow_correction(dead_letter.body.origin());
+        self.allow_correction(dead_letter.body.origin(), None);
     }
 
     /// Keeps a message's id known to deduplication for a day after the message was discarded, was canceled or got a

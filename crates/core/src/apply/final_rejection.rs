@@ -1,24 +1,29 @@
 //! Final rejections under `on_reject = final`, and `DismissFinalRejections`.
 //!
-//! A final rejection acts as if the message had been rejected, skipped and discarded in one step: it leaves no dead
-//! letter and begins no hold (guarantee 8). The message's record and kept payload remain. Rejections that are frequent
-//! enough to raise an alarm are *listed* for an operator (guarantee 9), as decided by `breaker/rejections.rs`.
+//! A final rejection holds nothing back (guarantee 8). If the sender awaits the verdict (`verdict.rs`), it is told, and
+//! only the message's record and kept payload remain. Any other final rejection is *untold*, and leaves a dead letter
+//! (guarantee 9), which counts toward no cap and expires with the record. Below feature level 10, none leaves one.
 
+use super::dead_letter::MessageFailure;
 use super::report::AssignmentRef;
 use super::{CommandContext, InterfaceContext};
-use crate::breaker::{DependencyId, ListingChange, TriedMessage};
+use crate::breaker::DependencyId;
 use crate::command::{DismissFinalRejections, ReceiverReply};
 use crate::config::OnReject;
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
 use crate::interface::{
-    FailCause, GiveUpCause, ListedRejection, RejectionAlarm, RejectionPlace, Status,
+    FailCause, GiveUpCause, LatestRejection, RejectionAlarm, RejectionPlace, SenderState, Slot,
+    Status,
 };
 use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::level::FeatureLevel;
-use crate::limits::{LISTED_REJECTIONS_MAX, TRY_REASON_BYTES_MAX};
+use crate::limits::{
+    LISTED_REJECTIONS_MAX, REJECTION_ALARM_MS, TRY_REASON_BYTES_MAX, UNTOLD_REJECTIONS_MAX,
+};
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
-use std::collections::btree_map::Entry;
+use crate::variants::VariantRejection;
+use crate::watch::WatchKind;
 
 impl CommandContext<'_> {
     pub(super) fn dismiss_final_rejections(
@@ -31,6 +36,7 @@ impl CommandContext<'_> {
         )?;
         let mut context = self.interface(command.interface)?;
         let mut dismissed = 0;
+        let mut untold = Vec::new();
         for &sequence in &command.sequences {
             let key = DeadLetterKey {
                 sequence,
@@ -47,29 +53,18 @@ impl CommandContext<'_> {
                     .to_owned();
                 context.record_event(sequence, EventKind::Dismissed, place, String::new());
                 dismissed += 1;
+            } else if context.is_untold_rejection(key) {
+                untold.push(key);
             }
         }
-        let left = context.interface.listed_rejections.len() as u64;
+        if !untold.is_empty() {
+            untold.sort_unstable();
+            untold.dedup();
+            context.discard(&untold)?;
+            dismissed += untold.len() as u64;
+        }
+        let left = context.interface.open_rejection_count() as u64;
         Ok(Reply::Dismissed { dismissed, left })
-    }
-
-    /// Applies the queued changes to the lists of final rejections. This runs at the end of the entry, because the
-    /// changes can affect any interface, while a command can change only its own.
-    pub(super) fn update_listings(&mut self) {
-        for listing in std::mem::take(&mut self.state.breakers.listings) {
-            let (ListingChange::Add(.., messages) | ListingChange::Remove(messages)) = &listing;
-            for &(interface, key) in messages {
-                let Ok(mut context) = self.any_interface(interface) else {
-                    continue;
-                };
-                match &listing {
-                    ListingChange::Add(dependency, alarm, _) => {
-                        context.list_rejection(key, *dependency, alarm);
-                    }
-                    ListingChange::Remove(_) => drop(context.unlist_rejection(key)),
-                }
-            }
-        }
     }
 }
 
@@ -91,39 +86,177 @@ impl InterfaceContext<'_> {
         self.is_final(config.on_reject, sequence) && reply.is_none_or(|reply| !reply.is_absent)
     }
 
-    /// Returns true if a rejection of the message `sequence` is final under the setting `on_reject`. The rejection of a
-    /// redrive or a copy is never final, because the operator who sent the message again needs to see it fail.
+    /// Returns true if a rejection of the message `sequence` is final under the setting `on_reject`.
     fn is_final(&self, on_reject: OnReject, sequence: Sequence) -> bool {
-        on_reject == OnReject::Final
-            // A final rejection requires kept payloads. Check again here, because a stage removed by a `--live` update
-            // keeps its `on_reject` even if payload retention is turned off later.
-            && self.interface.config.keep_payload_hours > 0
-            && self.totals.listed_rejections < LISTED_REJECTIONS_MAX
-            && self.interface.slot(sequence).is_some_and(|slot| !slot.is_sent_again())
+        // A final rejection requires kept payloads. Check again here, because a stage removed by a `--live` update
+        // keeps its `on_reject` even if payload retention is turned off later.
+        if on_reject != OnReject::Final || self.interface.config.keep_payload_hours == 0 {
+            return false;
+        }
+        if self.level >= FeatureLevel::AWAITED_VERDICTS {
+            return self.totals.untold_rejections < UNTOLD_REJECTIONS_MAX
+                || self.interface.is_verdict_awaited(sequence);
+        }
+        // Without a dead letter, the operator who sent a message again would not see it fail.
+        let slot = self.interface.slot(sequence);
+        self.totals.listed_rejections < LISTED_REJECTIONS_MAX
+            && slot.is_some_and(|slot| !slot.is_sent_again())
     }
 
-    /// Applies a stage's final rejection: turns the message into a skip marker without a dead letter, and allows the
-    /// producer to send a correction.
+    /// Applies a stage's final rejection: turns the message into a skip marker, and leaves a dead letter unless the
+    /// sender is told.
     pub(super) fn reject_finally_in_stage(&mut self, assigned: AssignmentRef, reason: &str) {
         let sequence = assigned.sequence;
+        let has_marks = self.level >= FeatureLevel::AWAITED_VERDICTS;
+        let is_awaited = self.interface.is_verdict_awaited(sequence);
+        let is_untold = has_marks && !self.rules.is_sender_told(is_awaited);
         let Some(slot) = self.interface.slot_mut(sequence) else {
             return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         slot.status = Status::Failed(FailCause::Rejected);
         slot.details_mut().given_up = Some(GiveUpCause::Rejected);
         let origin = slot.origin();
+        let session = slot.session;
+        let attempts = slot.attempts.into();
+        let losses = slot.losses.into();
         self.interface.touch_slot(sequence);
+        if is_untold {
+            let key = DeadLetterKey::of(sequence);
+            self.keep_untold_rejection(key, reason.to_owned(), attempts, losses);
+        }
         let place = RejectionPlace::Stage(self.stage_name(assigned.stage));
         let alarm = self.record_final_rejection(sequence, place, reason);
         self.count_final_rejection_in_stage(assigned, alarm);
         self.emit_watch_failed(sequence, FailCause::Rejected);
-        self.retain_id(origin);
-        self.allow_correction(origin);
+        if !is_untold {
+            self.retain_id(origin);
+            let rejection = has_marks.then_some(VariantRejection {
+                dead_letter: None,
+                session,
+            });
+            self.allow_correction(origin, rejection);
+        }
         self.release();
     }
 
-    /// Records a final rejection of a destination's head. The producer may not send a correction, because the other
-    /// destinations already have the message.
+    /// Creates the dead letter of a final rejection whose sender is not told. The sender may correct the message if no
+    /// destination has it.
+    pub(super) fn keep_untold_rejection(
+        &mut self,
+        key: DeadLetterKey,
+        reason: String,
+        attempts: u32,
+        losses: u32,
+    ) {
+        let all = self.interface.all_destinations();
+        let Some(slot) = self.interface.slot_mut(key.sequence) else {
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
+        };
+        let may_correct = is_only_version(slot, key, all);
+        slot.details_mut().sender = if may_correct {
+            SenderState::LostCorrection
+        } else {
+            SenderState::Accepted
+        };
+        let origin = slot.origin();
+        let rejection = VariantRejection {
+            dead_letter: Some(key),
+            session: slot.session,
+        };
+        let cause = match key.destination {
+            None => FailCause::FinalRejection,
+            Some(_) => FailCause::FinalDeliveryRejection,
+        };
+        self.keep_dead_letter(key, MessageFailure { cause, reason }, attempts, losses);
+        if may_correct {
+            self.allow_correction(origin, Some(rejection));
+        }
+    }
+
+    /// Returns true if `key` is the dead letter of a final rejection, and is not being redriven.
+    fn is_untold_rejection(&self, key: DeadLetterKey) -> bool {
+        let mut untold = self.interface.dead_letters.untold();
+        untold.any(|(_, keys)| keys.contains(&key))
+    }
+
+    /// Removes the dead letter of a final rejection that a correction replaces, or whose record expires.
+    pub(super) fn close_untold_rejection(&mut self, key: DeadLetterKey) {
+        if self.is_untold_rejection(key)
+            && let Ok(dead_letter) = self.dead_letter(key)
+        {
+            let event = self.dead_letter_event(key.sequence, &dead_letter, WatchKind::Discarded);
+            self.remove_dead_letter(key);
+            self.emit_watch_events(key.destination, &[event]);
+        }
+    }
+
+    /// Removes the dead letters of the receivers that finally rejected the message `source`, once a copy for
+    /// `destinations` has been appended.
+    pub(super) fn close_resent_rejections(
+        &mut self,
+        source: Sequence,
+        destinations: DestinationSet,
+    ) {
+        for number in destinations.numbers() {
+            let key = DeadLetterKey {
+                sequence: source,
+                destination: Some(number),
+            };
+            if self.is_untold_rejection(key) {
+                self.remove_dead_letter(key);
+            }
+        }
+    }
+
+    /// Removes what is left of the final rejections of the messages `from..=through`, whose records expire.
+    pub(super) fn expire_rejections(&mut self, from: Sequence, through: Sequence) {
+        let untold = self.interface.dead_letters.untold();
+        let expired = untold.flat_map(|(_, keys)| {
+            let keys = keys.range(DeadLetterKey::of(from)..).copied();
+            keys.take_while(|key| key.sequence <= through)
+        });
+        for key in expired.collect::<Vec<_>>() {
+            self.close_untold_rejection(key);
+        }
+        let has_expired = |latest: &LatestRejection| {
+            let told = latest.told.as_ref();
+            told.is_some_and(|(sequence, _)| *sequence <= through)
+        };
+        if self
+            .interface
+            .final_rejections
+            .latest
+            .values()
+            .any(has_expired)
+        {
+            let latest = self.interface.extras.final_rejections.latest.values_mut();
+            for latest in latest.filter(|latest| has_expired(latest)) {
+                latest.told = None;
+            }
+            self.put_final_rejections();
+        }
+    }
+
+    /// Withdraws the producer's right to correct the message of which an operator appends the copy `slot`. The right
+    /// survives a resend unless a final rejection gave it, and likewise a reprocessing (`is_original`) on an interface
+    /// without verdicts.
+    pub(super) fn withdraw_correction_for_copy(&mut self, slot: &mut Slot, is_original: bool) {
+        let interface = &*self.interface;
+        let variant = interface.variants.get(slot.origin());
+        let withdraws = is_original && interface.config.has_verdicts()
+            || variant.is_some_and(|variant| variant.rejection.is_some());
+        // If the copy is only for some destinations, another copy may reach the others.
+        let all = interface.all_destinations();
+        if withdraws
+            && self.withdraw_correction(slot.origin())
+            && self.level >= FeatureLevel::AWAITED_VERDICTS
+            && slot.destinations.intersection(all) == all
+        {
+            slot.details_mut().sender = SenderState::LostCorrection;
+        }
+    }
+
+    /// Records a final rejection of a destination's head.
     pub(super) fn note_final_rejection_at(
         &mut self,
         number: DestinationNumber,
@@ -157,141 +290,30 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Adds a final rejection to this interface's recent rejections at `place`. If these are now frequent enough for an
-    /// alarm, returns those that have not been listed for an operator yet.
-    pub(super) fn clustered_rejections(
+    /// Records the latest final rejection at `rejection.place`, from which the status reports an alarm. `is_failing`
+    /// says whether the dependency counts as failing now.
+    pub(super) fn note_latest_rejection(
         &mut self,
-        key: DeadLetterKey,
-        place: &RejectionPlace,
-    ) -> Vec<TriedMessage> {
-        let interface = &mut *self.interface;
-        // At a destination, number the messages by the destination's count of delivered and skipped messages instead of
-        // by sequence, because messages routed elsewhere leave gaps in the sequences.
-        let destination = key
-            .destination
-            .and_then(|number| interface.destination(number));
-        let number = destination.map_or(key.sequence.0, |at| at.delivered + at.skipped);
-        let recent = interface
-            .extras
-            .final_rejections
-            .recent
-            .entry(place.clone());
-        let clustered = recent.or_default().add(key.sequence, number).into_iter();
-        let id = interface.id;
-        self.put_final_rejections();
-        clustered
-            .map(|sequence| (id, DeadLetterKey { sequence, ..key }))
-            .collect()
-    }
-
-    /// Lists a final rejection for an operator, unless it is already listed, the message has been corrected, or the
-    /// message's record has expired.
-    fn list_rejection(
-        &mut self,
-        key: DeadLetterKey,
         dependency: DependencyId,
-        alarm: &RejectionAlarm,
+        key: DeadLetterKey,
+        rejection: RejectionAlarm,
+        is_failing: bool,
     ) {
-        let interface = &mut *self.interface;
-        let variant = interface.variants.get(key.sequence);
-        let is_corrected =
-            key.destination.is_none() && variant.is_some_and(|variant| !variant.discarded);
-        if is_corrected || !interface.has_history(key.sequence) || interface.is_listed(key) {
-            return;
-        }
-        let mut alarm = alarm.clone();
-        if let Some(number) = key.destination {
-            // Use the name of this interface's destination. The rejection's alarm may come from another interface,
-            // whose destination for the same receiver has a different name.
-            let destination = interface.config.destinations.get(usize::from(number.0));
-            let Some(destination) = destination.filter(|destination| !destination.is_removed())
-            else {
-                return;
-            };
-            alarm.place = RejectionPlace::Destination(destination.name.clone());
-        }
-        let rejections = &mut interface.extras.final_rejections;
-        if let Some(recent) = rejections.recent.get_mut(&alarm.place) {
-            recent.note_listed(key.sequence);
-        }
-        rejections.alarms.entry(dependency).or_insert(alarm).listed += 1;
-        self.totals.listed_rejections += 1;
-        let listed = ListedRejection {
+        let at = rejection.since;
+        let is_told = self.interface.dead_letters.get(key).is_none();
+        let all = &mut self.interface.extras.final_rejections.latest;
+        let earlier = all
+            .get(&rejection.place)
+            .filter(|earlier| at.0.abs_diff(earlier.at.0) < REJECTION_ALARM_MS)
+            .and_then(|earlier| earlier.alarm_since);
+        let latest = LatestRejection {
             dependency,
-            copied_for: DestinationSet::NONE,
+            at,
+            alarm_since: is_failing.then(|| earlier.unwrap_or(at)),
+            told: is_told.then_some((key.sequence, rejection.reason)),
         };
-        self.put_listed_rejection(key, listed);
+        all.insert(rejection.place, latest);
         self.put_final_rejections();
-    }
-
-    fn put_listed_rejection(&mut self, key: DeadLetterKey, listed: ListedRejection) {
-        self.interface.extras.listed_rejections.insert(key, listed);
-        let row = Row::ListedRejection(listed);
-        self.put(Key::ListedRejection(self.interface.id, key), row);
-    }
-
-    /// Removes a final rejection from the operator's list. Returns the stage or destination named by the rejection's
-    /// alarm, or `None` if the rejection was not listed.
-    pub(super) fn unlist_rejection(&mut self, key: DeadLetterKey) -> Option<RejectionPlace> {
-        let dependency = self.interface.listed_rejections.get(&key)?.dependency;
-        let extras = &mut *self.interface.extras;
-        extras.listed_rejections.remove(&key);
-        let Entry::Occupied(mut alarm) = extras.final_rejections.alarms.entry(dependency) else {
-            return None;
-        };
-        alarm.get_mut().listed -= 1;
-        let place = match alarm.get().listed {
-            0 => alarm.remove().place,
-            _ => alarm.get().place.clone(),
-        };
-        self.totals.listed_rejections -= 1;
-        self.delete(Key::ListedRejection(self.interface.id, key));
-        self.put_final_rejections();
-        Some(place)
-    }
-
-    /// Unlists the final rejections of the message `sequence`, because a copy for `destinations` is being appended. If
-    /// the copy fails too, it becomes a dead letter.
-    ///
-    /// A message that a stage rejected has reached no destination, so that rejection stays listed until every
-    /// destination has a copy.
-    pub(super) fn unlist_copied(&mut self, sequence: Sequence, destinations: DestinationSet) {
-        if self.interface.listed_rejections.is_empty() {
-            return;
-        }
-        let key = |destination| DeadLetterKey {
-            sequence,
-            destination,
-        };
-        for number in destinations.numbers() {
-            self.unlist_rejection(key(Some(number)));
-        }
-        let Some(mut listed) = self.interface.listed_rejections.get(&key(None)).copied() else {
-            return;
-        };
-        listed.copied_for = listed.copied_for.union(destinations);
-        let all = self.interface.all_destinations();
-        if listed.copied_for.intersection(all) == all {
-            self.unlist_rejection(key(None));
-        } else {
-            self.put_listed_rejection(key(None), listed);
-        }
-    }
-
-    /// Withdraws the producer's right to correct a message that an operator reprocesses, because the receiver would
-    /// otherwise get both versions. On an interface without a stage that has `on_reject = final`, the right survives,
-    /// as it did before feature level 9.
-    pub(super) fn disallow_correction(&mut self, origin: Sequence) {
-        let stages = &self.interface.config.stages;
-        if stages
-            .iter()
-            .any(|stage| stage.on_reject == OnReject::Final)
-            && let Some(mut variant) = self.interface.variants.get(origin).copied()
-            && variant.discarded
-        {
-            variant.discarded = false;
-            self.put_variant(origin, variant);
-        }
     }
 
     /// Drops the final rejection counts of the stages and destinations that a configuration update has removed.
@@ -305,12 +327,30 @@ impl InterfaceContext<'_> {
         for place in places.filter(is_removed).cloned().collect::<Vec<_>>() {
             self.interface.extras.final_rejections.counts.remove(&place);
             self.interface.extras.final_rejections.recent.remove(&place);
+            self.interface.extras.final_rejections.latest.remove(&place);
             self.put_final_rejections();
         }
     }
 
-    fn put_final_rejections(&mut self) {
+    pub(super) fn put_final_rejections(&mut self) {
         let row = Row::FinalRejections(Box::new(self.interface.final_rejections.clone()));
         self.put(Key::FinalRejections(self.interface.id), row);
+    }
+}
+
+/// Returns true if no destination has received any version of the message that gets the final rejection `key`, or
+/// will. `all` is the interface's destinations.
+fn is_only_version(slot: &Slot, key: DeadLetterKey, all: DestinationSet) -> bool {
+    let replaces_rejected = slot.sender() == SenderState::LostCorrection;
+    match key.destination {
+        None => {
+            let details = slot.details.as_deref();
+            let is_copy = details.is_some_and(|details| details.resend_of.is_some());
+            replaces_rejected || !is_copy && slot.only_for().is_none()
+        }
+        Some(number) => {
+            slot.destinations.intersection(all) == DestinationSet::of(number)
+                && (replaces_rejected || slot.origin() == key.sequence)
+        }
     }
 }

@@ -20,7 +20,7 @@ impl CommandContext<'_> {
     }
 
     /// Deletes the expired deduplication entries, payloads and records of finished messages. Everything that
-    /// deduplication still needs is kept, as is the history of every dead letter. A large amount takes several
+    /// deduplication still needs is kept, as is the history of every dead letter that does not expire. A large amount takes several
     /// commands; see [`State::forgettable`](crate::State::forgettable).
     pub(super) fn forget_finished(&mut self, command: &ForgetFinished) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
@@ -60,8 +60,11 @@ impl CommandContext<'_> {
         if through < from {
             return Ok(Reply::Done);
         }
-        let mut kept: Vec<Sequence> = dead_letters().take_while(|at| *at <= through).collect();
-        kept.extend(rejected().take_while(|at| *at <= through));
+        let mut kept: Vec<Sequence> = rejected().take_while(|at| *at <= through).collect();
+        context.expire_rejections(from, through);
+        let dead_letters = context.interface.dead_letters.iter_from(from);
+        let dead_letters = dead_letters.map(|dead_letter| dead_letter.sequence);
+        kept.extend(dead_letters.take_while(|at| *at <= through));
         let interface = &mut *context.interface;
         kept.sort_unstable();
         kept.dedup();

@@ -23,7 +23,7 @@ pub const GIVEN_UP_AFTER_SENDING: &str =
 pub(super) enum RejectionTrigger {
     /// The receiver or the consumer rejected the message, or the delivery failed too often.
     Failure,
-    /// The receiver rejected the message under `on_reject = final`, which leaves no dead letter.
+    /// The receiver rejected the message under `on_reject = final`, which holds nothing back.
     FinalRejection,
     /// A timed failure hold expired without an operator's decision.
     HoldExpiry,
@@ -93,7 +93,7 @@ impl InterfaceContext<'_> {
     }
 
     /// Gives up on a destination's head, and moves the checkpoint past it. The message becomes a dead letter for this
-    /// destination, unless the rejection is final.
+    /// destination, except after a final rejection below feature level 10.
     ///
     /// If a dead letter is needed but the dead letter cap is reached, the command is refused and nothing changes, not
     /// even the attempt count.
@@ -107,8 +107,8 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let is_final = by == RejectionTrigger::FinalRejection;
         if !is_final && self.interface.dead_letters_full() {
-            let count = self.interface.dead_letters.len();
-            let bytes = self.interface.dead_letter_bytes;
+            let count = self.interface.dead_letters.capped_len();
+            let bytes = self.interface.capped_dead_letter_bytes();
             return Err(Refusal::DeadLettersFull { count, bytes });
         }
         if by == RejectionTrigger::Failure {
@@ -132,6 +132,8 @@ impl InterfaceContext<'_> {
         let failures = extension.failures_in_a_row;
         if !is_final {
             self.keep_dead_letter(key, failure, attempts, losses);
+        } else if self.level >= FeatureLevel::AWAITED_VERDICTS {
+            self.keep_untold_rejection(key, failure.reason, attempts, losses);
         }
         match by {
             RejectionTrigger::FinalRejection => self.set_failures_in_a_row(number, 0),

@@ -12,7 +12,8 @@ use crate::command::{Ingest, RefuseIngest};
 use crate::digest::{digest, digest_without_trace};
 use crate::ids::{BodyId, DestinationSet, Digest, MessageId, Sequence, Turn};
 use crate::interface::{
-    IngestMatch, MessageDetails, Producer, Slot, SlotHistory, SlotRowState, Status, header_bytes,
+    IngestMatch, MessageDetails, Producer, SenderState, Slot, SlotHistory, SlotRowState, Status,
+    header_bytes,
 };
 use crate::invariants::IDS_ARE_KNOWN;
 use crate::level::FeatureLevel;
@@ -42,6 +43,18 @@ impl CommandContext<'_> {
         let mut sent = context.interface.match_ingest(sent_as, command.digest);
         if sent != IngestMatch::New && context.level >= FeatureLevel::UNORDERED_HEADER_DIGESTS {
             sent = context.sent_with_ordered_headers(command).unwrap_or(sent);
+        }
+        if matches!(sent, IngestMatch::Known { .. })
+            && let Some((newest, rejection)) =
+                context.interface.repeated_rejection(&(&*command).into())
+        {
+            sent = IngestMatch::Correction(newest);
+            // The sender may still hold an acceptance of these contents, and this try may be a late copy whose answer
+            // nobody reads. Another rejection must therefore leave a dead letter again.
+            command.awaits_verdict &= rejection.dead_letter.is_none();
+            if command.lookup != Lookup::Skipped {
+                command.lookup = Lookup::Absent;
+            }
         }
         if let Lookup::Found(sequence) = command.lookup {
             // Use the stored message's own id, which is a derived id for a correction (new contents sent under a known
@@ -162,6 +175,9 @@ impl InterfaceContext<'_> {
             }
         }
         if same {
+            if !command.awaits_verdict {
+                self.forgo_verdict(sequence);
+            }
             Ok(Reply::Ingested {
                 sequence,
                 duplicate: true,
@@ -320,6 +336,11 @@ impl InterfaceContext<'_> {
         if let Some((session, received)) = command.session {
             self.note_session(session, received, sequence);
         }
+        let sender = if command.awaits_verdict && self.level >= FeatureLevel::AWAITED_VERDICTS {
+            SenderState::AwaitsVerdict
+        } else {
+            SenderState::Accepted
+        };
         let slot = Slot {
             message_id: command.message_id,
             digest: command.digest,
@@ -338,9 +359,10 @@ impl InterfaceContext<'_> {
             status: Status::Pending,
             destinations: DestinationSet::ALL,
             session: command.session.map(|(session, _)| session),
-            details: command.key.take().map(|key| {
+            details: (command.key.is_some() || sender != SenderState::Accepted).then(|| {
                 Box::new(MessageDetails {
-                    key: Some(key),
+                    key: command.key.take(),
+                    sender,
                     ..MessageDetails::default()
                 })
             }),

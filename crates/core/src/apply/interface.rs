@@ -173,6 +173,7 @@ impl CommandContext<'_> {
             totals.unreceived -= unreceived;
             totals.held.remove(&interface);
             totals.dead_letters -= dead_letters;
+            totals.untold_rejections -= dead_letters - interface.dead_letters.capped_len() as u64;
             totals.discarded -= interface.variants.retained();
             totals.listed_rejections -= interface.listed_rejections.len() as u64;
             self.state

@@ -149,6 +149,7 @@ impl CommandContext<'_> {
             session: None,
             key,
             lookup: command.lookup,
+            awaits_verdict: false,
         };
         context.store_id(id, message);
         let reply = match corrects {

@@ -164,9 +164,10 @@ impl InterfaceContext<'_> {
             }
         }
         self.unlist_copied(source, slot.destinations);
+        self.withdraw_correction_for_copy(&mut slot, is_original);
+        let destinations = slot.destinations;
         if is_original {
             self.record_copy(source, EventKind::Reprocessed, String::new(), next);
-            self.disallow_correction(slot.origin());
             slot.details_mut().only_for = slot.destinations;
             slot.details_mut().stage_list = self.interface.stage_lists.current_version();
             self.skip_stages_before_edit(&mut slot);
@@ -179,6 +180,7 @@ impl InterfaceContext<'_> {
         }
         self.index_message(next, terms);
         self.append(slot);
+        self.close_resent_rejections(source, destinations);
         Ok(())
     }
 

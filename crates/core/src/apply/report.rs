@@ -255,6 +255,7 @@ impl InterfaceContext<'_> {
             self.put_headers(sequence, body, row, headers);
         }
         self.index_message(sequence, terms);
+        self.settle_verdict(sequence);
         self.interface.touch_slot(sequence);
         if !block.is_empty() {
             self.reenter(block);

@@ -93,7 +93,7 @@ impl InterfaceContext<'_> {
             self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
             return Err(Refusal::NotFailed(sequence));
         };
-        if slot.given_up() == Some(GiveUpCause::Rejected) {
+        if self.interface.is_rejected_for_good(sequence) {
             return Err(Refusal::FinallyRejected(sequence));
         }
         let current = slot.turn;
@@ -149,7 +149,9 @@ impl InterfaceContext<'_> {
         }
         if let Some(slot) = self.interface.slot_mut(sequence) {
             slot.turn = slot.turn.next();
-            slot.details_mut().given_up = Some(by);
+            if slot.given_up() != Some(GiveUpCause::Rejected) {
+                slot.details_mut().given_up = Some(by);
+            }
         }
         let reason = match by {
             GiveUpCause::ByOperator | GiveUpCause::Discarded => "by a person",

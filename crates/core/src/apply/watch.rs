@@ -5,7 +5,7 @@
 
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, Sequence};
-use crate::interface::{DeadLetter, FailCause, GiveUpCause, ReleaseWait, Slot, Status};
+use crate::interface::{DeadLetter, FailCause, ReleaseWait, Slot, Status};
 use crate::level::FeatureLevel;
 use crate::limits::RECORD_HOURS_DEFAULT;
 use crate::mutation::{Key, Mutation, Row};
@@ -200,9 +200,7 @@ impl InterfaceContext<'_> {
             | WatchKind::Skipped(Status::Filtered | Status::Cancelled)
             | WatchKind::Cancelled
             | WatchKind::Discarded => false,
-            WatchKind::Failed(_) => interface
-                .slot(sequence)
-                .is_none_or(|slot| slot.given_up() != Some(GiveUpCause::Rejected)),
+            WatchKind::Failed(_) => !interface.is_rejected_for_good(sequence),
             WatchKind::Held => true,
             WatchKind::Skipped(_) => self.has_other_versions(sequence, origin),
         };

@@ -1,6 +1,6 @@
-//! Decides which final rejections belong to an alarm, and are therefore listed for an operator.
+//! Decides which final rejections belong to an alarm, and are therefore listed for an operator, at feature level 9.
 //!
-//! A final rejection leaves no dead letter, and an isolated one needs no operator. An alarm begins only after several
+//! There a final rejection leaves no dead letter, and an isolated one needs no operator. An alarm begins only after several
 //! rejections, so the recent ones are kept here until it is clear whether they are part of an alarm.
 
 use super::TriedMessage;

@@ -31,6 +31,19 @@ pub struct Ingest {
     pub key: Option<MessageKey>,
     /// The result of the leader's lookup of this message among the ids stored on disk.
     pub lookup: Lookup,
+    /// True if the sender accepts the message only once it has learned the stages' verdict, or has sent
+    /// [`ForgoVerdicts`]. Since feature level 10.
+    pub awaits_verdict: bool,
+}
+
+/// Records that the senders of messages no longer await the stages' verdict, so that a final rejection from now on
+/// leaves a dead letter. Since feature level 10.
+#[derive(Clone, Debug)]
+pub struct ForgoVerdicts {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The messages, at most 1,000.
+    pub sequences: Vec<Sequence>,
 }
 
 impl Ingest {

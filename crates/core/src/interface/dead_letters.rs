@@ -14,7 +14,7 @@ use crate::limits::DESTINATIONS_MAX;
 use crate::sorted_blocks::{HasSortKey, SortedBlocks};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A failed message kept for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +173,12 @@ pub struct DeadLetters {
     /// letters, the values cannot be derived from the summary.
     restarted: BTreeMap<DeadLetterKey, RedriveStart>,
     pub(super) groups: DeadLetterGroups,
+    /// The dead letters of final rejections that are not being redriven, by the place of the rejection.
+    untold: BTreeMap<DeadLetterPlace, BTreeSet<DeadLetterKey>>,
+    /// The number of all dead letters of final rejections, which the caps do not count.
+    uncapped: usize,
+    /// The total size of their payloads, in bytes.
+    uncapped_bytes: u64,
 }
 
 impl DeadLetters {
@@ -185,6 +191,9 @@ impl DeadLetters {
             by_redrive_start: BTreeMap::new(),
             restarted: BTreeMap::new(),
             groups: DeadLetterGroups::new(),
+            untold: BTreeMap::new(),
+            uncapped: 0,
+            uncapped_bytes: 0,
         }
     }
 
@@ -192,6 +201,18 @@ impl DeadLetters {
     #[must_use]
     pub const fn len(&self) -> usize {
         self.summaries.len()
+    }
+
+    /// Returns the number of dead letters that count toward the caps, which those of final rejections do not.
+    #[must_use]
+    pub const fn capped_len(&self) -> usize {
+        self.len() - self.uncapped
+    }
+
+    /// Iterates over the places that have dead letters of final rejections, each with those that are not being
+    /// redriven.
+    pub fn untold(&self) -> impl Iterator<Item = (DeadLetterPlace, &BTreeSet<DeadLetterKey>)> {
+        self.untold.iter().map(|(place, keys)| (*place, keys))
     }
 
     /// Returns true if there are no dead letters.
@@ -280,6 +301,14 @@ impl DeadLetters {
         let progress = self.redrive_start_of(&summary, lists);
         *self.by_redrive_start.entry(progress).or_default() += 1;
         self.groups.add(&summary, dead_letter.failed_at);
+        if summary.cause.is_final_rejection() {
+            self.uncapped += 1;
+            self.uncapped_bytes += u64::from(summary.payload_bytes);
+            if dead_letter.redriven_as.is_none() {
+                let place = summary.group.place;
+                self.untold.entry(place).or_default().insert(at);
+            }
+        }
         self.summaries.insert(summary);
         self.ids.insert(dead_letter.message_id, at.sequence);
         self.redriven
@@ -302,6 +331,14 @@ impl DeadLetters {
         }
         self.restarted.remove(&at);
         self.groups.remove(&removed);
+        if removed.cause.is_final_rejection() {
+            self.uncapped -= 1;
+            self.uncapped_bytes -= u64::from(removed.payload_bytes);
+            if let Some(keys) = self.untold.get_mut(&removed.group.place) {
+                keys.remove(&at);
+            }
+            self.untold.retain(|_, keys| !keys.is_empty());
+        }
         self.redriven.remove(&at);
         if let Some(number) = at.destination {
             self.of_destinations[usize::from(number.0)] -= 1;
@@ -326,8 +363,14 @@ impl Interface {
     /// state, so that no dead letter has to be dropped.
     #[must_use]
     pub fn dead_letters_full(&self) -> bool {
-        self.dead_letters.len() > self.config.dead_letters_max as usize
-            || self.dead_letter_bytes > self.config.dead_letter_bytes_max
+        self.dead_letters.capped_len() > self.config.dead_letters_max as usize
+            || self.capped_dead_letter_bytes() > self.config.dead_letter_bytes_max
+    }
+
+    /// Returns the total payload size of the dead letters that count toward the cap.
+    pub(crate) fn capped_dead_letter_bytes(&self) -> u64 {
+        self.dead_letter_bytes
+            .saturating_sub(self.dead_letters.uncapped_bytes)
     }
 
     /// Adds a dead letter's payload size to the interface's total. If the message is a copy, also adds a reference to

@@ -54,6 +54,22 @@ pub struct MessageDetails {
     /// The history of the message's key and edits, which copies inherit. Since feature level 7.
     #[serde(skip)]
     pub lineage: Option<Box<Lineage>>,
+    /// What a final rejection of this message means for its sender. Since feature level 10.
+    #[serde(skip)]
+    pub sender: SenderState,
+}
+
+/// What a final rejection of a message means for its sender.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SenderState {
+    /// The sender may hold an acceptance.
+    #[default]
+    Accepted,
+    /// The sender awaits the verdict, and is told of a rejection. The state means nothing in a copy or a redrive.
+    AwaitsVerdict,
+    /// The message is sent again after a final rejection, so its sender cannot correct it now. Another final rejection
+    /// gives that right back.
+    LostCorrection,
 }
 
 /// The reason why a failed message was given up, so that it is released as a skip marker.
@@ -65,12 +81,13 @@ pub enum GiveUpCause {
     ByTime,
     /// An operator discarded the dead letter, so the message no longer counts toward the dead letter cap.
     Discarded,
-    /// The message got a final rejection in a stage, which is treated like a discard. Since feature level 9.
+    /// The message got a final rejection in a stage. Since feature level 9. From level 10 on, it has a dead letter
+    /// unless its sender was told.
     Rejected,
 }
 
 impl GiveUpCause {
-    /// Returns true if the message has no dead letter, so that no later decision can redrive it in place.
+    /// Returns true if the message has no dead letter that counts toward the cap or keeps a place in its key's order.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, Self::Discarded | Self::Rejected)

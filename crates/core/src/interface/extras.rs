@@ -217,6 +217,7 @@ mod tests {
                 session: Some((ProducerSession(NonZeroU64::MIN), Sequence::ZERO)),
                 key: MessageKey::new(b"patient"),
                 lookup: crate::Lookup::Skipped,
+                awaits_verdict: false,
             }),
             Command::Report(Report {
                 interface,

@@ -1,14 +1,17 @@
-//! An interface's record of final rejections: their counts, and the rejections that are listed for an operator.
+//! An interface's record of final rejections: their counts, the latest at each place, and those that need an operator.
 //!
-//! A final rejection leaves no dead letter. A rejection is *listed* only if it was one of unusually many, because the
-//! message may then be valid. The rejection stays listed until the message is sent again, corrected or dismissed.
+//! A final rejection is *open* while it needs an operator. From feature level 10 on, that is one whose sender was not
+//! told, which has a dead letter. Level 9 *lists* a rejection instead if it is one of unusually many, and it stays open
+//! at any level until the message is sent again, corrected or dismissed.
 
-use super::Interface;
+use super::{DeadLetterPlace, Interface, SenderState, Slot, Status};
 use crate::breaker::{DependencyId, InterfaceRejections};
-use crate::ids::{DeadLetterKey, DestinationSet, WallTime};
+use crate::config::{InterfaceConfig, OnReject};
+use crate::ids::{DeadLetterKey, DestinationSet, Sequence, StageNumber, WallTime};
 use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 /// The stage or destination, by name, at which a message got a final rejection.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,6 +29,30 @@ impl RejectionPlace {
         let (Self::Stage(name) | Self::Destination(name)) = self;
         name
     }
+
+    /// Returns the stage or destination that has this name in `config`, if any.
+    #[must_use]
+    pub fn in_config(&self, config: &InterfaceConfig) -> Option<DeadLetterPlace> {
+        match self {
+            Self::Stage(name) => config.stage_number(name).map(DeadLetterPlace::Stage),
+            Self::Destination(name) => config
+                .destination_number(name)
+                .map(DeadLetterPlace::Destination),
+        }
+    }
+}
+
+/// An interface's latest final rejection in one stage or at one destination. Since feature level 10.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LatestRejection {
+    /// The dependency that rejected the message. All open rejections of the place are attributed to it.
+    pub dependency: DependencyId,
+    /// The time of the rejection.
+    pub at: WallTime,
+    /// If the dependency was failing, the time of the interface's first rejection in that alarm.
+    pub alarm_since: Option<WallTime>,
+    /// If the sender was told, the message and the truncated reason, until the message's record expires.
+    pub told: Option<(Sequence, String)>,
 }
 
 /// Summarizes the final rejections by one dependency that an interface lists for an operator.
@@ -64,6 +91,9 @@ pub struct FinalRejections {
     /// The most recent final rejections in each stage and at each destination, for detecting an unusual cluster of
     /// rejections.
     pub(crate) recent: BTreeMap<RejectionPlace, InterfaceRejections>,
+    /// The latest final rejection in each stage and at each destination. Stored as the row's extension.
+    #[serde(skip)]
+    pub latest: BTreeMap<RejectionPlace, LatestRejection>,
 }
 
 impl FinalRejections {
@@ -71,10 +101,85 @@ impl FinalRejections {
         counts: BTreeMap::new(),
         alarms: BTreeMap::new(),
         recent: BTreeMap::new(),
+        latest: BTreeMap::new(),
     };
 }
 
+impl InterfaceConfig {
+    /// Returns true if any stage has `on_reject = final`, so that there is a verdict for a sender to await.
+    #[must_use]
+    pub fn has_verdicts(&self) -> bool {
+        let mut stages = self.stages.iter();
+        stages.any(|stage| stage.on_reject == OnReject::Final)
+    }
+}
+
 impl Interface {
+    /// Returns true if the message is pending, and its sender awaits the stages' verdict.
+    #[must_use]
+    #[inline]
+    pub fn is_verdict_awaited(&self, sequence: Sequence) -> bool {
+        self.slot(sequence).is_some_and(|slot| {
+            slot.sender() == SenderState::AwaitsVerdict
+                && slot.status == Status::Pending
+                && slot.origin() == sequence
+                && slot.redrive_of().is_none()
+                // The history that a restore has lost may have cleared the mark.
+                && self.incarnation_of(slot.body) == self.incarnation
+        })
+    }
+
+    /// Returns the last stage with `on_reject = final` that a message has yet to pass.
+    #[must_use]
+    pub fn verdict_stage(&self, slot: &Slot) -> Option<StageNumber> {
+        self.stages_left(slot).iter().copied().rfind(|number| {
+            let stage = self.config.stage(*number);
+            stage.is_some_and(|stage| stage.on_reject == OnReject::Final)
+        })
+    }
+
+    /// Returns true if a message got a final rejection in a stage, and has no dead letter that an operator could
+    /// decide about.
+    pub(crate) fn is_rejected_for_good(&self, sequence: Sequence) -> bool {
+        let given_up = self.slot(sequence).and_then(Slot::given_up);
+        given_up == Some(super::GiveUpCause::Rejected)
+            && self.dead_letters.get(DeadLetterKey::of(sequence)).is_none()
+    }
+
+    /// Returns the dependency to which the dead letters of final rejections at `place` are attributed.
+    #[must_use]
+    pub fn rejecting_dependency(&self, place: DeadLetterPlace) -> DependencyId {
+        let mut latest = self.final_rejections.latest.iter();
+        match latest.find(|(name, _)| name.in_config(&self.config) == Some(place)) {
+            Some((_, latest)) => latest.dependency,
+            None => DependencyId::of_stage(place.name(&self.config), ""),
+        }
+    }
+
+    /// Iterates in order over the open final rejections after `after`, each with the dependency that rejected it.
+    pub fn open_rejections(
+        &self,
+        after: Option<DeadLetterKey>,
+    ) -> impl Iterator<Item = (DeadLetterKey, DependencyId)> {
+        let next = move |after: Option<DeadLetterKey>| {
+            let later = (after.map_or(Unbounded, Excluded), Unbounded);
+            let listed = self.listed_rejections.range(later).next();
+            let untold = self.dead_letters.untold().filter_map(|(place, keys)| {
+                Some((*keys.range(later).next()?, self.rejecting_dependency(place)))
+            });
+            untold
+                .chain(listed.map(|(key, listed)| (*key, listed.dependency)))
+                .min()
+        };
+        std::iter::successors(next(after), move |(key, _)| next(Some(*key)))
+    }
+
+    /// Returns the number of open final rejections.
+    pub(crate) fn open_rejection_count(&self) -> usize {
+        let untold = self.dead_letters.untold().map(|(_, keys)| keys.len());
+        self.listed_rejections.len() + untold.sum::<usize>()
+    }
+
     /// Returns true if the status lists the final rejection of this message for an operator.
     #[must_use]
     pub fn is_listed(&self, key: DeadLetterKey) -> bool {

@@ -5,13 +5,15 @@
 //! message is.
 
 use super::{Interface, Slot, Slots};
+use crate::command::Ingest;
 use crate::hours::{has_hour_expired, hour_of};
 use crate::id_index::IdIndex;
 use crate::ids::{ClusterTime, Digest, MessageId, ProducerSession, Sequence};
 use crate::limits::DEDUP_HOURS;
 use crate::remembered::{DERIVED, DedupEntry, DedupQueue, NO_SESSION};
 use crate::session::{Session, UnreceivedAnswer};
-use crate::variants::IdVariant;
+use crate::stored_ids::Lookup;
+use crate::variants::{IdVariant, VariantRejection};
 
 /// How a producer's message, given its id and digest, relates to the messages that the interface already knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +29,29 @@ pub(crate) enum IngestMatch {
     },
     /// The new message is a correction of the discarded message with this sequence.
     Correction(Sequence),
+}
+
+/// The parts of an ingest that decide whether it repeats an earlier message.
+#[derive(Clone, Debug)]
+pub struct SentAs {
+    message_id: MessageId,
+    digest: Digest,
+    numbered: Option<(String, u64)>,
+    session: Option<(ProducerSession, Sequence)>,
+    /// True if the leader has found the id and digest on disk.
+    is_stored: bool,
+}
+
+impl From<&Ingest> for SentAs {
+    fn from(ingest: &Ingest) -> Self {
+        Self {
+            message_id: ingest.message_id,
+            digest: ingest.digest,
+            numbered: ingest.numbered.clone(),
+            session: ingest.session,
+            is_stored: matches!(ingest.lookup, Lookup::Found(_)),
+        }
+    }
 }
 
 impl Interface {
@@ -54,11 +79,36 @@ impl Interface {
     /// Returns true if ingesting this message would yield a duplicate or a conflict. Such an ingest adds nothing, so
     /// capacity limits do not apply.
     #[must_use]
-    pub fn is_known(&self, message_id: MessageId, digest: Digest) -> bool {
-        matches!(
-            self.match_ingest(message_id, digest),
-            IngestMatch::Known { .. }
-        )
+    pub fn is_known(&self, sent: &SentAs) -> bool {
+        let found = self.match_ingest(sent.message_id, sent.digest);
+        (sent.is_stored || matches!(found, IngestMatch::Known { .. }))
+            && self.repeated_rejection(sent).is_none()
+    }
+
+    /// If `sent` repeats a finally rejected message and is to be validated again, returns the id's newest message,
+    /// which it replaces, and the rejection that it repeats.
+    ///
+    /// A producer's replay is no new try. It has a used number, or comes from the session that sent the message and
+    /// has not received the response.
+    pub(crate) fn repeated_rejection(&self, sent: &SentAs) -> Option<(Sequence, VariantRejection)> {
+        let (newest, variant) = self.variants.of(sent.message_id).next()?;
+        // An operator who has removed the rejection's dead letter has decided against the message.
+        let dead_letter = variant.rejection.filter(|_| variant.discarded)?.dead_letter;
+        if dead_letter.is_some_and(|key| self.dead_letters.get(key).is_none()) {
+            return None;
+        }
+        let mut variants = self.variants.of(sent.message_id);
+        let (sequence, same) = variants.find(|(_, variant)| variant.digest == sent.digest)?;
+        let rejection = same.rejection?;
+        let is_replay = sent.session.is_some_and(|(id, received)| {
+            let known = self.sessions.iter().find(|session| session.id == id);
+            let received = known.map_or(received, |session| session.received.max(received));
+            rejection.session == Some(id) && received < sequence
+        });
+        let has_next_number = sent.numbered.as_ref().is_none_or(|(producer, number)| {
+            *number == self.producers.get(producer).map_or(1, |it| it.last + 1)
+        });
+        (!is_replay && has_next_number).then_some((newest, rejection))
     }
 
     /// Returns the sequence of the message that `slot` corrects, if any. A redrive of a correction corrects the same
@@ -229,6 +279,7 @@ impl Interface {
                 corrects: None,
                 discarded: false,
                 retained_since: None,
+                rejection: None,
             })
         };
         self.variants.get(sequence).copied().or_else(first)

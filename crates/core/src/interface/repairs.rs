@@ -267,7 +267,8 @@ impl Interface {
             let slot = self.slot(at.sequence)?;
             let place = match (slot.status, slot.given_up()) {
                 (Status::Filtered | Status::Cancelled | Status::Parked, _)
-                | (_, Some(GiveUpCause::Discarded | GiveUpCause::Rejected)) => return None,
+                | (_, Some(GiveUpCause::Discarded)) => return None,
+                _ if self.is_rejected_for_good(at.sequence) => return None,
                 (_, Some(_)) => WaitingPlace::Failed,
                 (_, None) => WaitingPlace::Unreleased,
             };

@@ -4,7 +4,9 @@
 //! rarely used fields, and omits the sequence, which follows from the slot's position in the interface's queue.
 
 use super::slot_row::SlotRow;
-use super::{DeadLetter, GiveUpCause, MessageDetails, Setbacks, SlotHistory, SlotRowState};
+use super::{
+    DeadLetter, GiveUpCause, MessageDetails, SenderState, Setbacks, SlotHistory, SlotRowState,
+};
 use crate::command::Header;
 use crate::ids::{
     BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
@@ -98,6 +100,19 @@ pub enum FailCause {
     HeldKey,
     /// The destination's `max_losses` were used up.
     DeliveryLosses,
+    /// Only in a dead letter: a stage has finally rejected the message. Since feature level 10.
+    FinalRejection,
+    /// Only in a dead letter: a receiver has finally rejected the message. Since feature level 10.
+    FinalDeliveryRejection,
+}
+
+impl FailCause {
+    /// Returns true for the dead letter of a final rejection whose sender was not told. It holds nothing back, counts
+    /// toward no cap, and expires with the message's record.
+    #[must_use]
+    pub const fn is_final_rejection(self) -> bool {
+        matches!(self, Self::FinalRejection | Self::FinalDeliveryRejection)
+    }
 }
 
 impl Status {
@@ -239,6 +254,13 @@ impl Slot {
     #[must_use]
     pub fn given_up(&self) -> Option<GiveUpCause> {
         self.details.as_deref()?.given_up
+    }
+
+    /// Returns what a final rejection of the message means for its sender.
+    #[inline]
+    pub(crate) fn sender(&self) -> SenderState {
+        let details = self.details.as_deref();
+        details.map_or(SenderState::Accepted, |details| details.sender)
     }
 
     /// Returns the message's status for one destination. This differs from `status` if the message was canceled or

@@ -224,10 +224,11 @@ impl Interface {
     fn fits_among_dead_letters(&self, slot: &Slot) -> bool {
         let redriven = slot.redrive_of();
         let redriven = redriven.and_then(|key| self.dead_letters.get(*key));
-        let dead_letters = self.dead_letters.len() + usize::from(redriven.is_none());
+        let redriven = redriven.filter(|dead_letter| !dead_letter.cause.is_final_rejection());
+        let dead_letters = self.dead_letters.capped_len() + usize::from(redriven.is_none());
         let gone_bytes = redriven.map_or(0, |dead_letter| u64::from(dead_letter.payload_bytes));
-        let bytes =
-            self.dead_letter_bytes.saturating_sub(gone_bytes) + u64::from(slot.payload_bytes);
+        let bytes = self.capped_dead_letter_bytes().saturating_sub(gone_bytes)
+            + u64::from(slot.payload_bytes);
         dead_letters <= self.config.dead_letters_max as usize
             && bytes <= self.config.dead_letter_bytes_max
     }

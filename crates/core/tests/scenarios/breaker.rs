@@ -16,7 +16,12 @@ pub struct Site {
 
 impl Site {
     pub fn new(is_stage: bool, settings: &str) -> Self {
-        let mut scenario = play("raise -> done");
+        Self::after("raise -> done", is_stage, settings)
+    }
+
+    /// Creates the interfaces after the line `raise`, which chooses the feature level.
+    pub fn after(raise: &str, is_stage: bool, settings: &str) -> Self {
+        let mut scenario = play(raise);
         let stages = if is_stage { "stages=check" } else { "" };
         for name in 'a'..='h' {
             play_on(

@@ -22,3 +22,4 @@ mod questions;
 mod removed_destinations;
 mod repair;
 mod restore;
+mod verdicts;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use ordo_cli_support::nodes::create_interface;
 use ordo_client::{Admin, proto};
 use ordo_gateway::config::{
-    GatewayConfig, KeyField, ListenConfig, OutboundConfig, ReplyAfter, SendConfig, SendTls,
+    GatewayConfig, KeyField, ListenConfig, OutboundConfig, SendConfig, SendTls,
 };
 use ordo_gateway::gateway::Gateway;
 use ordo_hl7::msh::Msh;
@@ -71,12 +71,9 @@ impl Participants {
                 addresses.push(opened.with_context(|| format!("starting {}", LABS[lab]))?);
             }
         }
-        let gateway = Gateway::start(
-            gateway_config(&labs, args, messages, mllp),
-            &identities.gateway,
-        )
-        .await
-        .context("starting the gateway")?;
+        let gateway = Gateway::start(gateway_config(&labs, messages, mllp), &identities.gateway)
+            .await
+            .context("starting the gateway")?;
         let mut workers = JoinSet::new();
         let stop_workers = CancellationToken::new();
         for (stage, name) in DEMO_STAGES.iter().enumerate() {
@@ -123,9 +120,11 @@ impl Participants {
 }
 
 /// Creates the interfaces.
-pub async fn create_interfaces(admin: &Admin, messages: &DemoMessages) -> Result<()> {
+pub async fn create_interfaces(admin: &Admin, args: &Args, messages: &DemoMessages) -> Result<()> {
+    // With `--no-faults`, no reply waits for a stage, because that run measures the latency from acceptance to delivery.
+    let has_verdicts = messages.are_generated && !args.no_faults;
     for (index, (name, _)) in INTERFACES.iter().enumerate() {
-        create_interface(admin, name, interface_config(index, messages)).await?;
+        create_interface(admin, name, interface_config(index, messages, has_verdicts)).await?;
     }
     Ok(())
 }
@@ -135,11 +134,14 @@ pub async fn create_interfaces(admin: &Admin, messages: &DemoMessages) -> Result
 const HEADER_FIELDS: [&str; 3] = ["MSH-10", "MSH-9", PATIENT_FIELD];
 /// Builds the configuration of interface `index`. In a run with scripted failures, a failed order holds the whole
 /// `surgery` interface, and on the wards' interface only the same patient's orders. Elsewhere it is skipped.
-fn interface_config(index: usize, messages: &DemoMessages) -> proto::InterfaceConfig {
+fn interface_config(
+    index: usize,
+    messages: &DemoMessages,
+    has_verdicts: bool,
+) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
         name: stage.to_owned(),
-        on_reject: (messages.are_generated && stage == VALIDATE)
-            .then_some(proto::OnReject::Final.into()),
+        on_reject: (has_verdicts && stage == VALIDATE).then_some(proto::OnReject::Final.into()),
         ..Default::default()
     });
     let destinations = LABS.map(|lab| proto::DestinationConfig {
@@ -188,15 +190,12 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
 
 fn gateway_config(
     labs: &[Vec<Lab>],
-    args: &Args,
     messages: &DemoMessages,
     mllp: Option<&MllpTls>,
 ) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
-        // With `--no-faults`, reply at once, because that run measures the latency from acceptance to delivery.
-        reply_after: (messages.are_generated && !args.no_faults).then(|| ReplyAfter::new(VALIDATE)),
         ..ListenConfig::new(free, name)
     });
     for listen in &mut listen {

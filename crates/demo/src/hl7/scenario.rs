@@ -44,7 +44,7 @@ pub async fn play(
         nodes.addresses().join(", ")
     ));
     let admin = admin_of(&cluster);
-    create_interfaces(&admin, messages).await?;
+    create_interfaces(&admin, args, messages).await?;
     let identities = ParticipantIdentities::create(nodes, &cluster, &admin).await;
     let identities = identities.context("creating identities and granting their roles")?;
     let anonymous_refusal = introduce_security(nodes, screen).await?;

@@ -119,8 +119,8 @@ impl GatewayConfig {
             let key = |name: &str| format!("listen[{i}].{name}");
             let address = listen.address;
             check_interfaces(&key, listen, problems);
-            if let Some(reply_after) = &listen.reply_after {
-                check_name(key("reply_after"), &reply_after.stage, problems);
+            if let Some(stage) = &listen.reply_after {
+                check_name(key("reply_after"), stage, problems);
             }
             let is_plaintext = listen.tls.mode != Mode::Required;
             if is_plaintext && !self.allow_plaintext && !address.ip().is_loopback() {
@@ -242,10 +242,8 @@ impl GatewayConfig {
             }
         };
         for (i, listen) in self.listen.iter().enumerate() {
-            if let Some(reply_after) = &listen.reply_after {
-                let key = format!("listen[{i}].reply_within_ms");
-                time(&key, reply_after.timeout, 10, STAGE_WAIT_MS_MAX);
-            }
+            let key = format!("listen[{i}].reply_within_ms");
+            time(&key, listen.reply_within, 10, STAGE_WAIT_MS_MAX);
         }
         time("inbound.idle_ms", inbound.idle, 100, 86_400_000);
         time("inbound.frame_ms", inbound.frame, 100, 600_000);

@@ -9,8 +9,8 @@ use serde::Deserialize;
 
 use super::{
     FieldName, GatewayConfig, InboundConfig, InvalidSetting, KeyField, KeySource, ListenConfig,
-    MessageConfig, OnReply, OnUnknownInterface, OutboundConfig, ReplyAfter, ReplyPolicy,
-    SendConfig, security, webhook,
+    MessageConfig, OnReply, OnUnknownInterface, OutboundConfig, ReplyPolicy, SendConfig, security,
+    webhook,
 };
 
 /// A range that allows any number. Ranges are enforced in `check`, which also validates configurations built in code.
@@ -92,7 +92,10 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
         }
     };
     listen.messages = read_messages(&mut table);
-    listen.reply_after = read_reply_after(&mut table);
+    listen.reply_after = table.get("reply_after", "the name of a stage");
+    if let Some(ms) = table.duration("reply_within_ms", ANY) {
+        listen.reply_within = Duration::from_millis(ms);
+    }
     let keys = [
         TlsKey::Mode,
         TlsKey::Fingerprints,
@@ -102,18 +105,6 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
     listen.tls = security::read_listener(table.table("tls"), &keys);
     table.finish();
     listen
-}
-
-fn read_reply_after(table: &mut Table<'_>) -> Option<ReplyAfter> {
-    let stage: Option<String> = table.get("reply_after", "the name of a stage");
-    let mut reply_after = stage.map(ReplyAfter::new);
-    if let Some(ms) = table.duration("reply_within_ms", ANY) {
-        match &mut reply_after {
-            Some(reply_after) => reply_after.timeout = Duration::from_millis(ms),
-            None => table.invalid("reply_within_ms", ms.to_string(), "only with reply_after"),
-        }
-    }
-    reply_after
 }
 
 /// Reads the `i`th receiver. Missing values are replaced as in [`read_listen`].

@@ -108,11 +108,8 @@ fn every_key_is_read() {
     assert_eq!(config.listen[0].messages, messages);
     assert_eq!(config.listen[1].messages.key, KeySource::None);
     assert_eq!(config.listen[2].messages.key, KeySource::Patient);
-    let reply_after = ReplyAfter {
-        timeout: Duration::from_secs(5),
-        ..ReplyAfter::new("validate")
-    };
-    assert_eq!(config.listen[0].reply_after, Some(reply_after));
+    assert_eq!(config.listen[0].reply_after.as_deref(), Some("validate"));
+    assert_eq!(config.listen[0].reply_within, Duration::from_secs(5));
     assert_eq!(config.listen[1].reply_after, None);
     assert_eq!(config.listen[1].messages, MessageConfig::default());
     assert_eq!(config.state, Some("/var/lib/ordo-gateway".into()));
@@ -266,7 +263,7 @@ fn a_wait_for_a_stage_needs_a_name_and_a_time_within_the_limit() {
     let listen = "cluster = ['a:1']\n[[listen]]\naddress = '127.0.0.1:1'\ninterface = 'RAD'\nreply_within_ms = '2m'";
     assert_eq!(
         problems(listen),
-        ["listen[0].reply_within_ms is 120000; allowed: only with reply_after"]
+        ["listen[0].reply_within_ms is 120000; allowed: a number of milliseconds from 10 to 60000"]
     );
     assert_eq!(
         problems(&format!("{listen}\nreply_after = ''")),

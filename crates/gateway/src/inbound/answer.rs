@@ -260,6 +260,7 @@ impl<K: IngestSink> InboundListener<K> {
             .known_by(&known_by)
             .with_key(key);
         message.headers = headers_of(&self.messages.headers, &read);
+        message.awaits_verdict = self.tells_verdict(&read);
         let msh = read.msh();
         self.check_number(&msh)?;
         let is_reply = read

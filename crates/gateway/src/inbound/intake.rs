@@ -34,7 +34,7 @@ pub(super) type IngestResult = Result<IngestConfirmation, SendError>;
 pub(crate) struct IngestConfirmation {
     pub(super) sequence: u64,
     pub(super) duplicate: bool,
-    /// For a duplicate, whether the first copy of the message got a final rejection from a stage.
+    /// Whether the stages' verdict is still to be awaited, or the first copy of a duplicate got a final rejection.
     pub(super) verdict: StageVerdict,
 }
 
@@ -118,6 +118,7 @@ impl Future for InterfaceReceipt {
         let verdict = match self.receipt.rejection_reason() {
             Some(reason) => StageVerdict::Rejected(reason.to_owned()),
             None if original.is_unreadable => StageVerdict::Unreadable,
+            None if self.receipt.awaits_verdict() => StageVerdict::Awaited,
             None => StageVerdict::NotRejected,
         };
         Poll::Ready(Ok(IngestConfirmation {

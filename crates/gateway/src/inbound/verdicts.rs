@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use ordo_hl7::ack::{AckOutcome, AckRefusal, AckVerdict, ErrorCondition};
+use ordo_hl7::message::Hl7Message;
 use uuid::Uuid;
 
 use super::answer::asks_reply;
@@ -18,10 +19,12 @@ use crate::config::ListenerReplies;
 pub(super) enum StageVerdict {
     #[default]
     NotRejected,
+    /// The message is marked as awaiting its verdict, and must not be accepted before the cluster has given one.
+    Awaited,
     /// The message got a final rejection in a stage, for this reason.
     Rejected(String),
-    /// The message is a duplicate, and the node could not read the history of the message that was accepted first, so
-    /// the verdict is unknown.
+    /// The verdict is unknown, for example because the node could not read the history of the message that a duplicate
+    /// repeats.
     Unreadable,
 }
 
@@ -53,8 +56,17 @@ impl InboundMessageResult {
 }
 
 impl<K: IngestSink> InboundListener<K> {
-    /// If the listener has `reply_after`, waits until the frame's messages have left that stage, and sets the `verdict`
-    /// of the rejected ones. Only stored messages that get a reply are waited for.
+    /// Returns true if a message's sender is told either verdict. A sender that takes silence for an acceptance may
+    /// never read a refusal.
+    pub(super) fn tells_verdict(&self, message: &Hl7Message<'_>) -> bool {
+        self.stage_wait.is_some()
+            && (self.messages.replies == ListenerReplies::Always
+                || asks_reply(message, AckVerdict::Reject)
+                    && asks_reply(message, AckVerdict::Accept))
+    }
+
+    /// Waits until the frame's messages have left the stage that gives the verdict, and sets their `verdict`. That
+    /// concerns the marked messages, and with `reply_after` every stored message that may get a reply.
     pub(super) async fn await_verdicts(
         &self,
         payloads: &[Bytes],
@@ -67,23 +79,31 @@ impl<K: IngestSink> InboundListener<K> {
         for (at, message) in messages.iter().enumerate() {
             if let Some((id, sequence)) = message.stored_as
                 && let Some(interface) = &message.interface
-                && message.verdict == StageVerdict::NotRejected
-                && let Ok(read) = self.parse_for_reply(&payloads[at])
-                && (self.messages.replies == ListenerReplies::Always
-                    || asks_reply(&read, AckVerdict::Reject)
-                    || asks_reply(&read, AckVerdict::Accept))
+                && (message.verdict == StageVerdict::Awaited
+                    || message.verdict == StageVerdict::NotRejected
+                        && stage_wait.names_stage()
+                        && self.may_get_reply(&payloads[at]))
             {
                 awaited.push(AwaitedInboundMessage {
                     index: at,
                     interface,
                     id,
                     sequence,
+                    is_marked: message.verdict == StageVerdict::Awaited,
                 });
             }
         }
-        for (at, reason) in stage_wait.rejections(&awaited).await {
-            messages[at].verdict = StageVerdict::Rejected(reason);
+        for (at, verdict) in stage_wait.verdicts(&awaited).await {
+            messages[at].verdict = verdict;
         }
+    }
+
+    fn may_get_reply(&self, payload: &[u8]) -> bool {
+        self.parse_for_reply(payload).is_ok_and(|read| {
+            self.messages.replies == ListenerReplies::Always
+                || asks_reply(&read, AckVerdict::Reject)
+                || asks_reply(&read, AckVerdict::Accept)
+        })
     }
 
     /// Returns the refusal that replaces a stored message's acceptance because of a stage's verdict, and counts the
@@ -103,9 +123,9 @@ impl<K: IngestSink> InboundListener<K> {
                     text,
                 )))
             }
-            StageVerdict::Unreadable => {
+            StageVerdict::Unreadable | StageVerdict::Awaited => {
                 self.metrics.refused(interface, "ORIGINAL_UNREADABLE");
-                let text = "the message is a duplicate, and it is not known whether its original was rejected; send it again";
+                let text = "the message is stored, but it is not known whether it was rejected; send it again";
                 Some(AckOutcome::Failed(AckRefusal::new(
                     ErrorCondition::Internal,
                     text,

@@ -19,10 +19,12 @@ pub type WaitKey = (InterfaceId, u64);
 
 /// A call that waits until some messages of one interface have left a stage.
 pub struct OutcomeWait {
-    pub(crate) stage: String,
+    /// The stage's name, or `None` for each message's last stage with `on_reject = final`.
+    pub(crate) stage: Option<String>,
     pub(crate) sequences: Vec<Sequence>,
-    /// Receives the progress of each message in `sequences` when the wait ends.
-    pub(crate) done: oneshot::Sender<Vec<StageProgress>>,
+    /// Receives the progress of each message in `sequences` when the wait ends, and whether the message was then
+    /// marked as awaiting its verdict.
+    pub(crate) done: oneshot::Sender<Vec<(StageProgress, bool)>>,
 }
 
 /// A message's progress relative to the stage that a caller waits for.
@@ -78,7 +80,7 @@ impl OutcomeWaits {
         };
         self.awaited -= wait.sequences.len();
         let progress = wait.sequences.iter().enumerate().map(|(at, sequence)| {
-            match progress_of(view, key.0, &wait.stage, *sequence) {
+            match progress_of(view, key.0, wait.stage.as_deref(), *sequence) {
                 // The message was delayed at an earlier check, and the delay has ended while the call waited for later
                 // messages.
                 StageProgress::Pending if at < settled => StageProgress::Delayed,
@@ -86,7 +88,11 @@ impl OutcomeWaits {
                 progress => progress,
             }
         });
-        let progress = progress.collect();
+        let interface = view.state.interface(key.0);
+        let marks = wait.sequences.iter().map(|sequence| {
+            interface.is_some_and(|interface| interface.is_verdict_awaited(*sequence))
+        });
+        let progress = progress.zip(marks).collect();
         // The caller may have disconnected.
         let _ = wait.done.send(progress);
     }
@@ -118,7 +124,7 @@ impl OutcomeWaits {
             return;
         };
         let is_settled = |sequence: &&Sequence| {
-            progress_of(view, key.0, &wait.stage, **sequence) != StageProgress::Pending
+            progress_of(view, key.0, wait.stage.as_deref(), **sequence) != StageProgress::Pending
         };
         let left = wait.sequences[*settled..].iter();
         *settled += left.take_while(is_settled).count();
@@ -131,24 +137,31 @@ impl OutcomeWaits {
 fn progress_of(
     view: &LeaderView<'_>,
     id: InterfaceId,
-    stage: &str,
+    stage: Option<&str>,
     sequence: Sequence,
 ) -> StageProgress {
     let interface = view.state.interface(id);
     let Some(interface) = interface.filter(|interface| sequence <= interface.last_sequence) else {
         return StageProgress::Unknown;
     };
-    let Some(awaited) = final_stage(interface, stage) else {
+    let named = stage.map(|name| final_stage(interface, name));
+    if named == Some(None) && !interface.config.has_verdicts() {
         return StageProgress::NotFinal;
-    };
+    }
+    // Even if the named stage is the wrong one, another may have rejected the message.
     let Some(slot) = interface.slot(sequence) else {
         return StageProgress::InHistory;
     };
     if slot.status == Status::Parked || slot.given_up() == Some(GiveUpCause::Rejected) {
         return StageProgress::InHistory;
     }
+    let awaited = match named {
+        Some(None) => return StageProgress::NotFinal,
+        Some(awaited) => awaited,
+        None => interface.verdict_stage(slot),
+    };
     let stages = interface.stages_left(slot);
-    let last = stages.iter().position(|stage| *stage == awaited);
+    let last = stages.iter().position(|stage| Some(*stage) == awaited);
     let (Some(last), Status::Pending) = (last, slot.status) else {
         return StageProgress::Done;
     };

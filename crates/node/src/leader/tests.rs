@@ -141,6 +141,7 @@ fn message(interface: InterfaceId, id: u128, bytes: usize) -> Ingest {
         session: None,
         key: None,
         lookup: ordo_core::Lookup::Skipped,
+        awaits_verdict: false,
     }
 }
 

@@ -595,7 +595,7 @@ impl InterfaceExamination<'_> {
         let head = interface.slot(interface.watermark.next());
         let is_blocked =
             head.and_then(|head| interface.wait_of(head)) == Some(ReleaseWait::DeadLetters);
-        let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
+        let is_halted = interface.dead_letters.capped_len() as u64 > self.dead_letters_allowed;
         let waiting = if is_blocked { interface.window() } else { 0 };
         (is_blocked || is_halted || interface.dead_letters_full())
             .then(|| InterfaceFinding::new(ProblemKind::DeadLetterCap, 0, waiting))
@@ -625,7 +625,7 @@ impl InterfaceExamination<'_> {
         let config = &self.interface.config;
         let admitted = self.view.admission?.of(interface.id)?;
         let (reason, lasting) = admitted.ongoing_refusal()?;
-        let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
+        let is_halted = interface.dead_letters.capped_len() as u64 > self.dead_letters_allowed;
         let state = match reason {
             v1::Reason::Paused if interface.forwarding => sender_refused::SWITCHED_BACK,
             v1::Reason::Paused if interface.first_sequence_pending => {

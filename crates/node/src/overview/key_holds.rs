@@ -3,6 +3,7 @@
 use super::cause::FindingReason;
 use super::findings::{AffectedMessage, InterfaceExamination, InterfaceFinding};
 use crate::leader::LeaderView;
+use ordo_core::limits::DEAD_LETTER_GROUPS_LISTED;
 use ordo_core::{
     DeadLetterGroupId, DeadLetterKey, DeadLetterPlace, DeadLetterSummary, DestinationNumber,
     FailCause, Interface, InterfaceId,
@@ -63,7 +64,8 @@ impl InterfaceExamination<'_> {
     ///
     /// A group counts only the dead letters that its commands act on. The count leaves out parked messages and the dead
     /// letters that hold their keys, which only a decision about the key resolves, and dead letters that are being
-    /// redriven. Parked messages count as waiting for their keys instead.
+    /// redriven. Parked messages count as waiting for their keys instead, and final rejections belong to the problem
+    /// of their stage or receiver.
     pub(super) fn add_dead_letters(&self, found: &mut Vec<InterfaceFinding>) {
         let interface = self.interface;
         let outages = found.iter().filter(|finding| finding.outage.is_some());
@@ -91,6 +93,7 @@ impl InterfaceExamination<'_> {
             })
         });
         let redriven = interface.dead_letters.being_redriven();
+        let redriven = redriven.filter(|dead_letter| !dead_letter.cause.is_final_rejection());
         for dead_letter in parked
             .take(HOLDS_EXAMINED_MAX)
             .chain(redriven.take(HOLDS_EXAMINED_MAX))
@@ -99,8 +102,12 @@ impl InterfaceExamination<'_> {
                 .entry(dead_letter.group().id(&interface.config))
                 .or_default() += 1;
         }
-        let mut others = interface.dead_letters.len() as u64;
-        for group in interface.dead_letter_groups().take(self.groups_max) {
+        let mut others = interface.dead_letters.capped_len() as u64;
+        let groups = interface
+            .dead_letter_groups()
+            .take(DEAD_LETTER_GROUPS_LISTED);
+        let groups = groups.filter(|group| !group.cause.is_final_rejection());
+        for group in groups.take(self.groups_max) {
             others = others.saturating_sub(group.count);
             let count = group
                 .count

@@ -1,5 +1,5 @@
 //! Combines a dependency's outage into one problem. The problem covers the messages that wait for the circuit breaker,
-//! the *casualties* (messages that have failed permanently in the outage), and the listed final rejections.
+//! the *casualties* (messages that have failed permanently in the outage), and the final rejections.
 //!
 //! Each interface contributes its own part, so a caller's scope limits the counts and the reason as for any problem.
 //! Whether the outage is still going on is known only when all parts are collected; see [`conclude`].
@@ -11,9 +11,10 @@ use super::survey::SurveyRow;
 use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
+use ordo_core::limits::REJECTION_ALARM_MS;
 use ordo_core::{
     Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface,
-    InterfaceId, RejectionPlace, Sequence, UncountedFailure, WallTime,
+    InterfaceId, Sequence, UncountedFailure, WallTime,
 };
 use ordo_wire::v1::{self, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,8 @@ pub(crate) struct Casualties {
     unread_breakers: Vec<DependencyId>,
     by_interface: FixedMap<InterfaceId, Vec<Casualty>>,
     failing: BTreeSet<DependencyId>,
+    /// The dependencies that keep failing, each with the interfaces of its recent failures, resolved or not.
+    still_failing: BTreeMap<DependencyId, BTreeSet<InterfaceId>>,
 }
 
 /// A message that has failed permanently during an outage of a dependency.
@@ -67,7 +70,10 @@ pub(super) struct OutagePart {
     /// The messages that wait for the circuit breaker. They are added to the interface's list of affected messages
     /// (`members`) if the dependency is failing.
     excused: Vec<AffectedMessage>,
-    /// Number of final rejections that are listed for an operator. There can be a million, so they are not kept in the
+    /// True if the interface's senders are told of the dependency's rejections, which are too many. Those messages need
+    /// no operator, so they are not counted.
+    is_rejecting: bool,
+    /// Number of final rejections that need an operator. There can be a million, so they are not kept in the
     /// interface's list of affected messages (`members`).
     pub(super) rejections: u64,
     /// Number of messages parked behind keys that are held by messages which failed in this outage.
@@ -110,6 +116,10 @@ impl Casualties {
         if is_failing {
             self.failing.insert(dependency);
         }
+        if breaker.keeps_failing(view.cluster_time()) {
+            let interfaces = breaker.recent_failures().map(|(id, _)| id).collect();
+            self.still_failing.insert(dependency, interfaces);
+        }
         for (id, at) in breaker.casualties() {
             let is_current = is_failing && recent.contains(&(id, at));
             self.by_interface.entry(id).or_default().push(Casualty {
@@ -143,6 +153,7 @@ impl OutageFindings {
                     dependency,
                     reasons: Vec::new(),
                     excused: Vec::new(),
+                    is_rejecting: false,
                     rejections: 0,
                     parked: 0,
                     presumed_kind: ProblemKind::Unspecified,
@@ -182,7 +193,9 @@ impl InterfaceExamination<'_> {
         {
             self.add_casualties(&mut parts, casualties);
         }
-        self.add_rejections(&mut parts);
+        self.add_listed_rejections(&mut parts);
+        self.add_untold_rejections(&mut parts);
+        self.add_rejection_alarms(&mut parts);
         parts
             .0
             .into_values()
@@ -255,7 +268,10 @@ impl InterfaceExamination<'_> {
         let mut unresolved: BTreeMap<DeadLetterKey, (&Casualty, u64, u64)> = casualties
             .iter()
             .filter(|casualty| {
-                interface.is_unresolved(casualty.at) && !interface.is_listed(casualty.at)
+                let dead_letter = interface.dead_letters.get(casualty.at);
+                interface.is_unresolved(casualty.at)
+                    && !interface.is_listed(casualty.at)
+                    && !dead_letter.is_some_and(|it| it.cause.is_final_rejection())
             })
             .map(|casualty| (casualty.at, (casualty, 0, 0)))
             .collect();
@@ -289,19 +305,65 @@ impl InterfaceExamination<'_> {
         }
     }
 
-    /// Adds the interface's final rejections that are listed for an operator. Rejections that were only just listed are
+    /// Adds the dead letters of final rejections. Their senders hold an acceptance, so they are reported at once.
+    fn add_untold_rejections(&self, parts: &mut OutageFindings) {
+        let interface = self.interface;
+        for (place, keys) in interface.dead_letters.untold() {
+            let dependency = interface.rejecting_dependency(place);
+            let (finding, part) = parts.of(dependency, Some(place));
+            raise_kind(&mut finding.kind, ProblemKind::ManyRejections);
+            finding.count += keys.len() as u64;
+            part.rejections += keys.len() as u64;
+            if let Some(newest) = keys.last().and_then(|at| self.failure_of(*at)) {
+                part.reasons.push((newest.1, false));
+            }
+        }
+    }
+
+    /// Raises the alarm for a dependency that finally rejects many messages, whether or not the senders are told. If
+    /// they are, an operator has nothing to resolve, so the alarm ends when messages pass again, or after a time.
+    fn add_rejection_alarms(&self, parts: &mut OutageFindings) {
+        let interface = self.interface;
+        for (place, latest) in &interface.final_rejections.latest {
+            let dependency = latest.dependency;
+            let Some(recent) = self.casualties.still_failing.get(&dependency) else {
+                continue;
+            };
+            let is_open = parts
+                .0
+                .get(&dependency)
+                .is_some_and(|it| it.1.rejections > 0);
+            let is_told = latest.told.is_some() && self.view.age_ms(latest.at) < REJECTION_ALARM_MS;
+            let is_part = latest.alarm_since.is_some() || recent.contains(&interface.id);
+            if !is_part || !(is_told || is_open && self.casualties.failing.contains(&dependency)) {
+                continue;
+            }
+            let place = place.in_config(&interface.config);
+            let (finding, part) = parts.of(dependency, place);
+            if let Some((_, reason)) = &latest.told {
+                part.is_rejecting = true;
+                let reason = FindingReason::Text(reason.as_str().into());
+                part.reasons.push((reason, true));
+            }
+            let Some(since) = latest.alarm_since else {
+                continue;
+            };
+            if finding.since_ms == 0 {
+                finding.since_ms = self.view.time_ms(since);
+            }
+            if self.has_lasted(finding) {
+                raise_kind(&mut part.presumed_kind, ProblemKind::DependencyFailing);
+                part.has_open_tries |= place.is_some_and(|place| self.has_open_tries(place, since));
+            }
+        }
+    }
+
+    /// Adds the interface's final rejections that feature level 9 has listed. Rejections that were only just listed are
     /// not reported yet, because the listing is withdrawn if the tries that were in flight pass.
-    fn add_rejections(&self, parts: &mut OutageFindings) {
+    fn add_listed_rejections(&self, parts: &mut OutageFindings) {
         let config = &self.interface.config;
         for (dependency, alarm) in &self.interface.final_rejections.alarms {
-            let place = match &alarm.place {
-                RejectionPlace::Stage(name) => {
-                    config.stage_number(name).map(DeadLetterPlace::Stage)
-                }
-                RejectionPlace::Destination(name) => config
-                    .destination_number(name)
-                    .map(DeadLetterPlace::Destination),
-            };
+            let place = alarm.place.in_config(config);
             let (finding, part) = parts.of(*dependency, place);
             let since_ms = self.view.time_ms(alarm.since);
             if self.has_lasted(&InterfaceFinding::new(
@@ -396,7 +458,9 @@ pub(super) fn conclude(rows: &mut [SurveyRow]) {
                 part.reasons.retain(|(_, is_current)| !is_current);
             }
             finding.kind != ProblemKind::Unspecified
-                && (part.rejections > 0 || !finding.members.is_empty())
+                && (part.rejections > 0
+                    || !finding.members.is_empty()
+                    || part.is_rejecting && finding.kind == ProblemKind::DependencyFailing)
         });
         for finding in &mut row.findings {
             let destination = match (finding.kind, finding.place) {

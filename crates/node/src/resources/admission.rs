@@ -198,7 +198,7 @@ impl Admission {
             last: AtomicU64::new(interface.last_sequence.0),
             watermark: AtomicU64::new(interface.watermark.0),
             finished: AtomicU64::new(interface.finished_through().0),
-            dead_letters: AtomicU64::new(interface.dead_letters.len() as u64),
+            dead_letters: AtomicU64::new(interface.dead_letters.capped_len() as u64),
             in_flight: AtomicU64::new(0),
             in_flight_bytes: AtomicU64::new(0),
             refusals: Mutex::default(),
@@ -388,8 +388,10 @@ impl InterfaceView {
             .store(interface.watermark.0, Ordering::Release);
         self.finished
             .store(interface.finished_through().0, Ordering::Release);
-        self.dead_letters
-            .store(interface.dead_letters.len() as u64, Ordering::Relaxed);
+        self.dead_letters.store(
+            interface.dead_letters.capped_len() as u64,
+            Ordering::Relaxed,
+        );
     }
 
     /// Updates this view with the interface's configuration and with its quarantine, hold and switch-back status.

@@ -61,6 +61,7 @@ fn history(peers: &[PeerConfig]) -> Vec<Entry> {
             session: None,
             key: None,
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         }))
     };
     let create = Command::CreateInterface(Box::new(CreateInterface {

@@ -52,12 +52,15 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
         ProblemKind::DependencyHangs => {
             "Check the receiver and its consumer, and restart the one that hangs. The messages then continue by themselves."
         }
+        ProblemKind::DependencyFailing if problem.count == 0 => {
+            "Fix the cause. The senders were told of the rejections, and can then send the same messages again."
+        }
         ProblemKind::FailureBurst => {
             "Check what this interface's sender is sending. The waiting messages are retried automatically."
         }
         ProblemKind::ManyRejections => {
-            "The reasons show whether the messages or their check were at fault. They stay listed, and their interfaces' \
-             payloads do not expire, until they are sent or dismissed."
+            "The reasons show whether the messages or their check were at fault. Send the messages again, or have their \
+             senders correct them, before their records expire."
         }
         ProblemKind::DependencyFailing if problem.destination.is_empty() => {
             "Fix the cause. Until then, every message fails that no circuit breaker holds back."

@@ -139,8 +139,8 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             dependency(problem)
         ),
         ProblemKind::ManyRejections => format!(
-            "{who} {have} {} from a time when {} rejected unusually many",
-            counted(problem.count, "finally rejected message"),
+            "{who} {have} {} that {} has finally rejected without the sender being told",
+            counted(problem.count, "message"),
             dependency(problem)
         ),
         ProblemKind::FailedInOutage => format!(

@@ -3,7 +3,7 @@
 //!
 //! A single repair must cover all failed messages of an interface, or they would not arrive in order of origin. A
 //! redrive accepts only dead letters, and a resend accepts no dead letters, so an interface with both dead letters and
-//! final rejections is reprocessed.
+//! the final rejections that feature level 9 has listed is reprocessed.
 
 use std::collections::BTreeMap;
 
@@ -170,11 +170,10 @@ fn is_about_rejections(risk: &str) -> bool {
 }
 
 fn kind_of_repair(holds: &[PlannedHold]) -> RepairKind {
-    let has_passed_stages =
-        |hold: &PlannedHold| hold.final_rejection && !hold.destination.is_empty();
+    let has_passed_stages = |hold: &PlannedHold| hold.is_listed && !hold.destination.is_empty();
     if holds.iter().all(has_passed_stages) {
         RepairKind::Resend
-    } else if holds.iter().any(|hold| hold.final_rejection) {
+    } else if holds.iter().any(|hold| hold.is_listed) {
         RepairKind::Reprocess
     } else {
         RepairKind::Redrive

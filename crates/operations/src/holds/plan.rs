@@ -88,6 +88,9 @@ pub struct PlannedHold {
     pub redriven: bool,
     /// True if it is a final rejection.
     pub final_rejection: bool,
+    /// True if it is a final rejection without a dead letter, which feature level 9 has listed.
+    #[serde(skip)]
+    pub(super) is_listed: bool,
     /// The index of the repair that covers its interface.
     #[serde(skip)]
     pub(super) repair: Option<usize>,
@@ -289,6 +292,7 @@ impl HoldPlan {
             redriven: held.is_dead_letter
                 || held.is_final_rejection && decision == HoldAction::Retry,
             final_rejection: held.is_final_rejection,
+            is_listed: held.is_final_rejection && !held.is_dead_letter,
             repair: None,
             origin: held.origin,
         });

@@ -80,6 +80,7 @@ fn read_ingest(mut fields: FieldReader<'_>, entry: &Bytes, to: &mut Vec<Command>
     let received = Sequence(fields.number(tag::HEARD_SEQUENCE));
     let key = message_key(fields.bytes(tag::KEY).unwrap_or_default()).ok()?;
     let lookup = super::from_proto::lookup(fields.number(tag::LOOKUP));
+    let awaits_verdict = fields.number(tag::AWAITS_VERDICT) != 0;
     fields.end()?;
     push_with(to, || {
         Command::Ingest(Ingest {
@@ -92,6 +93,7 @@ fn read_ingest(mut fields: FieldReader<'_>, entry: &Bytes, to: &mut Vec<Command>
             session: session.map(|session| (ProducerSession(session), received)),
             key,
             lookup,
+            awaits_verdict,
         })
     });
     Some(())
@@ -117,6 +119,7 @@ fn write_ingest(to: &mut EncodedMessage, c: &Ingest) -> bool {
             to.bytes(tag::KEY, key.bytes());
         }
         to.number(tag::LOOKUP, super::to_proto::lookup_to_proto(c.lookup));
+        to.number(tag::AWAITS_VERDICT, u64::from(c.awaits_verdict));
     });
     true
 }
@@ -310,6 +313,7 @@ mod tests {
             session: Some((ProducerSession(NonZeroU64::MIN), Sequence(5))),
             key: key.clone(),
             lookup: ordo_core::Lookup::Found(Sequence(1)),
+            awaits_verdict: true,
         });
         let outcome = Outcome::Complete {
             payload: Some(payload),

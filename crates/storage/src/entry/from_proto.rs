@@ -38,6 +38,10 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 message_id: MessageId(uuid(&c.message_id, "message_id")?),
                 numbered: (c.producer, c.producer_sequence),
             }),
+            From::ForgoVerdicts(c) => Command::ForgoVerdicts(ordo_core::ForgoVerdicts {
+                interface: interface(&c.interface_id)?,
+                sequences: c.sequences.into_iter().map(Sequence).collect(),
+            }),
             From::Report(c) => Command::Report(report_from_proto(c)?),
             From::Loss(c) => Command::Loss(Loss {
                 interface: interface(&c.interface_id)?,
@@ -494,6 +498,7 @@ fn ingest_from_proto(c: proto::Ingest) -> Result<Ingest, DecodeError> {
         session: NonZeroU64::new(c.session)
             .map(|session| (ProducerSession(session), Sequence(c.heard_sequence))),
         lookup: lookup(c.lookup),
+        awaits_verdict: c.awaits_verdict,
     })
 }
 

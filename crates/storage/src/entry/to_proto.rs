@@ -24,6 +24,10 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             producer: c.numbered.0.clone(),
             producer_sequence: c.numbered.1,
         }),
+        Command::ForgoVerdicts(c) => To::ForgoVerdicts(proto::ForgoVerdicts {
+            interface_id: id(c.interface.0),
+            sequences: c.sequences.iter().map(|sequence| sequence.0).collect(),
+        }),
         Command::Report(c) => To::Report(report_to_proto(c)),
         Command::Loss(c) => To::Loss(proto::Loss {
             interface_id: id(c.interface.0),
@@ -455,6 +459,7 @@ fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
         session,
         heard_sequence: received,
         lookup: lookup_to_proto(c.lookup),
+        awaits_verdict: c.awaits_verdict,
         key: key_to_proto(c.key.as_ref()),
     }
 }

@@ -14,10 +14,11 @@
 mod level_6;
 mod level_7;
 mod level_8;
+mod senders;
 
 use ordo_core::{
     BlockAbsence, Breaker, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
-    DestinationExtension, DestinationReplies, DestinationSet, EventRow, IdVariant,
+    DestinationExtension, DestinationReplies, DestinationSet, EventRow, FinalRejections, IdVariant,
     ImpliedSettlement, Key, MessageDetails, PayloadRow, Producer, ReceiverProgress, Record,
     Repairs, RestoreState, Row, Sequence, Settlement, Slot, StageState, TimeOrder, WallTime,
 };
@@ -92,8 +93,11 @@ const WITH_LEVEL_7: u8 = 11;
 /// The row version of a stage, destination or slot that begins with the fields of feature level 8, followed by a
 /// complete row of an earlier version.
 const WITH_LEVEL_8: u8 = 12;
+/// The row version of a slot, dead letter, record or variant that begins with what a final rejection means for the
+/// sender, followed by a complete row of an earlier version. Since feature level 10.
+const WITH_SENDER: u8 = 14;
 /// The highest row version that any kind uses.
-const HIGHEST: u8 = 12;
+const HIGHEST: u8 = 14;
 /// A fixed, randomly chosen trailer for stored payloads. If a payload ends in this mark, the byte before the mark
 /// identifies the payload's writer: 0 for ingest, or n for stage n - 1.
 const MARK: [u8; 16] = [
@@ -118,7 +122,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Clock(row) => encode_fields(row, out),
         Row::PrefixOwner(row) => encode_fields(row, out),
         Row::Breaker(row) => encode_extended(row, &[], &row.extension, out),
-        Row::FinalRejections(row) => encode_fields(row, out),
+        Row::FinalRejections(row) => encode_extended(row, &[], &row.latest, out),
         Row::ListedRejection(row) => encode_fields(row, out),
         Row::Level(row) => encode_fields(row, out),
         Row::OutcomesIndexedAfter(row) => encode_fields(row, out),
@@ -175,6 +179,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
     level_6::prepend(row, out);
     level_7::prepend(row, out);
     level_8::prepend(row, out);
+    senders::prepend(row, out);
 }
 
 /// Inserts `version` and the encoded `fields` before the row in `out`. Works in place, because the caller reuses the
@@ -195,6 +200,16 @@ fn append_fields(version: u8, fields: &impl Serialize, out: &mut Vec<u8>) {
 /// # Errors
 /// If the bytes are not a possible output of [`encode`] for the key's kind.
 pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
+    match (key, bytes) {
+        (
+            Key::Slot(..) | Key::DeadLetter(..) | Key::Record(..) | Key::Variant(..),
+            [WITH_SENDER, rest @ ..],
+        ) => senders::decode(key, rest).ok_or(RowError::Unreadable(bytes.len())),
+        _ => decode_without_sender(key, bytes),
+    }
+}
+
+fn decode_without_sender(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     match (key, bytes) {
         (Key::Stage(..) | Key::Destination(..) | Key::Slot(..), [WITH_LEVEL_8, rest @ ..]) => {
             level_8::decode(key, rest).ok_or(RowError::Unreadable(bytes.len()))
@@ -250,7 +265,11 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             &[],
             |row: &mut Breaker, extension| row.extension = extension,
         )?)),
-        Key::FinalRejections(_) => Row::FinalRejections(decode_fields(bytes)?),
+        Key::FinalRejections(_) => Row::FinalRejections(Box::new(decode_extended(
+            bytes,
+            &[],
+            |row: &mut FinalRejections, latest| row.latest = latest,
+        )?)),
         Key::ListedRejection(..) => Row::ListedRejection(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::OutcomesIndexedAfter => Row::OutcomesIndexedAfter(decode_fields(bytes)?),

@@ -276,6 +276,7 @@ impl Node {
 fn ingest(n: u64) -> Command {
     Command::Ingest(ordo_core::Ingest {
         lookup: ordo_core::Lookup::Skipped,
+        awaits_verdict: false,
         interface: interface_id(1),
         message_id: ordo_core::MessageId(uuid::Uuid::from_u128(u128::from(n))),
         digest: ordo_core::Digest([0; 16]),

@@ -79,6 +79,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
             session: None,
             key: Some(key(n, messages)),
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         })
     };
     let mut commands: Vec<_> = (before + 1..=before + AT_ONCE).map(ingest).collect();

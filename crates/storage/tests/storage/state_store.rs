@@ -463,6 +463,7 @@ fn ingest(script: &Script, payload: Bytes, headers: Vec<ordo_core::Header>) -> o
 fn message(number: u128, payload: Bytes, headers: Vec<ordo_core::Header>) -> Command {
     Command::Ingest(ordo_core::Ingest {
         lookup: ordo_core::Lookup::Skipped,
+        awaits_verdict: false,
         interface: interface_id(1),
         message_id: ordo_core::MessageId(uuid::Uuid::from_u128(number)),
         digest: ordo_core::Digest([0; 16]),

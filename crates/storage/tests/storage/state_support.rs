@@ -201,6 +201,7 @@ impl Script {
             payload,
             key: message_key(number % 5),
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         })
     }
 

@@ -269,6 +269,7 @@ fn details(details: Option<&MessageDetails>, message: &model::Message, at: &str)
         "time of failure {at}"
     );
     assert_eq!(details.given_up, message.given_up, "given up {at}");
+    assert_eq!(details.sender, message.sender, "sender {at}");
 }
 
 /// Returns the sequence of the discarded message that `message` corrects. A copy corrects the same message as its

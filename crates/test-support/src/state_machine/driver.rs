@@ -92,7 +92,7 @@ pub struct OpDriver {
     pub bench: Bench,
     pub time: u64,
     /// Number of entries so far.
-    entries: u64,
+    pub(super) entries: u64,
 }
 
 impl OpDriver {

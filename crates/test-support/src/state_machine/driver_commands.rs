@@ -65,6 +65,7 @@ impl OpDriver {
                     }),
                     key: key.and_then(key_of),
                     lookup: ordo_core::Lookup::Skipped,
+                    awaits_verdict: self.entries.is_multiple_of(2),
                 })
             }
             Op::Refuse { id, producer, off } => Command::RefuseIngest(RefuseIngest {
@@ -368,6 +369,10 @@ impl OpDriver {
                     decision: decision(choice),
                 })
             }
+            Op::ForgoVerdict { at } => Command::ForgoVerdicts(ordo_core::ForgoVerdicts {
+                interface,
+                sequences: vec![Sequence(shifted(there?.watermark.0 + 1, *at))],
+            }),
             Op::Cancel { at, destination } => Command::Cancel(Cancel {
                 interface,
                 sequence: Sequence(shifted(there?.finished_through().0 + 1, *at)),

@@ -33,3 +33,4 @@ pub(super) const DEFER_RESETS_ATTEMPTS: FeatureLevel = FeatureLevel::V8;
 pub(super) const COPIES_OUTLIVE_DISCARDS: FeatureLevel = FeatureLevel::V9;
 pub(super) const WITHDRAWN_WRITES: FeatureLevel = FeatureLevel::V9;
 pub(super) const SINGLE_ORIGINALS: FeatureLevel = FeatureLevel::V9;
+pub(super) const AWAITED_VERDICTS: FeatureLevel = FeatureLevel::V10;

@@ -20,7 +20,8 @@
 //!   except `ack` must be for checkpoint + 1. A presented position acts as an acknowledgment.
 //! - 8, 9: FAILED, FILTERED and CANCELLED messages are released like READY ones. A FAILED message is released only
 //!   while the dead letters are within their cap and, if `on_failure` holds the message, only after a decision. A final
-//!   rejection is a failure that is discarded at once, unless the message is a redrive or a copy.
+//!   rejection holds nothing, and leaves a dead letter outside the cap unless its sender awaits the verdict. At level 9
+//!   it leaves none, and the rejection of a redrive or a copy is not final.
 //! - 10: A dead letter above the watermark is redriven under its own sequence. Otherwise the redrive is a new message
 //!   with a copy of the body.
 //! - 11: `complete` counts from any turn since the message entered the stage or was redriven. Every other report counts
@@ -36,7 +37,7 @@ use super::model_watch::ExpectedEvent;
 use bytes::Bytes;
 use ordo_core::{
     ConsumerId, Digest, EventKind, FailCause, FeatureLevel, GiveUpCause, Header, InterfaceConfig,
-    InterfaceId, MessageId, MessageKey, OnFailure, RunPosition, TryKind,
+    InterfaceId, MessageId, MessageKey, OnFailure, RunPosition, SenderState, TryKind,
 };
 use std::collections::BTreeSet;
 
@@ -274,7 +275,19 @@ pub struct Message {
     /// True if the message was discarded, so that a different payload under the same id is accepted as a correction.
     pub discarded: bool,
     pub corrects: Option<u64>,
+    /// What a final rejection of this message means for its sender.
+    pub sender: SenderState,
+    /// For a root, the latest final rejection that allowed a correction.
+    pub rejection: Option<Rejection>,
     pub events: Vec<EventKind>,
+}
+
+/// A final rejection after which the sender may send the message again, corrected or not.
+#[derive(Clone, Copy, Debug)]
+pub struct Rejection {
+    /// The dead letter, or `None` if the sender was told.
+    pub dead_letter: Option<(u64, Option<u8>)>,
+    pub session: Option<u64>,
 }
 
 impl Message {
@@ -444,8 +457,16 @@ impl InterfaceModel {
     }
 
     pub fn over_cap(&self) -> bool {
-        self.dead_letters.len() > self.config.dead_letters_max as usize
-            || self.dead_letter_bytes() > self.config.dead_letter_bytes_max
+        let (count, bytes) = self.capped();
+        count > self.config.dead_letters_max as usize || bytes > self.config.dead_letter_bytes_max
+    }
+
+    /// Returns the number and the total size of the dead letters that count toward the cap.
+    pub fn capped(&self) -> (usize, u64) {
+        let all = self.dead_letters.iter();
+        let capped = all.filter(|l| !l.cause.is_final_rejection());
+        let bytes = capped.clone().map(|l| l.message.body.payload.len() as u64);
+        (capped.count(), bytes.sum())
     }
 
     pub fn dead_letter(&self, key: (u64, Option<u8>)) -> Option<&DeadLetter> {
@@ -545,7 +566,9 @@ impl InterfaceModel {
         if self.dedup_evicted_through == self.last() && self.unreceived.is_empty() {
             self.sessions.clear();
         }
+        let before = self.forgotten;
         self.forgotten = self.forgotten.max(through.min(self.dedup_evicted_through));
+        self.expire_rejections(before);
     }
 
     /// Returns the sequence of the message with this id, if deduplication still knows the id (guarantee 4).
@@ -583,7 +606,7 @@ impl InterfaceModel {
             return (self.known(id), None);
         };
         let digest_of = |sequence: u64| self.message(sequence).expect("in range").digest;
-        match variants.into_iter().find(|s| digest_of(*s) == digest) {
+        match variants.into_iter().rfind(|s| digest_of(*s) == digest) {
             Some(same) => (Some(same), None),
             None if self.message(newest).expect("in range").discarded => (None, Some(newest)),
             None => (Some(newest), None),

@@ -96,6 +96,12 @@ impl Model {
         let reply = match command {
             Command::Ingest(c) => modelled.ingest(c)?,
             Command::RefuseIngest(c) => modelled.refuse_ingest(c)?,
+            Command::ForgoVerdicts(c) => {
+                c.sequences
+                    .iter()
+                    .for_each(|it| modelled.forgo_verdict(it.0));
+                Reply::Done
+            }
             Command::Report(c) => modelled.report(c, now)?,
             Command::Loss(c) => modelled.loss(c, now)?,
             Command::Grant(c) => modelled.grant(c, now)?,
@@ -233,6 +239,9 @@ impl Model {
                     c.reason.as_ref().map(|_| "ending a hold by its reason"),
                 )
             }
+            Command::ForgoVerdicts(_) => {
+                needs(levels::AWAITED_VERDICTS, Some("awaiting a verdict"))
+            }
             Command::Reprocess(_) => needs(levels::ORIGINALS, Some("reprocessing")),
             Command::DismissRejections(_) => {
                 needs(levels::LATE_REJECTIONS, Some("dismissing late rejections"))
@@ -345,7 +354,28 @@ impl InterfaceModel {
     }
 
     pub fn ingest(&mut self, c: &Ingest) -> Result<Reply, Refusal> {
+        let repeated = self.repeated_rejection(c);
+        let reply = self.ingest_as(c, repeated)?;
+        if let Reply::Ingested {
+            sequence,
+            duplicate: true,
+        } = reply
+            && !c.awaits_verdict
+        {
+            self.forgo_verdict(sequence.0);
+        }
+        Ok(reply)
+    }
+
+    /// Ingests a message. If it is validated again, `repeated` has the message that it replaces, and whether the sender
+    /// was told of the rejection.
+    pub fn ingest_as(
+        &mut self,
+        c: &Ingest,
+        repeated: Option<(u64, bool)>,
+    ) -> Result<Reply, Refusal> {
         let (known, corrects) = match c.lookup {
+            _ if repeated.is_some() => (None, repeated.map(|(newest, _)| newest)),
             Lookup::Found(sequence) => (Some(sequence.0), None),
             _ => self.look_up_incoming(c.message_id, c.digest),
         };
@@ -433,7 +463,7 @@ impl InterfaceModel {
         if !has_original || self.level < levels::SINGLE_ORIGINALS {
             self.stored.insert((sequence, 0, None));
         }
-        if c.lookup == Lookup::Absent {
+        if c.lookup == Lookup::Absent || repeated.is_some() && c.lookup != Lookup::Skipped {
             self.stored_ids.insert(c.stored_id(), Sequence(sequence));
         }
         if !c.headers.is_empty() {
@@ -484,8 +514,21 @@ impl InterfaceModel {
             variant: corrects.is_some(),
             discarded: false,
             corrects,
+            sender: if c.awaits_verdict
+                && self.level >= levels::AWAITED_VERDICTS
+                && repeated.is_none_or(|(_, was_told)| was_told)
+            {
+                ordo_core::SenderState::AwaitsVerdict
+            } else {
+                ordo_core::SenderState::Accepted
+            },
+            rejection: None,
             events: Vec::new(),
         });
+        let rejection = corrects.and_then(|old| self.message_mut(old).rejection);
+        if let Some(at) = rejection.and_then(|rejection| rejection.dead_letter) {
+            self.close_untold_rejection(at);
+        }
         Ok(Reply::Ingested {
             sequence: Sequence(self.last()),
             duplicate: false,

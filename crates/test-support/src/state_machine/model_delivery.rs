@@ -68,6 +68,11 @@ impl InterfaceModel {
         if matches!(c.kind, AnswerKind::Reject { .. })
             && self.is_final(self.config.destinations[number].on_reject, c.sequence.0)
         {
+            if self.level >= levels::AWAITED_VERDICTS
+                && let Some((_, reason)) = rejected
+            {
+                self.keep_untold_rejection(c.sequence.0, Some(number), reason);
+            }
             let failed = WatchKind::Skipped(Status::Failed(FailCause::DeliveryRejected));
             self.emit_watch_event(c.sequence.0, Some(number), failed);
             self.destinations[number].failures = 0;
@@ -462,6 +467,9 @@ impl InterfaceModel {
         dead_letter.attempts = 0;
         dead_letter.losses = 0;
         dead_letter.message.only_for = None;
+        if !cause.is_final_rejection() {
+            dead_letter.message.sender = ordo_core::SenderState::Accepted;
+        }
         dead_letter.message.named = Some(vec![destination]);
         if let Some((edit, body)) = self.destinations[number].edited.clone()
             && sequence == self.checkpoint(number) + 1
@@ -485,8 +493,8 @@ impl InterfaceModel {
     ) -> Result<(), Refusal> {
         if self.over_cap() {
             return Err(Refusal::DeadLettersFull {
-                count: self.dead_letters.len(),
-                bytes: self.dead_letter_bytes(),
+                count: self.capped().0,
+                bytes: self.capped().1,
             });
         }
         let by_operator = match self.destinations[number].tries.last() {

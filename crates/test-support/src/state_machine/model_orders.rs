@@ -139,8 +139,9 @@ impl InterfaceModel {
             session: None,
             key: order.key.clone(),
             lookup: c.lookup,
+            awaits_verdict: false,
         };
-        let reply = self.ingest(&message);
+        let reply = self.ingest_as(&message, None);
         if reply.is_err() {
             self.orders.insert(at, order);
         }

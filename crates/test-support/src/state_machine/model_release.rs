@@ -103,9 +103,9 @@ impl InterfaceModel {
         after
             .dead_letters
             .retain(|there| Some(there.key) != message.redrive_of);
-        let bytes = after.dead_letter_bytes() + message.body.payload.len() as u64;
-        after.dead_letters.len() < self.config.dead_letters_max as usize
-            && bytes <= self.config.dead_letter_bytes_max
+        let (count, bytes) = after.capped();
+        let bytes = bytes + message.body.payload.len() as u64;
+        count < self.config.dead_letters_max as usize && bytes <= self.config.dead_letter_bytes_max
     }
 
     /// Returns the failure hold that `config` imposes on the message: until an operator decides, or until a time.

@@ -6,9 +6,9 @@ use super::model::{Body, DeadLetter, InterfaceModel, Message, ModelWait, Status,
 use bytes::Bytes;
 use ordo_core::{
     BodyId, Cancel, DeadLetterKey, Decision, DestinationNumber, DiscardDeadLetters, Edit,
-    EventKind, FailCause, GiveUpCause, MessageId, MessageKey, OnReject, RedriveDeadLetter,
-    RedriveDeadLetters, Refusal, Reply, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
-    Sequence, Turn, WatchKind, merge_headers,
+    EventKind, GiveUpCause, MessageId, MessageKey, RedriveDeadLetter, RedriveDeadLetters, Refusal,
+    Reply, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Sequence, Turn, WatchKind,
+    merge_headers,
 };
 
 /// The key of a dead letter: the sequence, and the destination number if the message failed in delivery.
@@ -48,7 +48,7 @@ impl InterfaceModel {
     }
 
     /// Keeps the id of a message known to deduplication for another day after an operator has given up on the message.
-    fn retain_id(&mut self, root: u64, now: u64) {
+    pub fn retain_id(&mut self, root: u64, now: u64) {
         let is_known = self.is_known(root) || self.message_mut(root).variant;
         if is_known && self.level >= levels::RETAINED_IDS {
             self.message_mut(root).variant = true;
@@ -63,41 +63,21 @@ impl InterfaceModel {
         self.dead_letters
             .retain(|dead_letter| dead_letter.key != at);
         self.emit_watch_event(at.0, at.1.map(usize::from), WatchKind::Discarded);
-        self.let_correct(root);
+        self.let_correct(root, None);
         if self.is_in_place(at) {
             self.give_up(at.0, GiveUpCause::Discarded);
         }
     }
 
-    fn let_correct(&mut self, root: u64) {
+    pub fn let_correct(&mut self, root: u64, rejection: Option<super::model::Rejection>) {
         let sent_as = self.message(root).expect("in range").sent_as;
         let newest = self.variants(sent_as).last().copied();
         if newest.or_else(|| self.known(sent_as)) == Some(root) {
             let root = self.message_mut(root);
             root.variant = true;
             root.discarded = true;
+            root.rejection = rejection;
         }
-    }
-
-    /// Returns true if rejecting this message is a final rejection under the setting `on_reject`.
-    pub fn is_final(&self, on_reject: OnReject, sequence: u64) -> bool {
-        let message = self.message(sequence).expect("in range");
-        on_reject == OnReject::Final
-            && self.config.keep_payload_hours > 0
-            && message.redrive_of.is_none()
-            && message.resend_of.is_none()
-    }
-
-    /// Applies a stage's final rejection, which fails the message without a dead letter.
-    pub fn reject_finally(&mut self, sequence: u64, now: u64) {
-        let message = self.message_mut(sequence);
-        message.status = Status::Failed(FailCause::Rejected);
-        message.given_up = Some(GiveUpCause::Rejected);
-        message.events.push(EventKind::RejectionFinal);
-        let root = message.root;
-        self.emit_watch_event(sequence, None, WatchKind::Failed(FailCause::Rejected));
-        self.retain_id(root, now);
-        self.let_correct(root);
     }
 
     /// Discards several dead letters atomically: if one is refused, none is discarded.
@@ -152,6 +132,7 @@ impl InterfaceModel {
             .expect("it failed");
         dead_letter.redriven_as = Some(sequence);
         let failed = dead_letter.message.clone();
+        self.note_redrive(at);
         self.note_decision(sequence);
         let outages = self
             .stages
@@ -294,6 +275,9 @@ impl InterfaceModel {
                     dead_letter.parked = false;
                 }
             }
+            if let Some(at) = redriven {
+                self.note_redrive(at);
+            }
             again.id = id;
             again.session = None;
             self.push_copy(again);
@@ -301,7 +285,7 @@ impl InterfaceModel {
     }
 
     /// Appends a copy of a message at the tail, after resetting the fields that a copy does not inherit.
-    fn push_copy(&mut self, mut message: Message) {
+    pub fn push_copy(&mut self, mut message: Message) {
         message.ends = vec![None; self.destinations.len()];
         message.released = false;
         message.finished_at = None;
@@ -378,7 +362,10 @@ impl InterfaceModel {
         let message = self.message(given.0);
         match message.ok_or(Refusal::UnknownSequence(given, last))? {
             message if message.released => Err(Refusal::Released(given)),
-            message if message.given_up == Some(GiveUpCause::Rejected) => {
+            message
+                if message.given_up == Some(GiveUpCause::Rejected)
+                    && self.dead_letter((given.0, None)).is_none() =>
+            {
                 Err(Refusal::FinallyRejected(given))
             }
             message => Ok(message),
@@ -456,7 +443,9 @@ impl InterfaceModel {
         }
         let message = self.message_mut(sequence);
         message.turn += 1;
-        message.given_up = Some(by);
+        if message.given_up != Some(GiveUpCause::Rejected) {
+            message.given_up = Some(by);
+        }
         message.events.push(EventKind::GivenUp);
     }
 
@@ -646,7 +635,7 @@ impl InterfaceModel {
             again.headers_set = (0, 0);
             again.start_with(&self.list[self.list.len() - 1..]);
             again.only_for = None;
-            self.push_copy(again);
+            self.push_operators_copy(again, false);
         }
         Ok(reply)
     }
@@ -666,15 +655,10 @@ impl InterfaceModel {
             again.headers_set = size_of(&original.headers);
             again.start_with(&self.list);
             again.only_for = Some(named.clone());
-            let is_final =
-                |stage: &ordo_core::StageConfig| stage.on_reject == ordo_core::OnReject::Final;
-            if self.config.stages.iter().any(is_final) {
-                self.message_mut(again.root).discarded = false;
-            }
             if let Some(key) = &again.producer_key {
                 again.key.clone_from(key);
             }
-            self.push_copy(again);
+            self.push_operators_copy(again, true);
         }
         Ok(reply)
     }

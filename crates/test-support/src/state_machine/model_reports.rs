@@ -114,6 +114,7 @@ impl InterfaceModel {
                     key: key.as_ref(),
                 };
                 self.complete(sequence, &done)?;
+                self.settle_verdict(sequence);
             }
             Outcome::Retry { reason, jitter } => {
                 message.attempts += 1;
@@ -136,7 +137,7 @@ impl InterfaceModel {
                 message.attempts += 1;
                 message.events.push(EventKind::Rejected);
                 if self.is_final(self.stages[stage].config.on_reject, sequence) {
-                    self.reject_finally(sequence, now);
+                    self.reject_finally(sequence, reason, now);
                 } else {
                     self.fail(sequence, FailCause::Rejected, reason);
                 }

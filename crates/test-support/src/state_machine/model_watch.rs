@@ -22,7 +22,7 @@ impl InterfaceModel {
     pub fn emit_watch_event(&mut self, sequence: u64, destination: Option<usize>, kind: WatchKind) {
         let message = self.message(sequence).expect("in range");
         let may_come = match kind {
-            WatchKind::Failed(_) => !message.is_without_dead_letter(),
+            WatchKind::Failed(_) => self.dead_letter((sequence, None)).is_some(),
             WatchKind::Skipped(ordo_core::Status::Failed(_) | ordo_core::Status::Parked)
             | WatchKind::Cancelled => self.may_come(sequence),
             WatchKind::Discarded => {

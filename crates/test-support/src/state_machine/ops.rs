@@ -137,6 +137,10 @@ pub enum Op {
         old: bool,
         choice: Choice,
     },
+    ForgoVerdict {
+        /// The offset of the message, counted from the first unreleased message.
+        at: i8,
+    },
     Cancel {
         /// The offset of the message to cancel, counted from the first unfinished message.
         at: i8,

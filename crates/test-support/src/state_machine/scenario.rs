@@ -39,6 +39,7 @@
 //! present DESTINATION SEQUENCE [incarnation=..] [acknowledged=SEQUENCE] [epoch=..]      at level 8
 //! interface .. final keep_payload= | listed | failing | dismiss SEQUENCE[/DESTINATION]      at level 9
 //! interface .. defaults                         breaker= and delivery_losses= are not set, rather than off
+//! ingest .. awaits | forgo SEQUENCE             the sender awaits the verdict, or no longer does; at level 10
 //! mark | complete|ack .. since_mark             the try began at the mark, and not just before its report
 //! use INTERFACE                                 for the next lines, in place of the one that was created last
 //! headers SEQUENCE | kept SEQUENCE
@@ -396,8 +397,13 @@ impl Scenario {
                     session: words.session(),
                     key: words.key(),
                     lookup: ordo_core::Lookup::Skipped,
+                    awaits_verdict: words.has("awaits"),
                 })
             }
+            "forgo" => Command::ForgoVerdicts(ordo_core::ForgoVerdicts {
+                interface: self.id(words),
+                sequences: vec![Sequence(words.number(1))],
+            }),
             "refuse" => Command::RefuseIngest(RefuseIngest {
                 interface: self.id(words),
                 message_id: MessageId(id_of(words.at(1))),

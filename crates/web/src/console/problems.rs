@@ -136,6 +136,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     match (problem.kind.as_str(), only.is_some()) {
         _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
         ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],
+        ("dependency_failing", _) if problem.count == 0 && problem.waiting == 0 => Vec::new(),
         ("dependency_failing" | "failure_burst" | "failed_in_outage" | "many_rejections", _) => {
             let mut buttons = vec![button("Show messages", "/holds", &its_holds)];
             if problem.waiting > 0 {

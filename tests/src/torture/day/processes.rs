@@ -57,7 +57,7 @@ impl Processes {
         for (number, (listener, http)) in listeners.iter().zip(&gateway_pages).enumerate() {
             let mut config = format!(
                 "cluster = {cluster:?}\nhttp = '{http}'\n[[listen]]\naddress = '{listener}'\ninterface = 'in/{{MSH-4}}'\n\
-                 key = 'PID-3'\nheaders = ['MSH-10']\nreply_after = 'validate'\n"
+                 key = 'PID-3'\nheaders = ['MSH-10']\n"
             );
             for (name, laboratory) in LABORATORIES.iter().zip(&neighbors.laboratories) {
                 config += &format!(

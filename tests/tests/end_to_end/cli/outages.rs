@@ -187,26 +187,35 @@ async fn final_rejections_are_sent_or_dismissed(place: Place) {
             shell.ok(&update).await;
         }
     }
-    let send = "send() { echo $2 | ordo produce $1 --key $3; }";
-    let orders = "for n in 1 2 3 4; do send only $n $n; send invalid $n $n; done";
-    let mixed = "send mixed 1 A; send mixed crash B; send mixed 3 C; send mixed 4 A";
-    shell.ok(&format!("touch broken; {send}; {orders}")).await;
+    // This producer awaits no verdict, so every rejection is left to the operator.
+    let producer = shell.nodes.cluster().unwrap().producer().start().unwrap();
+    let send = async |name: &str, payload: &'static str, key: &'static str| {
+        let message = ordo_client::Message::new(payload).with_key(key);
+        producer.send(name, message).await.unwrap();
+    };
+    shell.ok("touch broken").await;
+    for order in ["1", "2", "3", "4"] {
+        send("only", order, order).await;
+        send("invalid", order, order).await;
+    }
     // The message that crashes has to be the tenth failure, which begins the outage.
     for name in ["only", "invalid"] {
         let has_rejections = format!("ordo interface show {name} | grep '4 skipped'");
         shell.until(&has_rejections).await;
     }
-    shell.ok(&format!("{send}; {mixed}")).await;
+    for (payload, key) in [("1", "A"), ("crash", "B"), ("3", "C"), ("4", "A")] {
+        send("mixed", payload, key).await;
+    }
     let outage = problem(&shell, "dependency_failing", 12).await;
     assert_eq!(outage["final_rejections"], 11, "{outage}");
     let listed = shell.json(command(&outage, "held")).await;
     assert_eq!(listed.as_array().unwrap().len(), 12, "{listed}");
     assert_eq!(listed[0]["final_rejection"], true, "{listed}");
 
-    let cancellations = "send only cancel 1; send mixed cancel A; send mixed parked B";
-    shell
-        .ok(&format!("rm broken; {send}; {cancellations}"))
-        .await;
+    shell.ok("rm broken").await;
+    send("only", "cancel", "1").await;
+    send("mixed", "cancel", "A").await;
+    send("mixed", "parked", "B").await;
     shell
         .until("grep -q cancel only && grep -q cancel mixed")
         .await;
@@ -219,7 +228,6 @@ async fn final_rejections_are_sent_or_dismissed(place: Place) {
         status == 0 && printed.contains("retried 8 of 8"),
         "{printed}{warnings}"
     );
-    assert!(warnings.contains("sent them again"), "{warnings}");
     assert_eq!(received(&shell, "only").await, "cancel 1 2 3 4 cancel");
     assert_eq!(
         received(&shell, "mixed").await,

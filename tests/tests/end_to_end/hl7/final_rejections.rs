@@ -9,8 +9,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 const LISTEN: &str = "[[listen]]\ninterface = 'LAB'\naddress = '127.0.0.1:0'\n";
-const WAITING: &str =
-    "reply_after = 'validate'\nreply_within_ms = '60s'\nsequence_numbers = true\n";
+const WAITING: &str = "reply_within_ms = '60s'\nsequence_numbers = true\n";
 const REFUSED: &str = "AR|rejected: no test";
 
 fn order(control_id: &str, number: &str, test: &str) -> Vec<u8> {
@@ -64,7 +63,8 @@ async fn a_sender_is_told_of_an_invalid_order_also_by_a_new_leader_and_may_corre
     let (open, is_open) = watch::channel(true);
     let (_worker, mut assigned) = validator(&cluster, is_open);
     let (_consumer, _) = consume(&cluster, &["LAB"]).unwrap();
-    let settings = format!("{LISTEN}{WAITING}{LISTEN}ignored = ['MSH-13']\n");
+    let settings =
+        format!("{LISTEN}{WAITING}{LISTEN}reply_within_ms = '60s'\nignored = ['MSH-13']\n");
     let gateway = gateway(&nodes, &settings).await.unwrap();
     let mut waiting = RawSender::connect(gateway.listening()[0]).await.unwrap();
     let mut plain = RawSender::connect(gateway.listening()[1]).await.unwrap();
@@ -76,7 +76,7 @@ async fn a_sender_is_told_of_an_invalid_order_also_by_a_new_leader_and_may_corre
     let pipelined = [invalid.clone(), order("B", "2", "NA")].concat();
     assert_eq!(send(&mut waiting, &pipelined).await, format!("{REFUSED}|1"));
     assert_eq!(reply(&mut waiting).await, "AA||2");
-    assert_eq!(send(&mut plain, &invalid).await, REFUSED);
+    assert_eq!(send(&mut waiting, &invalid).await, format!("{REFUSED}|1"));
     let still_invalid = order("A", "3", "\rOBR|2|||");
     assert_eq!(
         send(&mut waiting, &still_invalid).await,
@@ -98,13 +98,17 @@ async fn a_sender_is_told_of_an_invalid_order_also_by_a_new_leader_and_may_corre
     let leader = nodes.leader().await;
     nodes.nodes[leader].kill().unwrap();
     open.send_replace(true);
-    // The new leader does not wait for a worker that is slow to find it, but the repeat is refused in any case.
-    assert!(["AA", REFUSED].contains(&reply(&mut waiting).await.as_str()));
-    eventually("the repeat to be refused", async || {
-        (send(&mut plain, &invalid).await == REFUSED).then_some(())
-    })
-    .await;
+    // The new leader does not wait for a worker that is slow to find it. Then the status has the order instead.
+    let code = reply(&mut waiting).await;
+    let is_accepted = code == "AA";
+    assert!(is_accepted || code == REFUSED, "{code}");
+    let interface = eventually("the order to be rejected", async || {
+        let interface = admin.get_interface("LAB").await.ok()?;
+        (interface.destinations[0].checkpoint == 6).then_some(interface)
+    });
+    assert_eq!(interface.await.dead_letters, u64::from(is_accepted));
 
+    open.send_replace(false);
     nodes
         .succeeds("resend LAB 6 --reprocess --destination default")
         .await;
@@ -112,7 +116,7 @@ async fn a_sender_is_told_of_an_invalid_order_also_by_a_new_leader_and_may_corre
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_warn_of_a_useless_wait_and_of_a_rejected_original() {
+async fn commands_warn_of_a_useless_wait_and_report_rejections() {
     let shell = Shell::new().await;
     let template =
         "[template.t]\nsafe = true\nstages = [{ name = 'validate', on_reject = 'final' }]\n";
@@ -125,7 +129,7 @@ async fn commands_warn_of_a_useless_wait_and_of_a_rejected_original() {
     let cluster = shell.nodes.addresses();
     shell.write(
         "gateway.toml",
-        &format!("cluster = ['{cluster}']\n{listen}{WAITING}"),
+        &format!("cluster = ['{cluster}']\n{listen}reply_after = 'validate'\n"),
     );
     let checked = shell.json("ordo gateway check -c gateway.toml").await;
     let warnings = [
@@ -138,14 +142,29 @@ async fn commands_warn_of_a_useless_wait_and_of_a_rejected_original() {
     let found = checked["warnings"].as_array().unwrap();
     assert!(found.ends_with(&warnings.map(Into::into)), "{found:?}");
 
-    let _worker = shell.start("ordo work --stage validate");
-    shell.write(
-        "order.hl7",
-        "MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|1|P|2.5\r",
-    );
-    let produce = "ordo produce in/final --hl7-dir .";
-    let warning = "duplicate of #1, which a stage has finally rejected";
+    // Without a worker, the message is accepted, so its rejection must reach the status.
+    let early = "echo invalid | ordo produce in/final";
+    shell.says(early, 0, "without a stage's verdict").await;
+    let validate = "[ $(cat) = valid ] || { echo no test >&2; exit 65; }";
+    let _worker = shell.start(&format!("ordo work --stage validate --exec '{validate}'"));
     shell
-        .until(&format!("{produce} 2>&1 | grep '{warning}'"))
+        .until("ordo status | grep 'without the sender being told'")
         .await;
+    let produce = "printf 'valid\\ninvalid\\nvalid\\n' | ordo produce in/final";
+    let (status, printed, errors) = shell.run(produce).await;
+    assert_eq!(
+        (status, printed.trim()),
+        (1, "2 accepted, #2 to #4, 1 rejected")
+    );
+    assert!(
+        errors.contains("line 2: #3 was rejected: no test"),
+        "{errors}"
+    );
+    let stopping = format!("{produce} --stop-on-refusal --producer p");
+    shell.says(&stopping, 1, "stopped at line 2").await;
+    shell
+        .says(&stopping, 1, "which a stage has finally rejected")
+        .await;
+    let shown = shell.json("ordo interface show in/final").await;
+    assert_eq!(shown["dead_letters"], 1, "{shown}");
 }

@@ -202,6 +202,20 @@ impl ProduceProgress {
         }
     }
 
+    /// Handles a stage's rejection like a refusal. If the run `is_numbered`, the message has used its number, so that
+    /// the same command cannot send a correction.
+    pub fn handle_rejection(&mut self, label: &str, is_numbered: bool) {
+        if self.stops_on_refusal && is_numbered {
+            self.stop_reason.get_or_insert_with(|| {
+                format!(
+                    "stopped at {label}, and sent nothing after it; repair it and send the input from there on under \
+                     a new --producer name"
+                )
+            });
+        }
+        self.handle_refusal(label);
+    }
+
     /// Tells the user how to continue after an interrupt. `unanswered` holds the label of the first unanswered message
     /// and the count of unanswered messages.
     pub fn where_to_continue(&self, unanswered: Option<(&str, usize)>) -> String {

@@ -12,7 +12,7 @@ use super::super::stall::PAUSE;
 use super::super::verdicts::StageVerdict;
 use super::many::many_into;
 use super::*;
-use crate::config::{BatchPolicy, ReplyAfter};
+use crate::config::BatchPolicy;
 
 const WAIT: Duration = Duration::from_secs(3);
 const LATENCY: Duration = Duration::from_millis(20);
@@ -23,6 +23,10 @@ const REASON: &str = "no|test^in\r\nOBR~4\\&\x1cé";
 struct ScriptedCluster {
     sequences: Arc<AtomicU64>,
     stored: Arc<Mutex<Vec<(Uuid, String)>>>,
+    /// True for a cluster at feature level 10 whose interfaces have verdicts.
+    has_marks: bool,
+    /// The sequences that are marked as awaiting their verdicts.
+    marked: Arc<Mutex<Vec<u64>>>,
 }
 
 impl IngestSink for ScriptedCluster {
@@ -34,13 +38,18 @@ impl IngestSink for ScriptedCluster {
         let verdict = match control_id.as_str() {
             "repeat" => StageVerdict::Rejected(REASON.to_owned()),
             "unreadable" => StageVerdict::Unreadable,
+            _ if self.has_marks && message.awaits_verdict => StageVerdict::Awaited,
             _ => StageVerdict::NotRejected,
         };
+        let sequence = self.sequences.fetch_add(1, Ordering::Relaxed) + 1;
+        if verdict == StageVerdict::Awaited {
+            self.marked.lock().push(sequence);
+        }
         let stored = (message.message_id.unwrap(), control_id);
         self.stored.lock().push(stored);
         Ok(std::future::ready(Ok(IngestConfirmation {
-            sequence: self.sequences.fetch_add(1, Ordering::Relaxed) + 1,
-            duplicate: verdict != StageVerdict::NotRejected,
+            sequence,
+            duplicate: !matches!(verdict, StageVerdict::NotRejected | StageVerdict::Awaited),
             verdict,
         })))
     }
@@ -53,6 +62,7 @@ impl StageOutcomeSource for ScriptedCluster {
         _: &'a str,
         messages: &'a [(Uuid, u64)],
         limit: Duration,
+        are_marked: bool,
     ) -> BoxFuture<'a, Result<Vec<StageOutcome>, CallError>> {
         let outcomes = messages.iter().map(|(id, sequence)| {
             let (stored_id, control_id) = &self.stored.lock()[*sequence as usize - 1];
@@ -61,6 +71,7 @@ impl StageOutcomeSource for ScriptedCluster {
                 "invalid" => Kind::Rejected,
                 "hangs" => Kind::TimedOut,
                 "delayed" => Kind::Delayed,
+                "unknown" => Kind::Unknown,
                 _ => Kind::Done,
             };
             StageOutcome {
@@ -72,25 +83,31 @@ impl StageOutcomeSource for ScriptedCluster {
         let hangs = outcomes.iter().any(|it| it.kind() == Kind::TimedOut);
         Box::pin(async move {
             sleep(if hangs { limit } else { LATENCY }).await;
+            let is_cleared = |marked: &u64| are_marked && messages.iter().any(|it| it.1 == *marked);
+            self.marked.lock().retain(|marked| !is_cleared(marked));
             Ok(outcomes)
         })
     }
 }
 
 fn listener(reply_after: Option<&str>) -> InboundListener<ScriptedCluster> {
-    let cluster = ScriptedCluster::default();
+    listener_of(ScriptedCluster::default(), reply_after)
+}
+
+fn listener_of(
+    cluster: ScriptedCluster,
+    reply_after: Option<&str>,
+) -> InboundListener<ScriptedCluster> {
     let sink = cluster.clone();
     let mut inbound = many_into(&[], |_| InterfaceLookup::Exists, move || sink.clone()).inbound;
     inbound.messages.batch = BatchPolicy::Split;
-    inbound.stage_wait = reply_after.map(|stage| {
-        StageWait::new(
-            ReplyAfter::new(stage),
-            Box::new(cluster),
-            Arc::new(Semaphore::new(WAITING_CALLS_MAX)),
-            inbound.metrics.clone(),
-            (inbound.stop.clone(), Duration::from_secs(2)),
-        )
-    });
+    inbound.stage_wait = Some(StageWait::new(
+        (reply_after.map(str::to_owned), WAIT),
+        Box::new(cluster),
+        Arc::new(Semaphore::new(WAITING_CALLS_MAX)),
+        inbound.metrics.clone(),
+        (inbound.stop.clone(), Duration::from_secs(2)),
+    ));
     inbound
 }
 
@@ -190,4 +207,31 @@ async fn a_gateway_that_stops_waits_for_half_of_its_time_and_then_accepts() {
     inbound
         .expect("hangs", "AA", Duration::from_secs(1) - LATENCY)
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marked_message_is_accepted_only_after_its_mark_is_cleared() {
+    let cluster = ScriptedCluster {
+        has_marks: true,
+        ..ScriptedCluster::default()
+    };
+    let inbound = listener_of(cluster.clone(), None);
+    let expect = async |control_ids, codes, took| {
+        inbound.expect(control_ids, codes, took).await;
+        assert!(cluster.marked.lock().is_empty(), "{control_ids}");
+    };
+    expect("1 invalid delayed unknown", "AA AR AA AE", LATENCY).await;
+    // A sender that takes silence for an acceptance is not marked, so its rejection reaches the status.
+    let silent = inbound.codes(message_in_mode("invalid", "ER|NE")).await;
+    assert_eq!(silent, (String::new(), Duration::ZERO));
+    expect("hangs", "AA", WAIT).await;
+    expect("hangs invalid", "AA AR", Duration::ZERO).await;
+    sleep(WAIT + PAUSE).await;
+    inbound.stop.cancel();
+    expect("hangs", "AA", Duration::from_secs(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_mark_or_reply_after_no_reply_waits() {
+    listener(None).expect("invalid", "AA", Duration::ZERO).await;
 }

@@ -50,10 +50,12 @@ pub(crate) fn dead_letter_to_proto(
 
 pub(crate) const fn cause_of(cause: FailCause) -> DeadLetterCause {
     match cause {
-        FailCause::Rejected => DeadLetterCause::Rejected,
+        FailCause::Rejected | FailCause::FinalRejection => DeadLetterCause::Rejected,
         FailCause::Attempts => DeadLetterCause::Attempts,
         FailCause::Losses => DeadLetterCause::Losses,
-        FailCause::DeliveryRejected => DeadLetterCause::DeliveryRejected,
+        FailCause::DeliveryRejected | FailCause::FinalDeliveryRejection => {
+            DeadLetterCause::DeliveryRejected
+        }
         FailCause::DeliveryAttempts => DeadLetterCause::DeliveryAttempts,
         FailCause::Deadline => DeadLetterCause::Deadline,
         FailCause::HeldKey => DeadLetterCause::HeldKey,

@@ -68,6 +68,7 @@ fn pass(interface: u64, from: u64, through: u64) -> Vec<Command> {
             session: None,
             key: None,
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         })
     };
     let mut commands: Vec<Command> = (from..=through).map(ingest).collect();

@@ -5,6 +5,10 @@ use ordo_core::StageConfig;
 
 /// Ingests a message with a key of its own, which its stage rejects for `reason`, or completes.
 fn process(cluster: &mut TestState, name: &str, reason: Option<&str>) {
+    process_as(cluster, name, reason, false);
+}
+
+fn process_as(cluster: &mut TestState, name: &str, reason: Option<&str>, awaits_verdict: bool) {
     let sequence = cluster
         .state
         .interface(id(name))
@@ -12,7 +16,7 @@ fn process(cluster: &mut TestState, name: &str, reason: Option<&str>) {
         .last_sequence
         .0
         + 1;
-    cluster.ingest(name, &sequence.to_string());
+    cluster.ingest_as(name, &sequence.to_string(), awaits_verdict);
     let outcome = reason.map_or_else(complete, |reason| Outcome::Reject {
         reason: reason.to_owned(),
     });
@@ -171,25 +175,52 @@ fn counted_kinds(cluster: &TestState) -> Vec<(ProblemKind, u64)> {
 }
 
 #[test]
-fn final_rejections_are_a_problem_only_in_an_alarm_and_critical_only_while_it_lasts() {
+fn untold_rejections_are_one_problem_that_is_critical_only_while_there_are_many() {
     let mut cluster = cluster();
     cluster.create("ward", with_final_rejections());
-    for number in 0..300 {
-        let reason = (number % 100 == 0).then_some("invalid");
-        process(&mut cluster, "ward", reason);
-    }
+    cluster.create("clinic", with_final_rejections());
+    process(&mut cluster, "clinic", Some("no patient"));
+    assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 1)]);
+    (0..100).for_each(|_| process(&mut cluster, "ward", None));
     cluster.now_ms += 60_000;
     (0..12).for_each(|_| process(&mut cluster, "ward", Some("KeyError")));
-    assert_eq!(counted_kinds(&cluster), []);
+    assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 13)]);
     cluster.now_ms += 5_000;
     assert_eq!(
         counted_kinds(&cluster),
-        [(ProblemKind::DependencyFailing, 12)]
+        [(ProblemKind::DependencyFailing, 13)]
     );
-    // Passes that follow at once could come from tries that were under way, and would withdraw the listing.
-    cluster.now_ms += 30_000;
-    (0..40).for_each(|_| process(&mut cluster, "ward", None));
-    assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 12)]);
+    (0..5).for_each(|_| process(&mut cluster, "ward", None));
+    assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 13)]);
+}
+
+#[test]
+fn told_rejections_raise_the_alarm_until_messages_pass_and_leave_nothing_to_send() {
+    for passes in [true, false] {
+        let mut cluster = cluster();
+        let names: Vec<_> = (0..12).map(|number| format!("ward{number}")).collect();
+        for (count, name) in names.iter().enumerate() {
+            cluster.now_ms += 60_000;
+            assert_eq!(counted_kinds(&cluster).is_empty(), count < 10);
+            cluster.create(name, with_final_rejections());
+            process_as(&mut cluster, name, Some("KeyError"), true);
+        }
+        assert_eq!(
+            counted_kinds(&cluster),
+            [(ProblemKind::DependencyFailing, 0)]
+        );
+        let all = problems(&cluster);
+        let alarm = all
+            .iter()
+            .find(|it| it.kind() == ProblemKind::DependencyFailing);
+        assert_eq!(alarm.unwrap().interfaces, 12);
+        if passes {
+            (0..5).for_each(|_| process(&mut cluster, "ward0", None));
+        } else {
+            cluster.now_ms += ordo_core::limits::REJECTION_ALARM_MS;
+        }
+        assert_eq!(counted_kinds(&cluster), []);
+    }
 }
 
 #[test]

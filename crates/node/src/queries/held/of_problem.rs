@@ -147,6 +147,7 @@ fn describe(
     };
     Some(v1::Held {
         since_ms: dead_letter.failed_at.0,
+        is_final_rejection: dead_letter.cause.is_final_rejection(),
         reason: dead_letter.reason,
         turn: unreleased.map_or(0, |slot| slot.turn.0),
         is_dead_letter: true,

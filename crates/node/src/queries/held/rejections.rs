@@ -1,5 +1,5 @@
-//! Adds a problem's final rejections to the list of its messages. The status survey only counts the rejections that are
-//! listed for an operator, so each page reads them from the state.
+//! Adds a problem's final rejections to the list of its messages. The status survey only counts the rejections that
+//! need an operator, so each page reads them from the state.
 
 use super::StateReader;
 use crate::calls::leadership::stopped;
@@ -8,21 +8,20 @@ use ordo_core::{DeadLetterKey, DependencyId, EventKind, Interface, InterfaceId, 
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
-use std::ops::Bound::{Excluded, Unbounded};
 
 /// The messages of one interface that may go on a page of a problem's affected messages.
 pub(super) struct PageCandidates {
     pub(super) interface: InterfaceId,
     pub(super) members: Vec<AffectedMessage>,
-    /// The stage or receiver whose final rejections, as listed for operators, must still be added to the affected
+    /// The stage or receiver whose open final rejections must still be added to the affected
     /// messages in `members`.
     pub(super) rejected_by: Option<DependencyId>,
-    /// The last final rejection that has been read from the list kept for operators. Reading continues after it.
+    /// The last final rejection that has been read. Reading continues after it.
     pub(super) after: Option<DeadLetterKey>,
 }
 
 impl StateReader {
-    /// Merges the final rejections that are listed for an operator into the affected messages (`members`) of
+    /// Merges the open final rejections into the affected messages (`members`) of
     /// `candidates`, and returns all these messages in order. If there are more than `limit` rejections, the list ends
     /// with the first excess one, and the returned flag is true.
     pub(super) async fn with_rejections(
@@ -39,10 +38,9 @@ impl StateReader {
                 while let Some(found) = all.get_mut(next) {
                     let interface = view.state.interface(found.interface);
                     if let Some((interface, wanted)) = interface.zip(found.rejected_by) {
-                        let rest = (found.after.map_or(Unbounded, Excluded), Unbounded);
-                        for (&at, listed) in interface.listed_rejections.range(rest) {
+                        for (at, dependency) in interface.open_rejections(found.after) {
                             found.after = Some(at);
-                            if listed.dependency == wanted {
+                            if dependency == wanted {
                                 let member = AffectedMessage { generation: 0, at };
                                 found.members.push(member);
                                 added += 1;
@@ -83,7 +81,7 @@ impl StateReader {
     ) -> Result<Vec<v1::Held>, Failure> {
         let read = move |store: &StateStore| {
             let complete = |(id, mut held): (InterfaceId, v1::Held)| -> Result<_, StoreError> {
-                if !held.is_final_rejection {
+                if !held.is_final_rejection || held.is_dead_letter {
                     return Ok(held);
                 }
                 let events = store.events(id, Sequence(held.sequence))?;

@@ -79,6 +79,7 @@ impl Node {
                 key: None,
                 payload: vec![n as u8; 1 << 20].into(),
                 lookup: ordo_core::Lookup::Skipped,
+                awaits_verdict: false,
             })
         };
         let commands = [create].into_iter().chain((0..MESSAGES).map(ingest));

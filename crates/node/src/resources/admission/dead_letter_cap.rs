@@ -39,7 +39,7 @@ impl DeadLetterCap {
     /// Recomputes the limit for each interface from the state's numbers of dead letters and interfaces. Runs on the
     /// machine thread.
     pub(crate) fn update(&self, state: &State) {
-        self.recompute(state.dead_letters(), state.interface_count() as u64);
+        self.recompute(state.capped_dead_letters(), state.interface_count() as u64);
     }
 
     /// Recomputes the limit for each interface. Half of an equal share of the cap is always allowed, so that no

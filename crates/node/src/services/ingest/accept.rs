@@ -11,8 +11,8 @@ use crate::proposer::{PendingProposal, RunId, headers_bytes};
 use crate::resources::admission::{AdmissionPermit, InterfaceView, TransientRefusal};
 use crate::resources::id_claims::IdClaim;
 use ordo_core::{
-    Command, Digest, Ingest, InterfaceConfig, InterfaceId, Lookup, MessageId, Refusal,
-    RefuseIngest, Reply,
+    Command, FeatureLevel, Ingest, InterfaceConfig, InterfaceId, Lookup, Refusal, RefuseIngest,
+    Reply, SentAs,
 };
 use ordo_wire::request::{ingest_of, quoted};
 use ordo_wire::status::{Failure, reason_of};
@@ -55,6 +55,7 @@ enum MessageHandling {
         payload_bytes: u64,
         interface: InterfaceId,
         key: KeyHash,
+        awaits_verdict: bool,
     },
     /// The message was refused permanently, and a command was proposed to use up its producer sequence. The next reply
     /// says whether that succeeded.
@@ -108,6 +109,7 @@ impl PendingIngestFrame {
                     payload_bytes,
                     interface,
                     key,
+                    awaits_verdict,
                 } => {
                     messages += 1;
                     bytes += payload_bytes;
@@ -124,7 +126,11 @@ impl PendingIngestFrame {
                             key,
                         });
                     }
-                    result_of(reply)?
+                    let mut result = result_of(reply)?;
+                    if let ingest_result::Result::Accepted(accepted) = &mut result {
+                        accepted.awaits_verdict = awaits_verdict;
+                    }
+                    result
                 }
                 MessageHandling::Consumed(refused) => match replies.next().ok_or_else(run_ended)? {
                     Reply::Refused(Refusal::ProducerRefused(_)) => {
@@ -296,6 +302,11 @@ impl IngestAcceptor {
         let config = view.config();
         let first_place = accepted.plan.len();
         let earlier_candidates = accepted.candidates.len();
+        if self.context.proposer.level() < FeatureLevel::AWAITED_VERDICTS {
+            for message in &mut batch.messages {
+                message.awaits_verdict = false;
+            }
+        }
         check_all(&view, &config, batch, accepted);
         Ok(Some(CheckedBatch {
             view,
@@ -392,7 +403,8 @@ impl IngestAcceptor {
             // After a transient refusal, a later producer sequence must not be used up, because the refused one has to
             // come first.
             let behind = ingest.numbered.is_some() && self.refused.contains_key(&view.name);
-            let is_known = matches!(ingest.lookup, Lookup::Found(_)) || known.get(n) == Some(&true);
+            let is_stored = matches!(ingest.lookup, Lookup::Found(_));
+            let is_known = known.get(n).copied().unwrap_or(is_stored);
             if is_known && !impossible && !behind {
                 accepted.ingest(ingest);
                 continue;
@@ -415,22 +427,20 @@ impl IngestAcceptor {
         Ok(())
     }
 
-    /// Returns for each candidate whether its id is already known in memory. Such a message gets its original result
+    /// Returns for each candidate whether it is a duplicate or a conflict. Such a message gets its original result
     /// regardless of any limit.
     async fn find_known_ids(
         &self,
         id: InterfaceId,
         candidates: &[IngestCandidate],
     ) -> Result<Vec<bool>, Failure> {
-        let sent: Vec<(MessageId, Digest)> = candidates
+        let sent: Vec<SentAs> = candidates
             .iter()
-            .map(|candidate| (candidate.ingest.message_id, candidate.ingest.digest))
+            .map(|candidate| (&candidate.ingest).into())
             .collect();
         let ask = move |view: ordo_storage::StateView<'_>| -> Vec<bool> {
             let interface = view.state.interface(id);
-            let known = |(id, digest): &(MessageId, Digest)| {
-                interface.is_some_and(|interface| interface.is_known(*id, *digest))
-            };
+            let known = |sent| interface.is_some_and(|interface| interface.is_known(sent));
             sent.iter().map(known).collect()
         };
         self.context
@@ -523,6 +533,7 @@ fn check_all(
             payload_bytes: checked.ingest.payload.len() as u64,
             interface: view.id,
             key: KeyHash::of(checked.ingest.key.as_ref()),
+            awaits_verdict: checked.ingest.awaits_verdict,
         });
         accepted.candidates.push(IngestCandidate {
             ingest: checked.ingest,
@@ -569,7 +580,7 @@ mod tests {
         };
         let ingest = Ingest {
             interface: InterfaceId(uuid::Uuid::from_u128(1)),
-            message_id: MessageId(uuid::Uuid::from_u128(2)),
+            message_id: ordo_core::MessageId(uuid::Uuid::from_u128(2)),
             digest: digest(b"", &[]),
             payload: bytes::Bytes::new(),
             headers: vec![header],
@@ -577,6 +588,7 @@ mod tests {
             session: None,
             key: None,
             lookup: ordo_core::Lookup::Skipped,
+            awaits_verdict: false,
         };
         let mut accepted = IngestProposalBuilder::default();
         accepted.ingest(ingest);

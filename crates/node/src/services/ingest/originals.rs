@@ -9,7 +9,8 @@ use crate::calls::leadership::stopped;
 use crate::calls::reasons::ReasonRedactor;
 use crate::context::Context;
 use ordo_core::{
-    EventKind, EventRow, GiveUpCause, InterfaceId, MessageDetails, MessageKey, Sequence, Status,
+    DeadLetterKey, EventKind, EventRow, GiveUpCause, InterfaceId, MessageDetails, MessageKey,
+    Sequence, Status,
 };
 use ordo_storage::{StateStore, StateView, StoreError};
 use ordo_wire::status::Failure;
@@ -77,6 +78,15 @@ pub(super) struct EarlierMessage {
     /// `fate`.
     needs_events: bool,
     pub(super) fate: ProcessingOutcome,
+    has_dead_letter: bool,
+}
+
+impl EarlierMessage {
+    /// Returns true if the message's final rejection is in the status. A producer that awaits verdicts is not told of
+    /// it, because its source would replace the message while an operator sends it again.
+    pub(super) const fn is_left_to_operator(&self) -> bool {
+        self.has_dead_letter && matches!(self.fate, ProcessingOutcome::Rejected(_))
+    }
 }
 
 pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), EarlierMessage>;
@@ -100,9 +110,12 @@ pub(super) async fn describe(
         else {
             continue;
         };
+        accepted.other_key = original.key.is_some_and(|key| key != duplicate.key);
+        if accepted.awaits_verdict && original.is_left_to_operator() {
+            continue;
+        }
         accepted.original_discarded =
             original.is_discarded && original.fate != ProcessingOutcome::Reprocessed;
-        accepted.other_key = original.key.is_some_and(|key| key != duplicate.key);
         accepted.original_unreadable = original.fate == ProcessingOutcome::Unreadable;
         if let ProcessingOutcome::Rejected(reason) = &original.fate {
             let interface = original.interface.as_deref().unwrap_or_default();
@@ -137,7 +150,9 @@ pub(super) async fn look_up(
         for (place, copy) in std::mem::take(&mut moved) {
             let found = &copies[&copy];
             if found.fate != ProcessingOutcome::NotRejected {
-                originals.entry(place).or_default().fate = found.fate.clone();
+                let original = originals.entry(place).or_default();
+                original.fate = found.fate.clone();
+                original.has_dead_letter = found.has_dead_letter;
             }
             moved.extend(copy_of(copy, found).map(|next| (place, next)));
         }
@@ -172,6 +187,8 @@ fn with_slots(view: StateView<'_>, mut originals: Originals) -> Originals {
         };
         original.interface = Some(Arc::clone(&interface.name));
         original.is_discarded = interface.was_discarded(sequence);
+        let dead_letter = interface.dead_letters.get(DeadLetterKey::of(sequence));
+        original.has_dead_letter = dead_letter.is_some();
         if let Some(slot) = interface.slot(sequence) {
             original.key = Some(KeyHash::of_producer(slot.details.as_deref()));
             original.needs_events =
@@ -221,9 +238,13 @@ fn with_histories(store: &StateStore, mut originals: Originals) -> Originals {
 /// Derives the outcome of a message from its events, if the message got a final rejection or was parked.
 fn fate_of(events: &[EventRow]) -> ProcessingOutcome {
     let last = |kind| events.iter().rfind(|event| event.kind == kind);
+    let mut since_redrive = events
+        .iter()
+        .rev()
+        .take_while(|event| event.kind != EventKind::Redriven);
     if last(EventKind::Reprocessed).is_some() {
         ProcessingOutcome::Reprocessed
-    } else if last(EventKind::RejectionFinal).is_some() {
+    } else if since_redrive.any(|event| event.kind == EventKind::RejectionFinal) {
         let reason = last(EventKind::Rejected).map(|event| event.reason.clone());
         ProcessingOutcome::Rejected(reason.unwrap_or_default())
     } else {
@@ -262,6 +283,10 @@ mod tests {
         assert_eq!(
             fate(&[Rejected, RejectionFinal, Reprocessed]),
             ProcessingOutcome::Reprocessed
+        );
+        assert_eq!(
+            fate(&[Rejected, RejectionFinal, Redriven]),
+            ProcessingOutcome::Moved(Sequence(9))
         );
         assert_eq!(fate(&[Parked]), ProcessingOutcome::NotRejected);
         assert_eq!(fate(&[Redriven]), ProcessingOutcome::Moved(Sequence(9)));

@@ -2,17 +2,21 @@
 //!
 //! The leader loops do the waiting (`leader/outcome_waits.rs`). The store is read only for messages that were rejected,
 //! moved or finished by the time the wait ends.
+//!
+//! A caller that passes the answer on as the verdict accepts every message that is not rejected. The marks of those are
+//! cleared through the log before the call returns, so that a later rejection leaves a dead letter.
 
 use super::super::unary::methods;
 use super::super::views::view_named;
 use super::originals::{self, MOVES_MAX, ProcessingOutcome};
 use crate::access::Caller;
 use crate::calls::arguments::unknown_interface;
+use crate::calls::change::propose;
 use crate::calls::leadership::{not_leader, require_leadership, stopped};
 use crate::calls::reasons::ReasonRedactor;
 use crate::context::Context;
 use crate::leader::{Event, OutcomeWait, StageProgress, WaitKey};
-use ordo_core::{InterfaceId, MessageId, Sequence};
+use ordo_core::{Command, FeatureLevel, ForgoVerdicts, InterfaceId, MessageId, Sequence};
 use ordo_storage::StateView;
 use ordo_wire::limits::{AWAITED_MESSAGES_MAX, STAGE_WAIT_MS_MAX};
 use ordo_wire::request::{name_of, sequence_of, uuid_of};
@@ -40,6 +44,8 @@ struct AwaitedStageMessage {
     /// The message's current sequence, which differs from `accepted_as` if the message was moved to the tail.
     sequence: Sequence,
     outcome: Option<v1::StageOutcome>,
+    /// True if the message was marked as awaiting its verdict when the wait ended.
+    is_marked: bool,
 }
 
 /// A guard that cancels a wait for a stage's outcome in the leader loops on drop, which happens on timeout or when the
@@ -82,13 +88,16 @@ impl OutcomeHandler {
     ) -> Result<Vec<v1::StageOutcome>, Failure> {
         caller.check(&request.interface)?;
         let mut messages = messages_of(&request)?;
-        let stage = name_of("stage", request.stage)?;
+        let named = Some(request.stage).filter(|name| !name.is_empty());
+        let stage = named.map(|name| name_of("stage", name)).transpose()?;
         let deadline = Instant::now() + Duration::from_millis(request.wait_ms);
         require_leadership(&self.context).await?;
         let view = view_named(&self.context, &request.interface).await?;
         let id = view
             .ok_or_else(|| unknown_interface(&request.interface))?
             .id;
+        let is_verdict =
+            request.is_verdict && self.context.proposer.level() >= FeatureLevel::AWAITED_VERDICTS;
         for _ in 0..MOVES_MAX {
             let open = messages.iter_mut();
             let open: Vec<_> = open.filter(|message| message.outcome.is_none()).collect();
@@ -96,8 +105,11 @@ impl OutcomeHandler {
                 break;
             }
             let sequences = open.iter().map(|message| message.sequence).collect();
-            let progress = self.wait(id, &stage, sequences, deadline).await?;
-            self.decide(id, open, progress).await?;
+            let progress = self.wait(id, stage.clone(), sequences, deadline).await?;
+            self.decide(id, open, progress, is_verdict).await?;
+        }
+        if is_verdict {
+            self.forgo_verdicts(id, &mut messages).await?;
         }
         let reasons = ReasonRedactor::of_caller(caller);
         let outcomes = messages.into_iter().map(|message| {
@@ -108,18 +120,38 @@ impl OutcomeHandler {
         Ok(outcomes.collect())
     }
 
+    /// Clears the marks that are left, and then looks for rejections that came before that.
+    async fn forgo_verdicts(
+        &self,
+        interface: InterfaceId,
+        messages: &mut [AwaitedStageMessage],
+    ) -> Result<(), Failure> {
+        let marked = messages.iter_mut().filter(|message| message.is_marked);
+        let marked: Vec<_> = marked.collect();
+        if marked.is_empty() {
+            return Ok(());
+        }
+        let sequences = marked.iter().map(|message| message.sequence).collect();
+        let command = Command::ForgoVerdicts(ForgoVerdicts {
+            interface,
+            sequences,
+        });
+        propose(&self.context, None, command, Vec::new()).await?;
+        self.read_histories(interface, marked, true).await
+    }
+
     async fn wait(
         &self,
         interface: InterfaceId,
-        stage: &str,
+        stage: Option<String>,
         sequences: Vec<Sequence>,
         deadline: Instant,
-    ) -> Result<Vec<StageProgress>, Failure> {
+    ) -> Result<Vec<(StageProgress, bool)>, Failure> {
         let context = &*self.context;
         let key = (interface, self.waits.fetch_add(1, Ordering::Relaxed));
         let (done, mut ended) = oneshot::channel();
         let wait = OutcomeWait {
-            stage: stage.to_owned(),
+            stage,
             sequences,
             done,
         };
@@ -149,15 +181,23 @@ impl OutcomeHandler {
         &self,
         id: InterfaceId,
         messages: Vec<&mut AwaitedStageMessage>,
-        progress: Vec<StageProgress>,
+        progress: Vec<(StageProgress, bool)>,
+        is_verdict: bool,
     ) -> Result<(), Failure> {
         let mut in_history = Vec::new();
-        for (message, progress) in messages.into_iter().zip(progress) {
+        for (message, (progress, is_marked)) in messages.into_iter().zip(progress) {
+            message.is_marked = is_marked;
             let kind = match progress {
                 StageProgress::Pending => Kind::TimedOut,
                 StageProgress::Delayed => Kind::Delayed,
                 StageProgress::Busy => Kind::Busy,
                 StageProgress::Done => Kind::Done,
+                StageProgress::NotFinal if is_verdict && !is_marked => {
+                    // The stage may have stopped being final after it rejected the message.
+                    message.outcome = Some(plain(Kind::NotFinal));
+                    in_history.push(message);
+                    continue;
+                }
                 StageProgress::NotFinal => Kind::NotFinal,
                 StageProgress::Unknown => Kind::Unknown,
                 StageProgress::InHistory => {
@@ -167,6 +207,17 @@ impl OutcomeHandler {
             };
             message.outcome = Some(plain(kind));
         }
+        self.read_histories(id, in_history, is_verdict).await
+    }
+
+    /// Sets each message's outcome from its history. An outcome that is already set stays unless the message was
+    /// rejected, or may have been.
+    async fn read_histories(
+        &self,
+        id: InterfaceId,
+        in_history: Vec<&mut AwaitedStageMessage>,
+        is_verdict: bool,
+    ) -> Result<(), Failure> {
         if in_history.is_empty() {
             return Ok(());
         }
@@ -175,7 +226,10 @@ impl OutcomeHandler {
         let are_known = self.are_known(id, &in_history).await?;
         for (message, is_known) in in_history.into_iter().zip(are_known) {
             let original = &originals[&(id, message.accepted_as)];
+            let earlier = message.outcome.take();
+            let unrejected = || Some(earlier.clone().unwrap_or_else(|| plain(Kind::Done)));
             message.outcome = match &original.fate {
+                _ if is_verdict && original.is_left_to_operator() => unrejected(),
                 // After a restore, or if the interface was created again, this sequence may belong to a different
                 // message.
                 ProcessingOutcome::Rejected(_) if !is_known => Some(plain(Kind::Unknown)),
@@ -185,11 +239,11 @@ impl OutcomeHandler {
                 }),
                 ProcessingOutcome::Moved(copy) if *copy != message.sequence => {
                     message.sequence = *copy;
-                    None
+                    earlier.clone()
                 }
                 ProcessingOutcome::NotRejected
                 | ProcessingOutcome::Reprocessed
-                | ProcessingOutcome::Moved(_) => Some(plain(Kind::Done)),
+                | ProcessingOutcome::Moved(_) => unrejected(),
                 ProcessingOutcome::Unreadable => Some(plain(Kind::Unknown)),
             };
         }
@@ -245,6 +299,7 @@ fn messages_of(request: &v1::AwaitStageRequest) -> Result<Vec<AwaitedStageMessag
             accepted_as: sequence,
             sequence,
             outcome: None,
+            is_marked: false,
         })
     });
     messages.collect()

@@ -30,6 +30,7 @@ fn request(stage: &str, numbers: &[u8], wait_ms: u64) -> v1::AwaitStageRequest {
         stage: stage.into(),
         messages: messages.collect(),
         wait_ms,
+        is_verdict: false,
     }
 }
 
@@ -50,10 +51,15 @@ async fn kinds(user: &User, request: v1::AwaitStageRequest) -> Vec<v1::StageOutc
 
 /// Sends a message, whose number is its sequence if it is the next one.
 async fn send(user: &User, number: u8) -> v1::IngestAccepted {
+    send_as(user, number, false).await
+}
+
+async fn send_as(user: &User, number: u8, awaits_verdict: bool) -> v1::IngestAccepted {
     let mut client = IngestServiceClient::new(user.channel.clone());
     let mut ingest: IngestCalls = Calls::open(None, |requests| client.ingest(requests)).await;
     let message = v1::IngestMessage {
         key: "patient".into(),
+        awaits_verdict,
         ..message(number, b"1")
     };
     ingest.send(batch("a", vec![message])).await;
@@ -236,7 +242,7 @@ async fn a_message_that_is_moved_to_the_tail_is_followed_to_its_rejection() {
         workers[1].report(vec![report(&copy, reject())]).await;
     };
     assert_eq!(after(&secure, 3, moved_and_rejected).await.kind(), Rejected);
-    assert!(send(&secure.root, 3).await.original_rejection.is_some());
+    assert!(!send(&secure.root, 3).await.duplicate);
     secure.stop().await;
 }
 
@@ -257,10 +263,53 @@ async fn a_producer_learns_of_a_rejection_and_only_a_reader_of_its_reason() {
             (outcome.kind(), outcome.reason.as_str()),
             (Rejected, reason)
         );
+    }
+    let mut client = IngestServiceClient::new(producer.channel.clone());
+    let mut ingest: IngestCalls = Calls::open(None, |requests| client.ingest(requests)).await;
+    ingest
+        .send(batch("a", vec![message(1, b"corrected")]))
+        .await;
+    ingest.results(1).await;
+    for (user, reason) in [
+        (&producer, "(text for readers only)"),
+        (&secure.root, "MARK has no test"),
+    ] {
         assert_eq!(
             send(user, 1).await.original_rejection.as_deref(),
             Some(reason)
         );
     }
+    secure.stop().await;
+}
+
+#[tokio::test]
+async fn a_verdict_is_either_a_rejection_or_leaves_the_rejection_to_the_status() {
+    let (secure, mut workers, _first) = start().await;
+    let root = &secure.root;
+    let verdict = async |number, wait_ms| {
+        let request = v1::AwaitStageRequest {
+            is_verdict: true,
+            ..request("", &[number], wait_ms)
+        };
+        kinds(root, request).await[0]
+    };
+    let mut held = Vec::new();
+    for number in [2, 3] {
+        assert!(send_as(root, number, true).await.awaits_verdict);
+        let assignment = workers[0].assigned().await;
+        workers[0].completes(&assignment).await;
+        held.push(workers[1].assigned().await);
+    }
+    assert_eq!(verdict(3, 0).await, TimedOut);
+    let reports = held.iter().map(|held| report(held, reject()));
+    workers[1].report(reports.collect()).await;
+    assert_eq!(verdict(2, LONG_MS).await, Rejected);
+    assert_eq!(verdict(3, LONG_MS).await, Done);
+    // A caller that has marked nothing still learns of either.
+    let unmarked = request("validate", &[2, 3], 0);
+    assert_eq!(kinds(root, unmarked).await, [Rejected, Rejected]);
+    let interface = v1::GetInterfaceRequest { name: "a".into() };
+    let interface = root.admin().get_interface(interface).await.unwrap();
+    assert_eq!(interface.into_inner().interface.unwrap().dead_letters, 1);
     secure.stop().await;
 }

@@ -12,27 +12,27 @@ impl RemedyBuilder<'_> {
         if selection.interface.starts_with('-') {
             selection.prefix = std::mem::take(&mut selection.interface);
         }
+        if self.problem.count == 0 && self.problem.waiting == 0 {
+            let purpose = "List the rejected messages";
+            return vec![self.for_first(purpose, "message list", " --outcome rejected")];
+        }
         let list = format!("ordo held{}", self.group());
         let mut remedies = vec![Remedy::new("List the messages with their reasons", list)];
         let mut offer = |purpose: &str, action: HoldAction| {
             let command = selection.command(action);
             remedies.extend(command.map(|command| Remedy::new(purpose, command)));
         };
-        if self.problem.final_rejections > 0 {
-            let purpose = format!(
-                "Once the cause is fixed, send the failed messages{REPEATING}. Senders that were told of a rejection may \
-                 have sent the message again (--dry-run shows the effect on order)"
-            );
-            offer(&purpose, HoldAction::Retry);
-            offer(
-                "If the finally rejected messages are invalid, or their senders have replaced them, dismiss them",
-                HoldAction::Skip,
-            );
-        } else if self.problem.count > 0 {
+        if self.problem.count > 0 {
             let purpose = format!(
                 "Once the cause is fixed, send the failed messages{REPEATING} (--dry-run shows the effect on order)"
             );
             offer(&purpose, HoldAction::Retry);
+        }
+        if self.problem.final_rejections > 0 {
+            offer(
+                "If the finally rejected messages are invalid, or their senders have replaced them, dismiss them",
+                HoldAction::Skip,
+            );
         }
         if self.problem.waiting > 0 {
             offer(

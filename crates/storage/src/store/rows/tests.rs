@@ -340,6 +340,7 @@ fn variant() -> impl Strategy<Value = (Key, Row)> {
                 corrects,
                 discarded,
                 retained_since: Default::default(),
+                rejection: None,
             };
             (Key::Variant(ID, Sequence(1)), Row::Variant(Box::new(row)))
         },
@@ -1223,6 +1224,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 corrects: Some(Sequence(4)),
                 discarded: true,
                 retained_since: Default::default(),
+                rejection: None,
             })),
         ),
         (Key::Payload(ID, body), "70", payload(0)),
@@ -1471,4 +1473,25 @@ fn what_level_8_adds_stands_before_a_row_and_only_if_there_is_any() {
     assert_eq!(standing.bypassed_through, Sequence(9));
     assert_eq!(bytes_of(&Row::Stage(row)), from_hex(stage));
     assert!(decode(&key, &from_hex(&format!("0c 000000000000 {stage}"))).is_err());
+}
+
+#[test]
+fn what_a_rejection_means_for_the_sender_precedes_the_row() {
+    let variant = IdVariant {
+        sent_as: MessageId(uuid(1)),
+        message_id: MessageId(uuid(2)),
+        digest: Digest([3; 16]),
+        corrects: None,
+        discarded: true,
+        retained_since: None,
+        rejection: Some(ordo_core::VariantRejection {
+            dead_letter: Some(DeadLetterKey::of(Sequence(7))),
+            session: None,
+        }),
+    };
+    let mut bytes = Vec::new();
+    encode(&Row::Variant(Box::new(variant)), &mut bytes);
+    assert_eq!(bytes[..6], [14, 1, 7, 0, 0, 1]);
+    let read = decode(&Key::Variant(ID, Sequence(7)), &bytes);
+    assert!(matches!(read, Ok(Row::Variant(read)) if *read == variant));
 }
