@@ -46,8 +46,8 @@ async def notify(delivery: ordo.Delivery) -> None:
 
 async def main() -> None:
     async with client:
-        await client.admin.create_interface(interface, stages=["book", "track"], safe=True)
-        await client.admin.create_interface(mail, safe=True)
+        await client.admin.create_interface(interface, stages=["book", "track"])
+        await client.admin.create_interface(mail)
         for order, item in enumerate(["backorder", "gloves", "gowns", "masks", "swabs"]):
             await producer.send(interface, item, key=f"order-{order}", headers={"order": str(order)})
         async with worker, consumer:

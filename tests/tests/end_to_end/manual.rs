@@ -15,9 +15,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const PREVIOUS_RELEASE: &str = "acdc07a4";
 const QUICK_START: &str = "docs/quickstart.md";
 const RECIPES: &str = "docs/guides/recipes.md";
-const INTERFACES: &str = "docs/operating/interfaces.md";
 const HTTP_GUIDE: &str = "docs/guides/http-api.md";
-const JMS_GUIDE: &str = "docs/guides/jms-bridge.md";
 const JAVA_EXAMPLES: &str = "sdk/java/examples/src/main/java/io/ordo/examples";
 const JAVA_SNIPPETS: &str = "sdk/java/spring-boot-starter/src/test/java/io/ordo/guide";
 
@@ -237,20 +235,10 @@ async fn the_order_in_the_http_guide_arrives_once_with_its_items() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_template_without_holds_makes_three_attempts_and_lets_the_key_go_on() {
-    let [template, in_jms_guide] = [INTERFACES, JMS_GUIDE].map(|page| {
-        let page = read(&Path::new(ROOT).join(page));
-        let mut blocks = page.code("toml").into_iter();
-        let template = blocks.find(|code| code.contains("[template.no_holds]"));
-        template.unwrap().to_owned()
-    });
-    assert_eq!(template, in_jms_guide);
+async fn by_default_a_bad_message_gets_three_attempts_and_its_key_goes_on() {
     let directory = tempfile::tempdir().unwrap();
-    let declared = format!("{template}stages = ['validate']\n");
-    fs::write(directory.path().join("interfaces.toml"), declared).unwrap();
     let script = r#"
-        ordo apply interfaces.toml
-        ordo interface export | grep 'breaker_failures = 5'
+        ordo interface create RAD --stage validate
         printf '%s\n' odd refused later | ordo produce RAD --key ann
         ordo work --stage validate --exec 'test "$(cat)" != odd || { echo >>in-stage; exit 1; }' &
         # The consumer acknowledges the first message's skip marker and the last message.

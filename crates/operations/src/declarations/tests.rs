@@ -88,6 +88,8 @@ fn unusual() -> InterfaceConfig {
 fn every_setting_survives_an_export_in_both_formats() {
     let single = InterfaceConfig {
         window: 5,
+        breaker_failures: Some(0),
+        keep_original: Some(false),
         indexed_headers: vec!["ward".into(), "bed".into()],
         ..Default::default()
     };
@@ -116,7 +118,10 @@ fn every_setting_survives_an_export_in_both_formats() {
             },
         ),
     ]
-    .map(|(name, config)| (name.to_owned(), settings::completed(config).unwrap()));
+    .map(|(name, mut config)| {
+        config.keep_by_default();
+        (name.to_owned(), settings::completed(config).unwrap())
+    });
     let interfaces = expected.clone().map(|(name, config)| Interface {
         name,
         config: Some(config),

@@ -115,7 +115,7 @@ async fn kept_payloads_are_deleted_only_on_request_and_with_a_warning() {
         (
             "apply omits.csv --discard",
             4,
-            "keep_payload 30d → 0 deletes all kept payloads",
+            "keep_payload 30d → 1d deletes the payloads",
         ),
         ("interface show new", 3, "unknown"),
         ("apply short.csv --dry-run", 0, shortened),
@@ -135,6 +135,12 @@ async fn kept_payloads_are_deleted_only_on_request_and_with_a_warning() {
             "apply omits.csv --reset-omitted",
             0,
             "warning: a: keep_records 60d → 7d deletes",
+        ),
+        ("message read a 1", 0, "order"),
+        (
+            "interface update a --keep-payload 0",
+            0,
+            "deletes all kept payloads",
         ),
         ("message read a 1", 3, "no longer kept"),
     ] {

@@ -75,8 +75,10 @@ async fn a_default_that_is_turned_off_stays_off() {
         let shown = shell.json(&format!("ordo interface show {name}")).await;
         assert_eq!(shown["destinations"][0]["max_losses"], losses, "{command}");
     }
-    for name in ["a", "c"] {
-        let pass = format!("echo 1 | ordo produce {name} && ordo consume {name} --count 1");
+    for (name, to) in [("a", "default"), ("c", "x")] {
+        let pass = format!(
+            "echo 1 | ordo produce {name} && ordo consume {name} --destination {to} --count 1"
+        );
         shell.ok(&pass).await;
     }
     shell.ok("ordo resend a 1").await;

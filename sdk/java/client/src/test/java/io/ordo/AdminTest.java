@@ -117,6 +117,22 @@ class AdminTest extends SharedServerTest {
   }
 
   @Test
+  void aDefaultThatIsTurnedOffStaysOff() {
+    assertThat(admin.createInterface(name).config())
+        .matches(it -> it.breakerFailures() == 5 && it.destinations().get(0).maxLosses() == 3)
+        .matches(it -> it.keepPayload().toHours() == 24 && it.keepOriginal());
+
+    String other = name + "-off";
+    var off = InterfaceConfig.builder().breakerFailures(0).keepPayload(Duration.ZERO);
+    off.destination(DestinationConfig.named("a").maxLosses(0).build());
+    admin.createInterface(other, off.build());
+    admin.pauseInterface(other);
+    assertThat(admin.updateInterface(other, it -> it.window(9).destinations("a")).config())
+        .matches(it -> it.breakerFailures() == 0 && it.destinations().get(0).maxLosses() == 0)
+        .matches(it -> it.keepPayload().isZero() && !it.keepOriginal());
+  }
+
+  @Test
   void anUpdateKeepsTheNewerSettingsThatItDoesNotName() {
     StageConfig chained = StageConfig.named("b").chained(true).build();
     var full = InterfaceConfig.builder().stages("a").stage(chained).keptHeaders("MSH-10");

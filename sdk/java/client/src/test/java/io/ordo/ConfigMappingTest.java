@@ -47,10 +47,19 @@ class ConfigMappingTest {
 
   @Test
   void aConfigurationThatWasReadRestoresEverySetting() throws Exception {
+    plain.breakerFailures(0);
     InterfaceConfig read = ConfigMapping.fromWire(ConfigMapping.toWire(plain.build()));
     assertThat(newerSettings(read)).allMatch(Setting::sent);
     assertThat(read).isEqualTo(plain.build()).hasSameHashCodeAs(plain.build());
     assertThat(read).isNotEqualTo(plain.managedBy("x").build());
+  }
+
+  @Test
+  void aSettingThatTheNodeOmitsIsNotSentBackAsOff() {
+    var wire = ConfigMapping.toWire(plain.build());
+    var again = ConfigMapping.completed(ConfigMapping.toWire(ConfigMapping.fromWire(wire)), wire);
+    assertThat(again.hasBreakerFailures()).isFalse();
+    assertThat(again.getDestinations(0).hasMaxLosses()).isFalse();
   }
 
   private record Setting(String name, boolean sent) {}

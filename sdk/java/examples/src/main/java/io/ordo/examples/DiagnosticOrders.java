@@ -50,7 +50,6 @@ public final class DiagnosticOrders {
         "interface",
         "create",
         "diagnostics",
-        "--safe",
         "--stage=validate",
         "--stage=enrich",
         "--stage=route");

@@ -136,7 +136,7 @@ class ExamplesIT {
         OrdoClient client = OrdoClient.connect(ordo.address())) {
       environment.put("ORDO_CLUSTER", ordo.address());
       ordo.run("interface", "create", "FIFO", "--stage", "check", "--stage", "enrich");
-      ordo.run("interface", "create", "SHIP", "--safe", "--stage", "book", "--stage", "track");
+      ordo.run("interface", "create", "SHIP", "--stage", "book", "--stage", "track");
       ordo.run("interface", "create", "MAIL");
       ordo.run("interface", "create", "PARTS", "--stage", "cook");
       ordo.run("produce", "FIFO", "--file", Files.writeString(file(), "12\n13\n14\n").toString());

@@ -68,7 +68,7 @@ abstract class GuideSnippets {
 
   void chain(OrdoClient client) {
     StageConfig enrich = StageConfig.named("enrich").chained(true).build();
-    var config = InterfaceConfig.builder().safe().stages("validate").stage(enrich).build();
+    var config = InterfaceConfig.builder().stages("validate").stage(enrich).build();
     client.admin().createInterface("orders", config);
   }
 

@@ -26,7 +26,6 @@ import org.apache.activemq.artemis.jms.client.ActiveMQConnectionFactory;
 
 /** The operator's steps of docs/guides/migration.md, and the faults that happen during them. */
 public final class Runbook {
-  // Without the safe preset, because every fifth order is invalid on purpose.
   private static final String TEMPLATES =
       """
       [template.lab]

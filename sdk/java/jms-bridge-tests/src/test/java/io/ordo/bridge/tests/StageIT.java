@@ -32,7 +32,7 @@ class StageIT {
           { name = 'silent', stages = [{ name = 'silent', max_attempts = 1, pause_ms_max = 100 }] },
         ]
         """);
-    rig.cluster.apply(fromGuide("[template.no_holds]") + "stages = ['unanswered']\n");
+    rig.cluster.apply(fromGuide("[[interface]]") + "stages = ['unanswered']\n");
     return route("enrich", "timeout_ms = 600000")
         + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
         + route(
