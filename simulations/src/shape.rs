@@ -70,7 +70,13 @@ impl Shape {
             .random_bool(0.2)
             .then(|| Duration::from_millis(rng.random_range(2_000..45_000)));
         let interfaces = (0..interfaces.unwrap_or(drawn))
-            .map(|at| (format!("lane/{at}"), interface(rng, lease, rush)))
+            .map(|at| {
+                let mut config = interface(rng, lease, rush);
+                if level_raised_after.is_some() {
+                    config.destinations.iter_mut().for_each(prevent_look_ahead);
+                }
+                (format!("lane/{at}"), config)
+            })
             .collect();
         Self {
             interfaces,
@@ -211,6 +217,13 @@ fn destination(rng: &mut StdRng, at: u32) -> DestinationConfig {
         max_losses: counts_losses.then(|| rng.random_range(1..=3)),
         halt_after_failures: halts.then(|| rng.random_range(1..=3)),
     }
+}
+
+/// Keeps a destination from stepping over its head between the raise of the feature level, which turns on the circuit
+/// breaker and the limit on losses, and the update that turns the breaker off again.
+fn prevent_look_ahead(destination: &mut DestinationConfig) {
+    destination.max_attempts = 1;
+    destination.max_losses.get_or_insert(100);
 }
 
 /// Draws a failure policy. In one of `one_in` cases the policy makes later messages wait behind a failure. Otherwise

@@ -209,6 +209,12 @@ impl Workload {
                 let raised = tokio::spawn(raise_level(
                     cluster.clone(),
                     common.shape.level_raised_after,
+                    common
+                        .shape
+                        .interfaces
+                        .iter()
+                        .map(|it| it.0.clone())
+                        .collect(),
                 ));
                 let shapes = declare(&common, &cluster).await;
                 made.send_replace(shapes.clone());
@@ -427,14 +433,32 @@ async fn declare(common: &SharedClientContext, cluster: &Cluster) -> Vec<Interfa
     stream::iter(declared).buffered(AT_ONCE).collect().await
 }
 
-/// If `after` is set, waits that long and then raises the feature level, retrying until all members are reachable.
-async fn raise_level(cluster: Cluster, after: Option<Duration>) {
+/// If `after` is set, waits that long and then raises the feature level, retrying until all members are reachable. That
+/// turns on the circuit breaker of the `interfaces`, so it is turned off again.
+async fn raise_level(cluster: Cluster, after: Option<Duration>, interfaces: Vec<String>) {
     let Some(after) = after else {
         return;
     };
     tokio::time::sleep(after).await;
-    while cluster.admin().raise_feature_level().await.is_err() {
+    let admin = cluster.admin();
+    while admin.raise_feature_level().await.is_err() {
         tokio::time::sleep(AGAIN).await;
+    }
+    for name in interfaces {
+        loop {
+            if let Ok(interface) = admin.get_interface(&name).await {
+                let mut config = interface.config.unwrap_or_default();
+                config.breaker_failures = Some(0);
+                if admin
+                    .update_interface(&name, interface.config_version, config)
+                    .await
+                    .is_ok()
+                {
+                    break;
+                }
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ordo_client::{
     Cluster, Consumer, Content as Delivered, Delivery, Message, Outcome, SendError, Uuid, Worker,
 };
+use ordo_oracle::actors::with_exact_attempts;
 use ordo_oracle::{
     AnswerKind, Completeness, Content, Digest, EventBody, EventLog, History, InterfaceShape,
     InterfaceStatus, Name, Recorder, ReportKind, SendResult, check,
@@ -102,7 +103,7 @@ impl Traffic {
         for name in interfaces {
             let made = cluster
                 .admin()
-                .create_interface(name, staged(workload.stages))
+                .create_interface(name, with_exact_attempts(staged(workload.stages)))
                 .await?;
             let shape = InterfaceShape::of(&made);
             recorder.record(&"operator".into(), EventBody::Interface(shape));

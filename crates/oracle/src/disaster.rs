@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::actors::with_exact_attempts;
 use crate::name::Name;
 use event::DrillJournal;
 use sender::DrillSender;
@@ -250,10 +251,10 @@ fn config() -> proto::InterfaceConfig {
         lease_ms: 5_000,
         ..Default::default()
     });
-    proto::InterfaceConfig {
+    with_exact_attempts(proto::InterfaceConfig {
         stages: stages.into(),
         ..Default::default()
-    }
+    })
 }
 
 async fn within<T>(

@@ -37,8 +37,26 @@ pub enum FinishError {
     },
 }
 
-/// Creates an interface, declares it in the history, and returns its configuration with the defaults filled in. If the
-/// interface already exists, because the response to an earlier try was lost, the existing configuration is declared.
+/// Turns off the circuit breaker and the limit on lost consumers, unless `config` sets them. The actors' scripts and the
+/// checks assume that every failed attempt counts, and that a consumer gets each sequence in turn.
+#[must_use]
+pub fn with_exact_attempts(mut config: proto::InterfaceConfig) -> proto::InterfaceConfig {
+    config.breaker_failures.get_or_insert(0);
+    if config.destinations.is_empty() {
+        config.destinations.push(proto::DestinationConfig {
+            name: "default".to_owned(),
+            ..Default::default()
+        });
+    }
+    for destination in &mut config.destinations {
+        destination.max_losses.get_or_insert(0);
+    }
+    config
+}
+
+/// Creates an interface [with exact attempts](with_exact_attempts), declares it in the history, and returns its
+/// configuration with the defaults filled in. If the interface already exists, because the response to an earlier try
+/// was lost, the existing configuration is declared.
 ///
 /// # Errors
 /// The call failed.
@@ -49,7 +67,10 @@ pub async fn declare(
     config: proto::InterfaceConfig,
 ) -> Result<InterfaceShape, CallError> {
     let admin = cluster.admin();
-    let created = match admin.create_interface(name, config).await {
+    let created = match admin
+        .create_interface(name, with_exact_attempts(config))
+        .await
+    {
         Err(CallError::Refused(refusal)) if refusal.reason == proto::Reason::InterfaceExists => {
             admin.get_interface(name).await
         }

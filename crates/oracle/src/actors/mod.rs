@@ -42,7 +42,7 @@ use crate::history::Verdict;
 pub use access::{AccessActor, PROBED_INTERFACES};
 pub use consumer::{ConsumerPlan, consume};
 pub use decisions::settle;
-pub use finish::{FinishError, declare, finish};
+pub use finish::{FinishError, declare, finish, with_exact_attempts};
 pub use holder::hold_deliveries;
 pub use operator::{OperatorPlan, operate};
 pub use orders::{OrderPlan, build_orders};
