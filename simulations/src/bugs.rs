@@ -216,8 +216,6 @@ bugs! {
     FailuresNeverCleared,
     /// Rejections are never final, although the scenario requires `on_reject = final`.
     FinalRejectionsOff,
-    /// Final rejections that raised an alarm are not listed for an operator.
-    RejectionsNotListed,
     /// A gateway writes an old lab order to the connection again after later ones.
     OldOrderWrittenAgain,
     /// A gateway treats a missing reply as a successful delivery.
@@ -250,8 +248,7 @@ impl Bug {
             | Self::StaleAcceptanceCounts
             | Self::PartialOutageIgnored
             | Self::FailuresNeverCleared
-            | Self::FinalRejectionsOff
-            | Self::RejectionsNotListed => Scenario::Outages,
+            | Self::FinalRejectionsOff => Scenario::Outages,
             Self::OldOrderWrittenAgain
             | Self::SilenceIsDelivery
             | Self::LateRejectionMisread

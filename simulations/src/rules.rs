@@ -293,10 +293,6 @@ impl Rules for FaultyRules {
         !has(Bug::FailuresNeverCleared) && Production.clears_failures(enough_have_passed)
     }
 
-    fn lists_rejection(&self, is_alarm: bool) -> bool {
-        !has(Bug::RejectionsNotListed) && Production.lists_rejection(is_alarm)
-    }
-
     fn steps_down(&self) -> bool {
         !has(Bug::NeverGivesWay)
     }

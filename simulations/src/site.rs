@@ -1,6 +1,6 @@
 //! The simulated site of the outages scenario, whose interfaces share one dependency that breaks: a stage or a
-//! receiver. The site's workers and consumers record every try, and the circuit breaker is checked against that record
-//! alone.
+//! receiver. The site's workers and consumers record every try, and the handling of failures is checked against that
+//! record alone.
 
 mod clerk;
 pub mod judge;
@@ -25,6 +25,8 @@ use tokio::sync::Notify;
 use turmoil::Sim;
 
 const PROGRAMS: &str = "programs";
+/// The hosts of the dependency's two workers or consumers, in a run in which they crash.
+const CRASHING: [&str; 2] = ["crashing0", "crashing1"];
 const CLERK: &str = "clerk";
 
 pub struct Site {
@@ -34,7 +36,7 @@ pub struct Site {
     tasks: Mutex<VecDeque<Task>>,
     task_added: Notify,
     rng: Mutex<StdRng>,
-    hosts: [String; 1],
+    hosts: Vec<String>,
     nodes: Vec<String>,
     notes: Notes,
 }
@@ -45,7 +47,7 @@ impl ScenarioClients for Arc<Site> {
     }
 
     fn all_hosts(&self) -> impl Iterator<Item = String> {
-        [PROGRAMS, CLERK].into_iter().map(str::to_owned)
+        self.hosts.iter().cloned().chain([CLERK.to_owned()])
     }
 }
 
@@ -54,13 +56,17 @@ impl Site {
         let mut rng = StdRng::seed_from_u64(seed);
         let plan = Plan::draw(&mut rng);
         notes.line(format_args!("{plan:?}"));
+        let mut hosts = vec![PROGRAMS];
+        if plan.has_crashes() {
+            hosts.extend(CRASHING);
+        }
         let site = Arc::new(Self {
             record: Mutex::new(SiteRecord::new(plan.interfaces().end)),
             plan,
             tasks: Mutex::new([Task::CreateInterfaces].into()),
             task_added: Notify::new(),
             rng: Mutex::new(rng),
-            hosts: [PROGRAMS.to_owned()],
+            hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
             nodes: nodes
                 .iter()
                 .map(|name| format!("{name}:{PUBLIC}"))
@@ -69,8 +75,10 @@ impl Site {
         });
         let shared = Arc::clone(&site);
         sim.host(CLERK, move || clerk::run(Arc::clone(&shared)));
-        let shared = Arc::clone(&site);
-        sim.host(PROGRAMS, move || programs::run(Arc::clone(&shared)));
+        for host in hosts {
+            let shared = Arc::clone(&site);
+            sim.host(host, move || programs::run(Arc::clone(&shared), host));
+        }
         site
     }
 

@@ -1,11 +1,8 @@
 //! The clerk, a client that acts as the producer and operator in the outages scenario.
 
 use super::Site;
-use super::plan::{BUSIEST, Incident, name_of, number_of};
-use ordo_client::proto::{
-    Decision, ListHeldRequest, ListProblemsRequest, Problem, ProblemKind, ResolveMessageRequest,
-    Severity,
-};
+use super::plan::{BUSIEST, Incident, name_of};
+use ordo_client::proto::{Decision, ListProblemsRequest, ResolveMessageRequest, Severity};
 use ordo_client::{Admin, Message};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +15,8 @@ pub enum Task {
     /// Bypasses the circuit breaker for a burst of failures, declaring that the messages themselves are bad.
     Bypass,
     ReadDeadLetters,
-    /// Checks that the status has no problem of this severity or higher.
-    CheckStatus(Severity),
-    /// Records which messages the status lists under its problems.
-    ReadListed,
+    /// Checks that the status has no critical problem, and at most this many others.
+    CheckStatus(usize),
 }
 
 pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
@@ -44,8 +39,7 @@ pub(super) async fn run(site: Arc<Site>) -> turmoil::Result {
             ),
             Task::Bypass => bypass(&site, &admin).await?,
             Task::ReadDeadLetters => read_dead_letters(&site, &admin).await?,
-            Task::CheckStatus(severity) => check_status(&site, &admin, severity).await?,
-            Task::ReadListed => read_listed(&site, &admin).await?,
+            Task::CheckStatus(problems_max) => check_status(&site, &admin, problems_max).await?,
         }
         site.tasks.lock().pop_front();
     }
@@ -119,33 +113,16 @@ async fn read_dead_letters(site: &Site, admin: &Admin) -> turmoil::Result {
     Ok(())
 }
 
-async fn check_status(site: &Site, admin: &Admin, severity: Severity) -> turmoil::Result {
+async fn check_status(site: &Site, admin: &Admin, problems_max: usize) -> turmoil::Result {
     let status = admin.list_problems(ListProblemsRequest::default()).await?;
-    // Ignore the dead letter of the lone bad message with which every run begins.
-    let is_lone =
-        |problem: &Problem| problem.kind() == ProblemKind::DeadLetters && problem.count == 1;
-    let mut problems = status.problems.iter();
-    if let Some(problem) =
-        problems.find(|problem| problem.severity() >= severity && !is_lone(problem))
+    let problems = status.problems;
+    if problems.len() > problems_max
+        || problems
+            .iter()
+            .any(|it| it.severity() >= Severity::Critical)
     {
         site.notes
-            .violation("bad_messages_raise_no_alarm", format_args!("{problem:?}"));
-    }
-    Ok(())
-}
-
-async fn read_listed(site: &Site, admin: &Admin) -> turmoil::Result {
-    let status = admin.list_problems(ListProblemsRequest::default()).await?;
-    for problem in status.problems {
-        let request = ListHeldRequest {
-            problem_id: problem.id,
-            ..ListHeldRequest::default()
-        };
-        for held in admin.list_held(request).await?.held {
-            site.record()
-                .message(number_of(&held.interface), held.sequence)
-                .is_listed = true;
-        }
+            .violation("bad_messages_raise_no_alarm", format_args!("{problems:?}"));
     }
     Ok(())
 }

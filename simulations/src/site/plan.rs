@@ -1,6 +1,7 @@
 //! The seed's random choices for the outages scenario: the simulated interfaces, their shared dependency, and the
 //! incident that affects them.
 
+use super::record::SiteMessageKind;
 use crate::bugs::{self, Bug};
 use ordo_client::proto::{DestinationConfig, InterfaceConfig, OnReject, StageConfig};
 use rand::RngExt;
@@ -13,8 +14,13 @@ pub const BYSTANDER: usize = 0;
 pub const ONE_ATTEMPT: usize = 1;
 /// The index of the first ordinary interface, which is the busiest and receives the bursts of bad messages.
 pub const BUSIEST: usize = 2;
-/// The value of the setting `breaker_failures`.
+/// The default of `breaker_failures`.
 pub const FAILURES: usize = 5;
+/// The number of messages behind the head that a look-ahead tries at least.
+pub const LOOK_AHEAD_MIN: usize = 4;
+/// The number of messages behind the head that a look-ahead tries at most.
+pub const LOOK_AHEAD_MAX: usize = 20;
+/// The default of `max_attempts`.
 pub const ATTEMPTS: u32 = 3;
 
 /// The kind of shared dependency that breaks.
@@ -36,6 +42,8 @@ pub enum SiteTraffic {
     Busy,
     /// A message every few seconds over several interfaces.
     Quiet,
+    /// A message a minute over three interfaces.
+    Sparse,
     /// Two messages a second on one interface.
     Single,
 }
@@ -51,7 +59,7 @@ pub enum Incident {
     /// A batch of messages arrives at once, with no traffic after it. Up to a tenth of the batch is bad.
     Batch(Batch),
     /// Some messages are invalid, and their rejections are final. For a while, a faulty software release rejects all
-    /// messages.
+    /// messages, or a receiver refuses them.
     FinalRejections,
 }
 
@@ -75,7 +83,7 @@ pub enum BadMessageLayout {
     /// Each message is bad with a probability of one in this many.
     Scattered(u32),
     /// The index (0 to 9) of the one tenth of the batch whose messages are all bad. Only used for stages, since a
-    /// destination cannot try the messages behind such a block.
+    /// look-ahead does not reach the messages behind such a block.
     Block(usize),
 }
 
@@ -113,8 +121,13 @@ impl Batch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Symptom {
     Retry,
+    /// The application's own rejection, which is believed.
     Reject,
+    /// A receiver's bare refusal, such as AR, which it also sends in an outage.
+    Refuse,
     Unavailable,
+    /// The process that has the message ends.
+    Crash,
 }
 
 #[derive(Debug)]
@@ -133,6 +146,12 @@ pub struct Plan {
     pub has_stragglers: bool,
     /// Whether consumers attach the receiver's reply to their answers.
     pub has_replies: bool,
+    /// Whether the receiver stores its position with each message, and acknowledges whatever is not beyond it.
+    pub stores_positions: bool,
+    /// Whether a stage in front of the receiver filters some messages, which puts skip markers between the others.
+    pub has_filter: bool,
+    /// Whether consumers run a process for each message, whose crash they report.
+    pub runs_children: bool,
     pub has_elections: bool,
     pub has_restarts: bool,
 }
@@ -150,51 +169,71 @@ impl Dependency {
 impl Plan {
     pub(super) fn draw(rng: &mut StdRng) -> Self {
         use Dependency::{NamedReceiver, Stage, StageWithPrefix, UnnamedReceiver};
-        use Symptom::{Reject, Retry, Unavailable};
+        use SiteTraffic::{Busy, Quiet, Single, Sparse};
+        use Symptom::{Crash, Refuse, Reject, Retry, Unavailable};
         let dependency = one_of(
             rng,
             &[Stage, StageWithPrefix, NamedReceiver, UnnamedReceiver],
         );
-        let traffic = one_of(
-            rng,
-            &[SiteTraffic::Busy, SiteTraffic::Quiet, SiteTraffic::Single],
-        );
+        let is_stage = dependency.is_stage();
+        let traffic = one_of(rng, &[Busy, Quiet, Sparse, Single, Single]);
         let (incident, traffic) = match rng.random_range(0..10) {
-            0 | 1 => (Incident::Partial, SiteTraffic::Busy),
-            2 if dependency.is_stage() => (
-                Incident::Burst(one_of(rng, &[30, 100, 500])),
-                SiteTraffic::Busy,
-            ),
-            2 => (Incident::Burst(30), SiteTraffic::Busy),
-            3 => (Incident::Burst(12), SiteTraffic::Quiet),
+            0 | 1 => (Incident::Partial, Busy),
+            2 if dependency.is_stage() => (Incident::Burst(one_of(rng, &[30, 100, 500])), Busy),
+            2 => (Incident::Burst(30), Busy),
+            3 => (Incident::Burst(12), Quiet),
             _ => (Incident::Whole, traffic),
+        };
+        let refusal = if is_stage { Retry } else { Refuse };
+        // Programs crash only in a total outage, since each crash stops the other messages for seconds.
+        let crash = if incident == Incident::Whole {
+            Crash
+        } else {
+            Retry
         };
         let mut plan = Self {
             dependency,
             traffic,
             incident,
-            outage_symptom: one_of(rng, &[Retry, Retry, Reject, Reject, Unavailable]),
-            bad_symptom: one_of(rng, &[Retry, Reject]),
+            outage_symptom: one_of(rng, &[Retry, refusal, refusal, Unavailable, crash]),
+            bad_symptom: one_of(rng, &[Retry, refusal, refusal, Reject, crash]),
             after_ms: one_of(rng, &[1_000, 1_000, 5_000, 25_000]),
             relapses: rng.random_ratio(1, 3),
             is_night: rng.random_ratio(1, 3),
             has_stragglers: rng.random(),
             has_replies: rng.random(),
+            stores_positions: !is_stage && rng.random(),
+            has_filter: !is_stage && rng.random_ratio(1, 3),
+            runs_children: !is_stage && rng.random(),
             has_elections: rng.random(),
-            has_restarts: !dependency.is_stage() && rng.random(),
+            has_restarts: !is_stage && rng.random(),
         };
         match rng.random_range(0..10) {
             0..3 => {
-                plan.incident = Incident::Batch(Batch::draw(rng, dependency));
-                plan.traffic = one_of(rng, &[SiteTraffic::Busy, SiteTraffic::Single]);
+                let batch = Batch::draw(rng, dependency);
+                plan.incident = Incident::Batch(batch);
+                if plan.bad_symptom == Crash {
+                    plan.bad_symptom = Retry;
+                }
+                // After a crash, the messages in flight are tried one at a time, which takes too long for a large batch.
+                if plan.outage_symptom == Crash
+                    && !(batch.is_backlog && batch.messages <= 600 && batch.work_ms.0 == 0)
+                {
+                    plan.outage_symptom = Retry;
+                }
+                plan.traffic = one_of(rng, &[Busy, Single]);
                 plan.after_ms = 1_000;
                 plan.has_stragglers = false;
             }
             3 => {
                 plan.incident = Incident::FinalRejections;
-                plan.traffic = SiteTraffic::Busy;
-                plan.outage_symptom = Symptom::Reject;
-                plan.bad_symptom = Symptom::Retry;
+                plan.traffic = Busy;
+                plan.outage_symptom = if is_stage {
+                    Reject
+                } else {
+                    one_of(rng, &[Reject, Refuse])
+                };
+                plan.bad_symptom = Retry;
                 plan.has_stragglers = false;
             }
             _ => {}
@@ -202,11 +241,36 @@ impl Plan {
         plan
     }
 
+    pub fn has_crashes(&self) -> bool {
+        [self.outage_symptom, self.bad_symptom].contains(&Symptom::Crash)
+    }
+
+    pub fn has_stage(&self) -> bool {
+        self.dependency.is_stage() || self.has_filter
+    }
+
+    /// Returns the symptom of an interface's bad messages. The bystander's programs never crash.
+    pub(super) fn bad_symptom_on(&self, interface: usize) -> Symptom {
+        match self.bad_symptom {
+            Symptom::Crash if interface == BYSTANDER => Symptom::Retry,
+            symptom => symptom,
+        }
+    }
+
+    /// Returns how long a failing try of a message takes.
+    pub(super) fn failing_ms(&self, kind: SiteMessageKind) -> u64 {
+        match self.incident {
+            Incident::Batch(batch) if kind == SiteMessageKind::Bad => batch.fail_ms,
+            _ => 0,
+        }
+    }
+
     /// Returns the indexes of the ordinary interfaces, which exclude `BYSTANDER` and `ONE_ATTEMPT`.
     pub fn interfaces(&self) -> Range<usize> {
         let count = match self.traffic {
             SiteTraffic::Busy => 60,
             SiteTraffic::Quiet => 12,
+            SiteTraffic::Sparse => 3,
             SiteTraffic::Single => 1,
         };
         BUSIEST..BUSIEST + count
@@ -217,6 +281,7 @@ impl Plan {
         match self.traffic {
             SiteTraffic::Busy => 83,
             SiteTraffic::Quiet => 2_500,
+            SiteTraffic::Sparse => 60_000,
             SiteTraffic::Single => 500,
         }
     }
@@ -229,16 +294,13 @@ impl Plan {
         }
     }
 
+    /// Returns an interface's configuration, which leaves everything to the defaults that the incident is not about.
     pub(super) fn config(&self, interface: usize) -> InterfaceConfig {
-        let max_attempts = if interface == ONE_ATTEMPT {
-            1
-        } else {
-            ATTEMPTS
-        };
+        let max_attempts = u32::from(interface == ONE_ATTEMPT);
         let has_rejections = self.incident == Incident::FinalRejections;
         let on_reject = (has_rejections && !bugs::has(Bug::FinalRejectionsOff))
             .then_some(OnReject::Final.into());
-        let stage = self.dependency.is_stage().then(|| StageConfig {
+        let stage = self.has_stage().then(|| StageConfig {
             on_reject,
             name: self.stage(interface).to_owned(),
             max_attempts,
@@ -252,9 +314,7 @@ impl Plan {
                 on_reject,
                 ..DestinationConfig::default()
             }],
-            breaker_failures: (!bugs::has(Bug::BreakerOff)).then_some(FAILURES as u32),
-            keep_payload_hours: u32::from(has_rejections),
-            keep_original: has_rejections.then_some(true),
+            breaker_failures: bugs::has(Bug::BreakerOff).then_some(0),
             hold_key: has_rejections,
             ..InterfaceConfig::default()
         }

@@ -1,6 +1,8 @@
 //! The record of what the site's workers and consumers did and observed. Times are in simulated milliseconds.
 
 use super::plan::{Symptom, name_of};
+use ordo_client::Position;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -36,6 +38,8 @@ pub struct Try {
     pub worker: usize,
     /// Whether the delivery was marked as a possible repeat.
     pub is_marked: bool,
+    /// Whether the receiver got the message ahead of an earlier one that it had not accepted and that had not failed.
+    pub is_ahead: bool,
 }
 
 pub struct SiteMessage {
@@ -46,12 +50,13 @@ pub struct SiteMessage {
     pub tries: Vec<Try>,
     /// Whether the receiver has accepted the message.
     pub is_filed: bool,
+    /// Whether the consumer reported a failure although the receiver had stored the message. The cluster takes that for a
+    /// refusal, so the message may be both filed and a dead letter.
+    pub has_lost_commit: bool,
     /// The time at which the destination's checkpoint passed the message.
     pub done_ms: Option<u64>,
     /// The number of attempts in the message's dead letter, or `None` if there is no dead letter.
     pub failed_after: Option<u32>,
-    /// Whether the cluster's status lists the message among the failures of a stage or receiver.
-    pub is_listed: bool,
 }
 
 impl SiteMessage {
@@ -68,14 +73,24 @@ impl SiteMessage {
             sent_ms,
             tries: Vec::new(),
             is_filed: false,
+            has_lost_commit: false,
             done_ms: None,
             failed_after: None,
-            is_listed: false,
         }
     }
 
     pub fn is_bad(&self) -> bool {
         matches!(self.kind, SiteMessageKind::LoneBad | SiteMessageKind::Bad)
+    }
+
+    pub fn is_valid(&self) -> bool {
+        matches!(self.kind, SiteMessageKind::Valid | SiteMessageKind::Cached)
+    }
+
+    /// Returns the tries in which the message passed the dependency.
+    pub fn passes(&self) -> impl Iterator<Item = &Try> {
+        let tries = self.tries.iter();
+        tries.filter(|tried| tried.symptom.is_none() && self.kind != SiteMessageKind::Unwanted)
     }
 
     /// Returns each pair of consecutive tries.
@@ -107,6 +122,14 @@ pub struct SiteRecord {
     pub outages: Vec<Range<u64>>,
     pub elections: Vec<u64>,
     pub restarts: Vec<u64>,
+    /// The times at which a try ended its program.
+    pub crashes: Vec<u64>,
+    /// The hosts whose programs are about to crash.
+    pub crashing: BTreeSet<&'static str>,
+    /// Whether a try of a look-ahead has just begun.
+    pub is_looking_ahead: bool,
+    /// The positions that the receiver has stored, by interface name.
+    pub positions: BTreeMap<String, Position>,
     /// The time at which the operator bypassed the circuit breaker for a burst of bad messages.
     pub bypassed_ms: Option<u64>,
 }
@@ -127,17 +150,40 @@ impl SiteRecord {
         &mut self.interfaces[interface][sequence as usize - 1]
     }
 
-    /// Returns any message that was sent at or before `sent_ms` and has not finished.
+    /// Returns any valid message that was sent at or before `sent_ms` and has not finished. Other messages may wait
+    /// until a valid one follows them.
     pub fn unfinished(&self, sent_ms: u64) -> Option<&SiteMessage> {
-        self.messages()
-            .find(|message| message.sent_ms <= sent_ms && message.done_ms.is_none())
+        self.messages().find(|message| {
+            message.is_valid() && message.sent_ms <= sent_ms && message.done_ms.is_none()
+        })
     }
 
-    /// Returns the periods in which an election or a restart may delay messages and lose outcomes. The periods do not
-    /// overlap.
+    /// Returns the messages that precede `message` on its interface.
+    pub fn earlier(&self, message: &SiteMessage) -> &[SiteMessage] {
+        &self.interfaces[message.interface][..message.sequence as usize - 1]
+    }
+
+    /// Returns the messages that follow `message` on its interface.
+    pub fn later(&self, message: &SiteMessage) -> &[SiteMessage] {
+        &self.interfaces[message.interface][message.sequence as usize..]
+    }
+
+    /// Returns the times of all elections, restarts and crashes.
+    fn faults(&self) -> impl Iterator<Item = &u64> {
+        self.elections
+            .iter()
+            .chain(&self.restarts)
+            .chain(&self.crashes)
+    }
+
+    /// Returns the periods in which a fault may delay messages and lose outcomes, in order and without overlaps.
     fn disturbances(&self) -> impl Iterator<Item = Range<u64>> {
-        let faults = self.elections.iter().chain(&self.restarts);
-        faults.map(|at_ms| at_ms - COMMIT_MS..at_ms + DISTURBED_MS)
+        let faults: BTreeSet<u64> = self.faults().copied().collect();
+        faults.into_iter().scan(0, |end_ms, at_ms| {
+            let start_ms = (at_ms - COMMIT_MS).max(*end_ms);
+            *end_ms = at_ms + DISTURBED_MS;
+            Some(start_ms..*end_ms)
+        })
     }
 
     pub fn is_calm(&self, from_ms: u64, to_ms: u64) -> bool {
@@ -145,15 +191,15 @@ impl SiteRecord {
             .all(|period| to_ms < period.start || period.end <= from_ms)
     }
 
-    /// Returns the time from `from_ms` to `to_ms`, minus the periods that elections or restarts disturbed.
+    /// Returns the time from `from_ms` to `to_ms`, minus the periods that faults disturbed.
     pub fn calm_ms(&self, from_ms: u64, to_ms: u64) -> u64 {
         let overlap = |it: Range<u64>| it.end.min(to_ms).saturating_sub(it.start.max(from_ms));
         to_ms.saturating_sub(from_ms + self.disturbances().map(overlap).sum::<u64>())
     }
 
-    /// Returns true if an election or a restart may have prevented the try's outcome from reaching the cluster.
+    /// Returns true if a fault may have prevented the try's outcome from reaching the cluster.
     pub fn may_be_lost(&self, tried: &Try) -> bool {
-        let mut faults = self.elections.iter().chain(&self.restarts);
-        faults.any(|at_ms| at_ms.abs_diff(tried.at_ms) <= COMMIT_MS)
+        self.faults()
+            .any(|at_ms| at_ms.abs_diff(tried.at_ms) <= COMMIT_MS)
     }
 }

@@ -340,6 +340,11 @@ impl<C: ScenarioClients> World<'_, C> {
     fn crash_client(&mut self, ms: u64) -> bool {
         let hosts = self.workload.hosts();
         let host = hosts[self.rng.random_range(0..hosts.len())].clone();
+        self.crash_client_host(host, ms)
+    }
+
+    /// Takes a client's host down for `ms` milliseconds. Returns false if it was down already.
+    pub(super) fn crash_client_host(&mut self, host: String, ms: u64) -> bool {
         let was_up = self.down.insert(host.clone());
         if was_up {
             self.sim.crash(host.as_str());

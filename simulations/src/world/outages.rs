@@ -1,22 +1,24 @@
 //! The outages scenario: a [site](crate::site) has an outage, a burst or batch with bad messages, or final rejections,
-//! while leaders change and consumers restart. A single bad message is sent before and after the incident.
+//! while leaders change and programs restart or crash. A single bad message is sent before and after the incident.
 
 use super::{TICK_MS, World};
 use crate::faults::{Fault, FaultTarget};
 use crate::operator::Job;
 use crate::points::NodeCrashKind;
 use crate::site::plan::{
-    BUSIEST, BYSTANDER, BadMessageLayout, Batch, FAILURES, Incident, ONE_ATTEMPT, SiteTraffic,
-    Symptom,
+    BUSIEST, BYSTANDER, BadMessageLayout, Batch, FAILURES, Incident, LOOK_AHEAD_MIN, ONE_ATTEMPT,
+    SiteTraffic, Symptom,
 };
 use crate::site::record::{COMMIT_MS, DISTURBED_MS, SiteMessageKind};
 use crate::site::{Site, Task, judge};
-use ordo_client::proto::Severity;
 use rand::RngExt;
+use std::mem::take;
 use std::sync::Arc;
 
 /// A generous time limit for each phase. The promised limits are checked separately, in `site::judge`.
-const WITHIN_MS: u64 = 400_000;
+const WITHIN_MS: u64 = 1_000_000;
+/// The time after which traffic stops if programs have crashed, since a message may then wait for five minutes.
+const TRAFFIC_AFTER_CRASHES_MS: u64 = 20_000;
 /// Mean time between two faults during an incident.
 const FAULT_EVERY_MS: u64 = 40_000;
 /// The number of messages that must pass after an incident before the circuit breaker treats a bad message as an
@@ -33,6 +35,10 @@ struct BackgroundActivity {
 const IDLE: BackgroundActivity = BackgroundActivity {
     traffic: false,
     faults: false,
+};
+const FAULTS: BackgroundActivity = BackgroundActivity {
+    traffic: false,
+    faults: true,
 };
 const ORDINARY: BackgroundActivity = BackgroundActivity {
     traffic: true,
@@ -51,8 +57,7 @@ impl World<'_, Arc<Site>> {
         self.operator.send(Job::Init);
         self.await_clerk()?;
         self.run_for(1_000)?;
-        site.send(BUSIEST, SiteMessageKind::LoneBad);
-        self.finish_sent(ORDINARY)?;
+        self.send_lone_bad(ORDINARY)?;
         self.pass_messages(1)?;
 
         let aftermath = BackgroundActivity {
@@ -67,17 +72,42 @@ impl World<'_, Arc<Site>> {
         }
         self.finish_sent(aftermath)?;
         self.finish_sent(IDLE)?;
+        self.finish_waiting()?;
 
         self.pass_messages(LISTED)?;
-        site.send(BUSIEST, SiteMessageKind::LoneBad);
-        self.finish_sent(IDLE)?;
+        self.send_lone_bad(FAULTS)?;
         self.heal();
         let healed_ms = self.converge()?;
         site.ask(Task::ReadDeadLetters);
-        site.ask(Task::ReadListed);
         self.await_clerk()?;
         judge::judge(&site);
         self.step().map(|()| healed_ms)
+    }
+
+    /// Sends a bad message, and a valid one behind it either at once or after the bad one has used up its attempts.
+    fn send_lone_bad(&mut self, activity: BackgroundActivity) -> Option<()> {
+        self.workload.send(BUSIEST, SiteMessageKind::LoneBad);
+        if self.workload.plan.has_filter {
+            self.workload.send(BUSIEST, SiteMessageKind::Unwanted);
+        }
+        if self.rng.random() {
+            self.go_on(5_000, activity)?;
+        }
+        self.workload.send(BUSIEST, SiteMessageKind::Valid);
+        self.finish_sent(activity)
+    }
+
+    /// Ends the bad messages that still wait for evidence, by sending a valid one behind them.
+    fn finish_waiting(&mut self) -> Option<()> {
+        for interface in 0..self.workload.plan.interfaces().end {
+            let is_waiting = self.workload.record().interfaces[interface]
+                .last()
+                .is_some_and(|last| last.done_ms.is_none());
+            if is_waiting {
+                self.workload.send(interface, SiteMessageKind::Valid);
+            }
+        }
+        self.finish_sent(IDLE)
     }
 
     fn break_dependency(&mut self) -> Option<()> {
@@ -91,6 +121,9 @@ impl World<'_, Arc<Site>> {
                 || (plan.traffic == SiteTraffic::Busy && self.rng.random_ratio(5, 6))
             {
                 40_000
+            } else if plan.traffic != SiteTraffic::Busy && self.rng.random_ratio(1, 6) {
+                // Outlast the five minutes after which a look-ahead starts again.
+                500_000
             } else {
                 120_000
             };
@@ -100,17 +133,15 @@ impl World<'_, Arc<Site>> {
             self.notes
                 .line(format_args!("SITE has an outage in {outage:?}"));
             site.record().outages.push(outage);
-            self.go_on(healthy_ms + length_ms / 2, TRAFFIC_AND_FAULTS)?;
+            self.go_on(healthy_ms, TRAFFIC_AND_FAULTS)?;
+            site.send(BUSIEST, SiteMessageKind::Valid);
+            self.go_on(length_ms / 2, TRAFFIC_AND_FAULTS)?;
             site.send(BYSTANDER, SiteMessageKind::LoneBad);
             site.send(ONE_ATTEMPT, SiteMessageKind::Valid);
-            // Send a bad message only if there is other traffic. Otherwise it might be the only available probe, and
-            // recovery would need an operator.
-            if !plan.is_night && plan.traffic != SiteTraffic::Single {
-                site.send(
-                    self.rng.random_range(plan.interfaces()),
-                    SiteMessageKind::Bad,
-                );
-            }
+            site.send(
+                self.rng.random_range(plan.interfaces()),
+                SiteMessageKind::Bad,
+            );
             self.go_on(length_ms / 2, TRAFFIC_AND_FAULTS)?;
             let longest_ms = if self.rng.random() { 2_000 } else { 20_000 };
             healthy_ms = self.rng.random_range(200..longest_ms);
@@ -124,7 +155,7 @@ impl World<'_, Arc<Site>> {
         site.send(BUSIEST, SiteMessageKind::Valid);
         if site.plan.is_night {
             self.go_on(25_000, activity)?;
-            self.run_for(DISTURBED_MS)?;
+            self.go_on(DISTURBED_MS, IDLE)?;
             site.ask(Task::Bypass);
             self.await_clerk()?;
         }
@@ -143,14 +174,10 @@ impl World<'_, Arc<Site>> {
         for number in 0..batch.messages {
             let interface = self.rng.random_range(site.plan.interfaces());
             let is_bad = match batch.layout {
-                // Begin a backlog with valid messages. If the only message at a head is a bad one when the outage ends,
-                // no probe can show that the outage is over.
-                _ if batch.is_backlog && number < 2 * FAILURES => false,
                 BadMessageLayout::Block(tenth) => number * 10 / batch.messages == tenth,
-                // Avoid five bad messages in a row. A destination cannot try messages behind its head, so it would
-                // mistake them for an outage.
+                // A longer run of bad messages than a look-ahead passes would need an operator.
                 BadMessageLayout::Scattered(one_in) => {
-                    self.rng.random_ratio(1, one_in) && bad_in_a_row[interface] < FAILURES - 1
+                    self.rng.random_ratio(1, one_in) && bad_in_a_row[interface] < LOOK_AHEAD_MIN
                 }
             };
             bad_in_a_row[interface] = if is_bad {
@@ -168,21 +195,21 @@ impl World<'_, Arc<Site>> {
             );
         }
         if batch.is_backlog {
-            return self.finish_sent(IDLE);
+            return self.finish_sent(FAULTS);
         }
         let mut quiet_ms = 0;
         while quiet_ms < 60_000 && self.now_ms() < begun_ms + WITHIN_MS {
             let is_done = site.record().unfinished(u64::MAX).is_none();
             let pause_ms = if is_done { 10_000 } else { 2_000 };
             quiet_ms += if is_done { pause_ms } else { 0 };
-            self.run_for(pause_ms)?;
-            site.ask(Task::CheckStatus(Severity::Critical));
+            self.go_on(pause_ms, IDLE)?;
+            site.ask(Task::CheckStatus(usize::MAX));
         }
         self.finish_sent(IDLE)
     }
 
-    /// Runs an ordinary period with some invalid messages, which must raise no warning, and then a faulty software
-    /// release that rejects everything.
+    /// Runs an ordinary period with some invalid messages, which must be one problem and no alarm, and then a time in
+    /// which everything is rejected or refused.
     fn reject_finally(&mut self) -> Option<()> {
         let site = Arc::clone(&self.workload);
         for period in 0..4 {
@@ -195,7 +222,8 @@ impl World<'_, Arc<Site>> {
                 );
             }
             self.go_on(5_000, ORDINARY)?;
-            site.ask(Task::CheckStatus(Severity::Warning));
+            // The other problem is the dead letter of the lone bad message with which every run begins.
+            site.ask(Task::CheckStatus(2));
             self.await_clerk()?;
         }
         let start_ms = self.now_ms();
@@ -219,8 +247,8 @@ impl World<'_, Arc<Site>> {
         self.step()
     }
 
-    /// Runs the simulation until all messages sent so far have finished.
-    fn finish_sent(&mut self, activity: BackgroundActivity) -> Option<()> {
+    /// Runs the simulation until all valid messages sent so far have finished.
+    fn finish_sent(&mut self, mut activity: BackgroundActivity) -> Option<()> {
         let begun_ms = self.now_ms();
         loop {
             match self.workload.record().unfinished(begun_ms) {
@@ -230,6 +258,11 @@ impl World<'_, Arc<Site>> {
                         .violation("recovery_needs_nobody", format_args!("{message:?}"));
                 }
                 Some(_) => {}
+            }
+            if self.workload.plan.has_crashes()
+                && self.now_ms() > begun_ms + TRAFFIC_AFTER_CRASHES_MS
+            {
+                activity.traffic = false;
             }
             self.go_on(100, activity)?;
         }
@@ -243,8 +276,17 @@ impl World<'_, Arc<Site>> {
             if activity.traffic && self.is_due(3_000) {
                 self.workload.send(BYSTANDER, SiteMessageKind::Valid);
             }
-            if activity.faults && self.is_due(FAULT_EVERY_MS) {
+            let is_looking_ahead = take(&mut self.workload.record().is_looking_ahead);
+            let is_due =
+                self.is_due(FAULT_EVERY_MS) || is_looking_ahead && self.rng.random_ratio(1, 3);
+            if activity.faults && is_due {
                 self.elect_or_restart();
+            }
+            let crashing = take(&mut self.workload.record().crashing);
+            for host in crashing {
+                self.workload.record().crashes.push(self.now_ms());
+                let down_ms = self.rng.random_range(200..3_000);
+                self.crash_client_host(host.to_owned(), down_ms);
             }
             self.step()?;
         }
@@ -271,8 +313,8 @@ impl World<'_, Arc<Site>> {
         self.workload.send(interface, kind);
         // Send no messages that a stage filters if the outage is reported as "unavailable". Such a message, used as a
         // probe, would resume the suspended stage, and the checks would count an excess probe.
-        if plan.dependency.is_stage()
-            && plan.outage_symptom != Symptom::Unavailable
+        if (plan.has_filter
+            || plan.dependency.is_stage() && plan.outage_symptom != Symptom::Unavailable)
             && self.rng.random_ratio(1, 10)
         {
             self.workload.send(interface, SiteMessageKind::Unwanted);
