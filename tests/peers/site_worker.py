@@ -1,8 +1,9 @@
 """One stage of `torture day`. The handlers know nothing about outages: they simply raise.
 
-Usage: site_worker.py NAME STAGE SERVICE_ADDRESS good|bad|fails-cancellations
+Usage: site_worker.py NAME STAGE SERVICE_ADDRESS good|bad|fails-cancellations|crashes
 """
 
+import os
 import sys
 import urllib.request
 
@@ -24,6 +25,8 @@ def enrich(work: ordo.Assignment) -> ordo.Outcome:
 
 
 def route(work: ordo.Assignment) -> ordo.Outcome:
+    if release == "crashes":
+        os._exit(1)
     is_broken = release == "bad" or (release == "fails-cancellations" and "ORC|CA|" in work.text)
     laboratory = work.text.split("|")[500 if is_broken else 5]
     return ordo.Outcome.complete(destinations=[laboratory])

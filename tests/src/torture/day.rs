@@ -1,6 +1,6 @@
 //! A day at a whole site, whose many quiet interfaces share three stages and three laboratories. It checks that invalid
-//! orders need no operator, that an outage of a stage or laboratory is one problem and raises an alert, and that every
-//! valid order is filed in the end.
+//! orders need no operator, that an outage of a stage or laboratory is one problem, raises an alert and needs no command,
+//! and that every valid order is filed in the end.
 
 mod alerts;
 mod ledger;
@@ -9,10 +9,11 @@ mod outage;
 mod processes;
 
 use self::alerts::Prometheus;
-use self::ledger::Ledger;
+use self::ledger::{Ledger, MALFORMED, Order, VALID};
 use self::neighbors::Neighbors;
-use self::outage::Outage;
+use self::outage::{Outage, lists_cancellations};
 use self::processes::{Processes, Release, read_status};
+use super::hl7::submit;
 use super::status::Status;
 use super::{until, until_within};
 use anyhow::{Context, Result, ensure};
@@ -27,8 +28,10 @@ const ALERTED_WITHIN: Duration = Duration::from_secs(240);
 const INVALID_ORDERS_MIN: usize = 5;
 /// The next probe comes within 15 s, and flow resumes within 30 s of it.
 const RESUMED_WITHIN: Duration = Duration::from_secs(45);
-/// Messages that may fail before the circuit breaker opens.
-const CASUALTIES_MAX: usize = 4;
+/// The longest pause before an order that has crashed workers is tried again.
+const AFTER_CRASHES: Duration = Duration::from_secs(300);
+/// The wards that order during an outage at night. They are too few to open the circuit breaker.
+const NIGHT_WARDS: [u32; 3] = [1, 1, 2];
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
 /// The size of a day.
@@ -37,7 +40,7 @@ pub struct DayPlan {
     /// Number of interfaces.
     #[arg(long, default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(100..))]
     interfaces: u32,
-    /// Least length of each of the fourteen phases, in seconds.
+    /// Least length of the ordinary period and of each outage by day, in seconds.
     #[arg(long, default_value_t = 65)]
     phase_seconds: u64,
     /// Seed for the orders.
@@ -95,6 +98,7 @@ impl Day {
             .context("in the ordinary period")?;
         for outage in [
             Outage::BadRelease,
+            Outage::CrashingRelease,
             Outage::Service,
             Outage::Laboratory("AE"),
             Outage::Laboratory("AR"),
@@ -108,11 +112,20 @@ impl Day {
                 .await
                 .with_context(|| format!("after {outage:?}"))?;
         }
+        self.restart_validators()
+            .await
+            .context("in the restart of the validators")?;
         self.restart().await.context("in the rolling restart")?;
         self.neighbors.stop_wards().await?;
         let sent = self.ledger.sent();
         println!("{sent} orders were sent in {:.0?}", began.elapsed());
-        until("the last orders", async || self.ledger.check_filed(sent, 0)).await?;
+        until("the last orders", async || self.ledger.check_filed(sent)).await?;
+        for outage in [Outage::Service, Outage::Laboratory("AR")] {
+            self.suffer_at_night(outage)
+                .await
+                .with_context(|| format!("during {outage:?} at night"))?;
+        }
+        self.check_untold_are_shown().await?;
         self.ledger
             .check(&self.processes.nodes.cluster()?.admin())
             .await
@@ -122,9 +135,9 @@ impl Day {
         read_status(&self.processes.nodes.variables()).await
     }
 
-    /// Watches the rest of a phase, and at least a quarter of one.
+    /// Watches the rest of half a phase, and at least a quarter of one.
     async fn stay_calm(&self, began: Instant) -> Result<()> {
-        let end = (began + self.phase).max(Instant::now() + self.phase / 4);
+        let end = (began + self.phase / 2).max(Instant::now() + self.phase / 4);
         while Instant::now() < end {
             check_calm(&self.status().await?)?;
             sleep(STATUS_EVERY).await;
@@ -141,10 +154,7 @@ impl Day {
         }
         // By now the first invalid orders have been followed by valid ones for the same patients.
         let sent = self.ledger.sent();
-        until("the valid orders", async || {
-            self.ledger.check_filed(sent, 0)
-        })
-        .await?;
+        until("the valid orders", async || self.ledger.check_filed(sent)).await?;
         self.check_quiet(prometheus).await?;
         println!(
             "ordinary period: {sent} orders in {:.0?}, {} refused to their senders, no problem and no alert",
@@ -188,6 +198,9 @@ impl Day {
         let mut is_alerted = false;
         while !is_noticed || !is_alerted || began.elapsed() < self.phase {
             self.neighbors.check_wards()?;
+            if outage == Outage::CrashingRelease {
+                self.processes.revive_worker("route", Release::Crashes)?;
+            }
             let status = self.status().await?;
             let elapsed = began.elapsed();
             let problem = outage.problem_in(&status, is_noticed, elapsed)?;
@@ -215,14 +228,23 @@ impl Day {
     async fn recover(&mut self, outage: Outage) -> Result<()> {
         self.neighbors.outage.send_replace(None);
         if outage.release().is_some() {
+            self.processes
+                .stop_worker("route", outage == Outage::CrashingRelease)
+                .await?;
             self.processes.start_worker("route", Release::Good).await?;
         }
         let began = Instant::now();
         let sent = self.ledger.sent();
-        // Cancellations fail among orders that pass, so the circuit breaker does not limit their number.
+        // Cancellations fail among orders that pass, so they are the only valid orders that become dead letters.
         if outage != Outage::Cancellations {
-            let has_resumed = async || self.ledger.check_filed(sent, CASUALTIES_MAX);
-            until_within(RESUMED_WITHIN, "flow to resume", has_resumed).await?;
+            let within = match outage {
+                Outage::CrashingRelease => RESUMED_WITHIN + AFTER_CRASHES,
+                _ => RESUMED_WITHIN,
+            };
+            until_within(within, "flow to resume", async || {
+                self.ledger.check_filed(sent)
+            })
+            .await?;
             println!("  flow has resumed after {:.0?}", began.elapsed());
         }
         until_within(ALERTED_WITHIN, "the critical problem to end", async || {
@@ -230,36 +252,126 @@ impl Day {
         })
         .await?;
         println!("  nothing is critical after {:.0?}", began.elapsed());
-        self.send_casualties(outage).await?;
-        until("the orders of the outage", async || {
-            self.ledger.check_filed(sent, 0)
-        })
-        .await?;
+        if outage == Outage::Cancellations {
+            self.send_cancellations().await?;
+            until("the cancellations", async || self.ledger.check_filed(sent)).await?;
+        }
         self.stay_calm(began).await
     }
 
-    /// Runs the command that the status prints for the messages that failed in an outage.
-    async fn send_casualties(&self, outage: Outage) -> Result<()> {
-        let status = self.status().await?;
-        for problem in status
-            .problems()
-            .iter()
-            .filter(|problem| outage.has_casualties_in(problem))
-        {
-            // Two problems may list the same messages, and the first command then ends both.
-            let now = self.status().await?;
-            if now.problems().iter().all(|it| it["id"] != problem["id"]) {
-                continue;
-            }
+    /// Runs the commands that the status prints for the cancellations that failed.
+    async fn send_cancellations(&self) -> Result<()> {
+        // The command for an outage's problem may leave dead letters, which only then get a command of their own.
+        for _ in 0..2 {
+            let status = self.status().await?;
+            let Some(problem) = status.problems().iter().find(|it| lists_cancellations(it)) else {
+                break;
+            };
             let commands = problem["commands"].as_array().into_iter().flatten();
             let arguments = commands
                 .filter_map(|remedy| remedy["command"].as_str()?.strip_prefix("ordo "))
-                .find(|line| line.starts_with("resolve ") && line.contains(" retry"))
+                .find(|line| {
+                    line.starts_with("resolve ") && line.contains(" retry")
+                        || line.starts_with("dlq redrive ")
+                })
                 .with_context(|| format!("no command sends the messages of {problem}"))?;
             println!("  {} failed: ordo {arguments}", problem["count"]);
             self.processes.run(arguments).await?;
         }
         Ok(())
+    }
+
+    /// Sends an order beside the wards' own.
+    async fn order(&self, ward: u32, test: &'static str) -> Result<()> {
+        let order = Order {
+            ward,
+            patient: self.ledger.sent() as u64,
+            laboratory: LABORATORIES[0],
+            action: "NW",
+            test,
+        };
+        let refusal = submit(
+            &mut None,
+            &self.processes.listeners,
+            &self.ledger.send(order),
+        )
+        .await?;
+        self.ledger.answer(&order, refusal.as_deref())
+    }
+
+    /// Checks that an outage that meets only a few orders, with none after it, is shown and fails none of them.
+    async fn suffer_at_night(&self, outage: Outage) -> Result<()> {
+        self.neighbors.outage.send_replace(Some(outage));
+        let began = Instant::now();
+        for ward in NIGHT_WARDS {
+            self.order(ward, VALID).await?;
+        }
+        // The orders use up their attempts long before the outage ends.
+        sleep((self.phase / 3).max(Duration::from_secs(10))).await;
+        until("the status to show the waiting orders", async || {
+            let status = self.status().await?;
+            let is_shown = status
+                .problems()
+                .iter()
+                .any(|problem| outage.is_cause_of(problem));
+            ensure!(is_shown, "it shows {}", status.summary());
+            Ok(())
+        })
+        .await?;
+        self.neighbors.outage.send_replace(None);
+        let lasted = began.elapsed();
+        let sent = self.ledger.sent();
+        until_within(ALERTED_WITHIN, "the orders of the night", async || {
+            self.ledger.check_filed(sent)
+        })
+        .await?;
+        println!(
+            "{outage:?} for {lasted:.0?} at night: the orders are filed {:.0?} later",
+            began.elapsed().saturating_sub(lasted)
+        );
+        Ok(())
+    }
+
+    /// Leaves the stage `validate` without a worker for a while, so that senders are answered without its verdict.
+    async fn restart_validators(&mut self) -> Result<()> {
+        self.processes.stop_worker("validate", false).await?;
+        self.order(1, MALFORMED).await?;
+        sleep(self.phase / 8).await;
+        self.processes
+            .start_worker("validate", Release::Good)
+            .await?;
+        let sent = self.ledger.sent();
+        until_within(RESUMED_WITHIN, "flow to resume", async || {
+            self.ledger.check_filed(sent)
+        })
+        .await?;
+        ensure!(self.ledger.untold() > 0, "no malformed order was accepted");
+        self.check_untold_are_shown().await
+    }
+
+    /// Checks that the status shows every malformed order whose sender got an acceptance.
+    async fn check_untold_are_shown(&self) -> Result<()> {
+        until(
+            "the status to show the accepted malformed orders",
+            async || {
+                let untold = self.ledger.untold() as u64;
+                let status = self.status().await?;
+                let problems = status
+                    .problems()
+                    .iter()
+                    .filter(|problem| problem["stage"] == "validate");
+                let shown: u64 = problems
+                    .filter_map(|problem| problem["count"].as_u64())
+                    .sum();
+                ensure!(
+                    shown >= untold,
+                    "{untold} were accepted, and it shows {}",
+                    status.summary()
+                );
+                Ok(())
+            },
+        )
+        .await
     }
 
     async fn restart(&mut self) -> Result<()> {

@@ -25,11 +25,13 @@ pub struct Order {
     /// ORC-1.
     pub action: &'static str,
     pub test: &'static str,
-    /// False for an invalid order, and for the cancellation of an unknown test, which must not arrive alone.
-    pub is_due: bool,
 }
 
 impl Order {
+    fn is_valid(&self) -> bool {
+        self.test == VALID
+    }
+
     fn text(&self, id: usize) -> String {
         let Self {
             ward,
@@ -37,7 +39,6 @@ impl Order {
             laboratory,
             action,
             test,
-            ..
         } = self;
         format!(
             "MSH|^~\\&|HIS|{ward}|LIS|{laboratory}|20260105080000||ORM^O01|{id}|P|2.5\r\
@@ -87,6 +88,11 @@ impl Ledger {
         Ok(told)
     }
 
+    /// Returns the number of malformed orders whose senders got an acceptance.
+    pub fn untold(&self) -> usize {
+        self.0.lock().untold
+    }
+
     pub fn file(&self, laboratory: &'static str, message: Bytes) {
         self.0.lock().filed.push((laboratory, message));
     }
@@ -95,25 +101,24 @@ impl Ledger {
         self.0.lock().sent.len()
     }
 
-    /// Checks that the first `count` orders are filed, apart from those of `patients_max` patients.
-    pub fn check_filed(&self, count: usize, patients_max: usize) -> Result<()> {
+    /// Checks that the valid ones among the first `count` orders are filed.
+    pub fn check_filed(&self, count: usize) -> Result<()> {
         let entries = self.0.lock();
         let filed: BTreeSet<usize> = entries
             .filed
             .iter()
             .filter_map(|(_, message)| id_of(message))
             .collect();
-        let missing: BTreeMap<u64, &Order> = entries.sent[..count]
+        let missing: Vec<(usize, &Order)> = entries.sent[..count]
             .iter()
             .enumerate()
-            .filter(|(id, order)| order.is_due && !filed.contains(id))
-            .map(|(_, order)| (order.patient, order))
+            .filter(|(id, order)| order.is_valid() && !filed.contains(id))
             .collect();
         ensure!(
-            missing.len() <= patients_max,
-            "orders of {} patients are not filed, such as {:?}",
+            missing.is_empty(),
+            "{} orders are not filed, such as {:?}",
             missing.len(),
-            missing.values().take(5).collect::<Vec<_>>()
+            &missing[..missing.len().min(5)]
         );
         Ok(())
     }
@@ -134,7 +139,7 @@ impl Ledger {
             let id = id.with_context(|| format!("nobody has sent {message:?}"))?;
             let order = &sent[id];
             ensure!(
-                order.is_due
+                order.is_valid()
                     && order.laboratory == *laboratory
                     && *message == order.text(id) + ENRICHMENT,
                 "{laboratory} filed {message:?} for {order:?}"
@@ -157,10 +162,8 @@ impl Ledger {
             ensure!(count > 0, "{laboratory} filed nothing");
             println!("{laboratory} filed {count} orders");
         }
-        let kept_back = sent.iter().filter(|order| !order.is_due).count();
-        println!(
-            "{repeats} were marked repeats; {kept_back} invalid orders and their cancellations were kept back"
-        );
+        let kept_back = sent.iter().filter(|order| !order.is_valid()).count();
+        println!("{repeats} were marked repeats; {kept_back} invalid orders were kept back");
         println!("{told} malformed orders were refused to their senders, and {untold} accepted");
         Ok(())
     }

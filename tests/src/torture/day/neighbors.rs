@@ -1,6 +1,7 @@
 //! The systems around Ordo: wards, laboratories and the service that enriches orders.
 
 use super::ledger::{ENRICHMENT, Ledger, MALFORMED, Order, UNKNOWN, VALID};
+use super::outage::LABORATORY_DOWN;
 use super::{DayPlan, LABORATORIES, Outage};
 use crate::PATIENCE;
 use crate::mllp::{field, framed};
@@ -100,7 +101,7 @@ async fn laboratory(
         };
         let answer = match outage {
             Some(Outage::Laboratory(code)) => {
-                format!("{code}|{id}|database not available")
+                format!("{code}|{id}|{LABORATORY_DOWN}")
             }
             _ if field(&received.order, "OBR", 4) == UNKNOWN => format!("AR|{id}|unknown test"),
             _ => {
@@ -166,7 +167,7 @@ impl Wards {
 
     /// Every other order is canceled some seconds later. Two thirds of the messages are therefore new orders, and with 3 in
     /// 200 of those, 1% of all messages are invalid. A malformed order is always followed by a valid one for its patient.
-    /// After the ordinary period, a third of the invalid orders pass validation, and hold their keys at a laboratory.
+    /// After the ordinary period, a third of the invalid orders pass validation, and a laboratory refuses them.
     fn order(&mut self) -> Order {
         let place = self.random.random_range(0..30);
         if place < self.follow_ups.len() {
@@ -184,12 +185,10 @@ impl Wards {
             laboratory: LABORATORIES[self.random.random_range(0..4) % LABORATORIES.len()],
             action: "NW",
             test,
-            is_due: test == VALID,
         };
         if test == MALFORMED {
             self.follow_ups.push(Order {
                 test: VALID,
-                is_due: true,
                 ..order
             });
         } else if self.random.random() {

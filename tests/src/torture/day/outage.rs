@@ -8,11 +8,15 @@ use std::time::Duration;
 
 /// Time within which the status must show an outage that fails every message.
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
+/// The text of a laboratory's replies during its outage.
+pub const LABORATORY_DOWN: &str = "database not available";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
     /// The worker of the stage `route` raises for every order.
     BadRelease,
+    /// The worker of the stage `route` exits at its first order, and is restarted.
+    CrashingRelease,
     /// The service behind the stage `enrich` responds with status 500.
     Service,
     /// The first laboratory answers everything with this code, and without an error code.
@@ -28,16 +32,19 @@ impl Outage {
     pub const fn release(self) -> Option<Release> {
         match self {
             Self::BadRelease => Some(Release::Bad),
+            Self::CrashingRelease => Some(Release::Crashes),
             Self::Cancellations => Some(Release::FailsCancellations),
             Self::Service | Self::Laboratory(_) | Self::SlowLaboratory => None,
         }
     }
 
-    /// The alerts of which one must fire. The alert for all held keys is not among them, because unknown tests raise it.
+    /// The alerts of which one must fire. The alert for dead letters is not among them, because unknown tests raise it.
     pub const fn alerts(self) -> &'static [&'static str] {
         match self {
-            Self::BadRelease | Self::Service | Self::Laboratory(_) => &["OrdoDependencyFailing"],
-            Self::Cancellations => &["OrdoKeysHeldAfterFailures", "OrdoDependencyFailing"],
+            Self::BadRelease | Self::Service | Self::Laboratory(_) | Self::Cancellations => {
+                &["OrdoDependencyFailing"]
+            }
+            Self::CrashingRelease => &["OrdoDependencyFailing", "OrdoClientMissing"],
             Self::SlowLaboratory => &["OrdoDependencySlow"],
         }
     }
@@ -50,7 +57,11 @@ impl Outage {
         is_noticed: bool,
         elapsed: Duration,
     ) -> Result<Option<&Value>> {
-        let is_total = !matches!(self, Self::Cancellations | Self::SlowLaboratory);
+        // Whether a stage whose worker keeps crashing has a worker depends on the moment.
+        let is_total = !matches!(
+            self,
+            Self::Cancellations | Self::SlowLaboratory | Self::CrashingRelease
+        );
         let critical = status.critical();
         let is_right = match critical[..] {
             [] => !is_total || !is_noticed && elapsed < NOTICED_WITHIN,
@@ -67,25 +78,31 @@ impl Outage {
         Ok(critical.first().copied().or(shown))
     }
 
-    /// Returns true if a problem lists valid orders that have failed in the outage.
-    pub fn has_casualties_in(self, problem: &Value) -> bool {
-        // Held keys have no commands of their own if the outage's problem lists them all.
-        let is_listed_elsewhere = problem["in_outage"]["count"] == problem["count"];
-        problem["kind"] == "failed_in_outage"
-            || self == Self::Cancellations && self.is_shown_by(problem) && !is_listed_elsewhere
+    /// Returns true if a problem of any kind quotes the failures of this outage.
+    pub fn is_cause_of(self, problem: &Value) -> bool {
+        match self {
+            Self::Service => problem["stage"] == "enrich",
+            Self::Laboratory(_) => problem["reason"]
+                .as_str()
+                .is_some_and(|reason| reason.contains(LABORATORY_DOWN)),
+            _ => problem["stage"] == "route",
+        }
     }
 
     fn is_shown_by(self, problem: &Value) -> bool {
         let is_failing = problem["kind"] == "dependency_failing";
         match self {
             Self::BadRelease => is_failing && problem["stage"] == "route",
+            Self::CrashingRelease => {
+                (is_failing || problem["kind"] == "no_workers") && problem["stage"] == "route"
+            }
             Self::Service => is_failing && problem["stage"] == "enrich",
             Self::Laboratory(code) => {
                 let reason = problem["reason"].as_str();
                 is_failing && reason.is_some_and(|reason| reason.contains(code))
             }
             Self::Cancellations => {
-                (is_failing || problem["kind"] == "keys_held") && problem["stage"] == "route"
+                (is_failing || problem["kind"] == "dead_letters") && problem["stage"] == "route"
             }
             Self::SlowLaboratory => {
                 problem["kind"] == "messages_late"
@@ -93,4 +110,13 @@ impl Outage {
             }
         }
     }
+}
+
+/// Returns true if a problem lists cancellations that have failed.
+pub fn lists_cancellations(problem: &Value) -> bool {
+    // Dead letters have no commands of their own if an outage's problem lists some of their group.
+    let has_commands = problem["kind"] == "failed_in_outage"
+        || problem["kind"] == "dead_letters"
+            && problem["in_outage"]["count"].as_u64().unwrap_or(0) == 0;
+    has_commands && problem["stage"] == "route"
 }

@@ -28,6 +28,8 @@ pub enum Release {
     Bad,
     /// Raises for every cancellation.
     FailsCancellations,
+    /// Exits at the first order.
+    Crashes,
 }
 
 pub struct Processes {
@@ -57,7 +59,7 @@ impl Processes {
         for (number, (listener, http)) in listeners.iter().zip(&gateway_pages).enumerate() {
             let mut config = format!(
                 "cluster = {cluster:?}\nhttp = '{http}'\n[[listen]]\naddress = '{listener}'\ninterface = 'in/{{MSH-4}}'\n\
-                 key = 'PID-3'\nheaders = ['MSH-10']\n"
+                 headers = ['MSH-10']\n"
             );
             for (name, laboratory) in LABORATORIES.iter().zip(&neighbors.laboratories) {
                 config += &format!(
@@ -85,7 +87,7 @@ impl Processes {
     /// Creates the interfaces, and starts the gateways and workers.
     pub async fn open(&mut self, interfaces: u32) -> Result<()> {
         let mut text = format!(
-            "[template.ward]\nsafe = true\ndestinations = {LABORATORIES:?}\n\
+            "[template.ward]\ndestinations = {LABORATORIES:?}\n\
              stages = [{{ name = 'validate', on_reject = 'final' }}, 'enrich', 'route']\n"
         );
         for ward in 1..=interfaces {
@@ -162,12 +164,50 @@ impl Processes {
 
     /// Starts a stage's worker, and stops the one before it once the new one is connected.
     pub async fn start_worker(&mut self, stage: &str, release: Release) -> Result<()> {
+        let earlier = self.clients.remove(stage);
+        let name = self.spawn_worker(stage, release)?;
+        until("a worker", async || {
+            let is_connected = self
+                .connected()
+                .await?
+                .iter()
+                .any(|client| client.name == name);
+            // A worker that crashes may never be seen.
+            ensure!(
+                is_connected || release == Release::Crashes,
+                "{name} is not connected"
+            );
+            Ok(())
+        })
+        .await?;
+        stop(earlier).await
+    }
+
+    /// Stops a stage's worker, which must still run unless it `may_have_crashed`.
+    pub async fn stop_worker(&mut self, stage: &str, may_have_crashed: bool) -> Result<()> {
+        let worker = self.clients.remove(stage);
+        // Dropping a process kills it.
+        stop(worker.filter(|_| !may_have_crashed)).await
+    }
+
+    /// Starts a stage's worker again if it has exited, as a supervisor does.
+    pub fn revive_worker(&mut self, stage: &str, release: Release) -> Result<()> {
+        let worker = self.clients.get_mut(stage).context("there is no worker")?;
+        if worker.try_wait()?.is_some() {
+            self.spawn_worker(stage, release)?;
+        }
+        Ok(())
+    }
+
+    /// Starts a worker's process, and returns the worker's name.
+    fn spawn_worker(&mut self, stage: &str, release: Release) -> Result<String> {
         self.workers_started += 1;
         let name = format!("{stage}-{}", self.workers_started);
         let release = match release {
             Release::Good => "good",
             Release::Bad => "bad",
             Release::FailsCancellations => "fails-cancellations",
+            Release::Crashes => "crashes",
         };
         let arguments = [
             "run",
@@ -177,20 +217,8 @@ impl Processes {
             &self.service.to_string(),
             release,
         ];
-        let earlier = self.clients.remove(stage);
         self.spawn(stage, Command::new(PYTHON_SDK).args(arguments))?;
-        until("a worker", async || {
-            ensure!(
-                self.connected()
-                    .await?
-                    .iter()
-                    .any(|client| client.name == name),
-                "{name} is not connected"
-            );
-            Ok(())
-        })
-        .await?;
-        stop(earlier).await
+        Ok(name)
     }
 
     fn spawn(&mut self, name: &str, command: &mut Command) -> Result<()> {
