@@ -25,8 +25,8 @@ import java.util.Set;
  * @param onFailure what a message that failed in a stage does to later ones; default skip
  * @param haltAfterFailures the failures in a row that hold the interface; default never
  * @param holdKey whether a failed message holds back later ones with the same key
- * @param keepPayload how long delivered payloads are kept, in whole hours; 24 unless it is set,
- *     and not at all if it is zero
+ * @param keepPayload how long delivered payloads are kept, in whole hours; 24 unless it is set, and
+ *     not at all if it is zero
  * @param keepRecords how long finished messages' records are kept, in whole hours; default 7 days
  * @param indexedHeaders up to 8 headers by whose values messages can be found
  * @param indexMessageIds whether a message can be found by id for as long as its record is kept

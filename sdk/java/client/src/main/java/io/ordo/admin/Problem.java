@@ -128,7 +128,9 @@ public record Problem(
     FAILURE_BURST,
     /** Messages were finally rejected while a stage or receiver failed many. */
     MANY_REJECTIONS,
-    /** A stage or receiver has several messages, and has answered none for far longer than usual. */
+    /**
+     * A stage or receiver has several messages, and has answered none for far longer than usual.
+     */
     DEPENDENCY_HANGS,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
