@@ -25,8 +25,24 @@ pub fn staged(stages: &[&str]) -> proto::InterfaceConfig {
 /// # Panics
 /// When it is refused.
 pub async fn create(cluster: &Cluster, name: &str, stages: &[&str]) {
+    create_from(cluster, name, staged(stages)).await;
+}
+
+/// Creates an interface without stages or a circuit breaker, where a refused message fails although no other has passed.
+///
+/// # Panics
+/// When it is refused.
+pub async fn create_without_breaker(cluster: &Cluster, name: &str) {
+    let config = proto::InterfaceConfig {
+        breaker_failures: Some(0),
+        ..Default::default()
+    };
+    create_from(cluster, name, config).await;
+}
+
+async fn create_from(cluster: &Cluster, name: &str, config: proto::InterfaceConfig) {
     let admin = cluster.admin().timeout(crate::PATIENCE);
-    let created = ordo_cli_support::nodes::create_interface(&admin, name, staged(stages)).await;
+    let created = ordo_cli_support::nodes::create_interface(&admin, name, config).await;
     created.expect(name);
 }
 

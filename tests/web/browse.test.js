@@ -62,12 +62,13 @@ before(async () => {
      destinations = ["lis"]
      index_headers = ["MSH-10"]
      keep_headers = ["MSH-10", "MSH-9", "PID-3.1"]
-     keep_payload = "1d"
+     breaker_failures = 0
      [[interface]]
      name = "lab/icu"
      template = "lab"
      [[interface]]
      name = "lab/er"
+     keep_payload = "0"
      destinations = ["lis"]
      [[interface]]
      name = "lab/map"

@@ -171,7 +171,7 @@ test("the holds of one problem end together, apart from one that is newer than t
 });
 
 test("a delivered message keeps its failed attempts, and its kept headers when the payload is gone", async () => {
-  await api.post("interfaces", { name: "ward", settings: { kept_headers: ["PID-3"] } });
+  await api.post("interfaces", { name: "ward", settings: { kept_headers: ["PID-3"], keep_payload_hours: 0 } });
   await api.send("ward", "order", { "Ordo-Headers": "PID-3=P4711" });
   const command = `test -e tried || { touch tried; echo switched off >&2; exit 69; }`;
   const consumer = workspace.start("flaky", ORDO, ["consume", "ward", `--exec=${command}`], environment);
@@ -253,7 +253,7 @@ test("a typed time names one instant, also when clocks go back or forward", asyn
 });
 
 test("an outage lists its messages, lets the waiting ones fail, and sends those that failed in it", async () => {
-  await api.post("interfaces", { name: "night", settings: { breaker_failures: 5 } });
+  await api.post("interfaces", { name: "night" });
   for (let number = 1; number <= 6; number++) await api.send("night", `order ${number}`);
   workspace.start("broken", ORDO, ["consume", "night", "--exec=test -e repaired || exit 65"], environment);
   const untilDeadLetters = (count) =>

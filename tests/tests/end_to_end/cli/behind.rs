@@ -140,7 +140,7 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
         shell.ok(&format!("seq {range} | ordo produce I")).await;
         is_behind(&shell).await
     };
-    shell.ok("ordo interface create I").await;
+    shell.ok("ordo interface create I --keep-payload 0").await;
     let script = async {
         assert!(!send("1 2").await);
         shell.ok("ordo interface update I --keep-payload 1h").await;

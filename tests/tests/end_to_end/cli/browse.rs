@@ -17,7 +17,7 @@ async fn messages_are_listed_filtered_paged_and_saved() {
     let shell = Shell::new().await;
     shell.ok(r#"set -e
         ordo interface create ward/a --keep-payload 1h --keep-header MSH-10 --keep-header PID-3.1 --index-header MSH-10
-        ordo interface create ward/b
+        ordo interface create ward/b --keep-payload 0
         printf 'MSH|^~\\&|A|B|C|D|||ORM^O01|C1|P|2.5||||||8859/1\rPID|||4711||M\374ller\rOBR|1|||CBC^Count\r' >order
         ordo produce ward/a --whole order --header MSH-10=C1 --header PID-3.1=4711
         echo bad | ordo produce ward/a --header MSH-10==C2

@@ -8,7 +8,7 @@ async fn dead_letters_of_many_interfaces_are_grouped_found_and_resolved() {
     for name in ["lab/a", "lab/b", "rad"] {
         shell
             .ok(&format!(
-                "ordo interface create {name} --stage s --index-header MSH-10"
+                "ordo interface create {name} --stage s --index-header MSH-10 --keep-payload 0"
             ))
             .await;
         let lines = r"printf 'no patient 17\nno patient 230\nbad date\n'";

@@ -1,7 +1,7 @@
 //! An order that the laboratory refused comes again, corrected, under the same control id.
 
 use ordo_client::{MessageSelector, proto::MessageEventKind};
-use ordo_tests::clients::create;
+use ordo_tests::clients::create_without_breaker;
 use ordo_tests::mllp::{RawSender, field, framed, gateway};
 use ordo_tests::scripted_lab::{ReceivedOrder, ScriptedLab, Step};
 use ordo_tests::{Nodes, PATIENCE, eventually};
@@ -37,7 +37,7 @@ async fn an_order_that_was_refused_and_discarded_comes_again_corrected_under_its
     let nodes = Nodes::stable().await.unwrap();
     let cluster = nodes.cluster().unwrap();
     let admin = cluster.admin();
-    create(&cluster, INTERFACE, &[]).await;
+    create_without_breaker(&cluster, INTERFACE).await;
     let lab = ScriptedLab::start(answer).await.unwrap();
     let settings = format!(
         "[[listen]]\ninterface = \"{INTERFACE}\"\naddress = \"127.0.0.1:0\"\n\

@@ -3,7 +3,7 @@
 use crate::support::shell::Shell;
 use ordo_client::proto::{self, Decider, DeliveryState, MessagePart, ReplyKind};
 use ordo_client::{Admin, Message, MessageSelector};
-use ordo_tests::clients::create;
+use ordo_tests::clients::create_without_breaker;
 use ordo_tests::mllp::{Sender, framed, gateway};
 use ordo_tests::scripted_lab::{ScriptedLab, Step};
 use ordo_tests::{Nodes, eventually};
@@ -38,7 +38,7 @@ async fn silence_rejections_and_refused_frames_are_recorded_as_what_they_are() {
     let nodes = Nodes::stable().await.unwrap();
     let cluster = nodes.cluster().unwrap();
     let admin = cluster.admin();
-    create(&cluster, "LAB", &[]).await;
+    create_without_breaker(&cluster, "LAB").await;
     let config = proto::InterfaceConfig {
         stages: vec![proto::StageConfig {
             name: "refused".to_owned(),

@@ -4,7 +4,7 @@ use super::BYTE_ORDER_MARK;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ordo_client::{Admin, Cluster, Message};
-use ordo_tests::clients::staged;
+use ordo_tests::clients::create_without_breaker;
 use ordo_tests::mllp::{framed, gateway};
 use ordo_tests::scripted_lab::{ReceivedOrder, ScriptedLab, Step};
 use ordo_tests::{Nodes, PATIENCE, within};
@@ -254,10 +254,8 @@ struct MannerCase {
 impl MannerCase {
     /// Opens the laboratory, and puts its orders on the interface before anybody delivers them.
     async fn new(manner: Manner, settings: Settings, number: usize, cluster: &Cluster) -> Self {
-        let admin = cluster.admin();
         let interface = format!("OUT-{number:03}");
-        let created = admin.create_interface(&interface, staged(&[])).await;
-        created.unwrap();
+        create_without_breaker(cluster, &interface).await;
         let producer = cluster.producer().start().unwrap();
         for order in manner.orders() {
             producer

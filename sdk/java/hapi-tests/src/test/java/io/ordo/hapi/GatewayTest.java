@@ -129,7 +129,8 @@ class GatewayTest {
 
   private void connect(boolean tls, Peer.Application application) throws Exception {
     running.push(laboratory);
-    ordo.server().run("interface", "create", name);
+    // Without the breaker, the laboratory gets a rejected order exactly once.
+    ordo.server().run("interface", "create", name, "--breaker-failures=0");
     int laboratoryPort = laboratory.serve(application);
     gateway =
         new Gateway(ordo.server(), directory, name, laboratoryPort, tls ? certificates : null);
