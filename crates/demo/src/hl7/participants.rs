@@ -71,7 +71,7 @@ impl Participants {
                 addresses.push(opened.with_context(|| format!("starting {}", LABS[lab]))?);
             }
         }
-        let gateway = Gateway::start(gateway_config(&labs, messages, mllp), &identities.gateway)
+        let gateway = Gateway::start(gateway_config(&labs, mllp), &identities.gateway)
             .await
             .context("starting the gateway")?;
         let mut workers = JoinSet::new();
@@ -188,11 +188,7 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
         .context("the destinations were not assigned to the gateway in time")?
 }
 
-fn gateway_config(
-    labs: &[Vec<Lab>],
-    messages: &DemoMessages,
-    mllp: Option<&MllpTls>,
-) -> GatewayConfig {
+fn gateway_config(labs: &[Vec<Lab>], mllp: Option<&MllpTls>) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
