@@ -27,12 +27,12 @@ reply_within_ms = "5s"
 [[listen]]
 address = "127.0.0.1:2576"
 interface = "lab/CHEM"
-key = "none"
 
 [[listen]]
 address = "127.0.0.1:2577"
 interface = "in/{MSH-4.1}.{MSH-6}"
 unknown = { template = "in/like", cap = 500 }
+key = "none"
 
 [listen.names]
 "in/WARD 3.LAB" = "in/ward-3"
@@ -106,8 +106,8 @@ fn every_key_is_read() {
         headers: vec![KeyField::parse("MSH-10").unwrap()],
     };
     assert_eq!(config.listen[0].messages, messages);
-    assert_eq!(config.listen[1].messages.key, KeySource::None);
-    assert_eq!(config.listen[2].messages.key, KeySource::Patient);
+    assert_eq!(config.listen[1].messages.key, KeySource::Patient);
+    assert_eq!(config.listen[2].messages.key, KeySource::None);
     assert_eq!(config.listen[0].reply_after.as_deref(), Some("validate"));
     assert_eq!(config.listen[0].reply_within, Duration::from_secs(5));
     assert_eq!(config.listen[1].reply_after, None);
