@@ -16,7 +16,7 @@ fn sequences(page: &Value) -> Vec<u64> {
 async fn messages_are_listed_filtered_paged_and_saved() {
     let shell = Shell::new().await;
     shell.ok(r#"set -e
-        ordo interface create ward/a --keep-payload 1h --keep-header MSH-10 --keep-header PID-3.1 --index-header MSH-10
+        ordo interface create ward/a --keep-payload 1h --keep-header MSH-10 --keep-header PID-3.1 --index-header PID-3.1
         ordo interface create ward/b --keep-payload 0
         printf 'MSH|^~\\&|A|B|C|D|||ORM^O01|C1|P|2.5||||||8859/1\rPID|||4711||M\374ller\rOBR|1|||CBC^Count\r' >order
         ordo produce ward/a --whole order --header MSH-10=C1 --header PID-3.1=4711
@@ -61,7 +61,7 @@ async fn messages_are_listed_filtered_paged_and_saved() {
         ("ward/a", 0, "failed at default"),
         ("ward/a --csv", 0, "\"'=C2\""),
         ("ward/a --csv --limit 1", 0, "This file is cut off"),
-        ("--prefix ward/ --header MSH-10=x", 0, "indexed in ward/b"),
+        ("--prefix ward/ --header PID-3.1=x", 0, "indexed in ward/b"),
         ("ward/b --contains other", 0, "payload was not kept"),
         ("''", 2, "empty"),
         ("--prefix ''", 2, "empty"),
