@@ -110,7 +110,9 @@ impl InterfaceContext<'_> {
                 };
                 let dead_letter = self.interface.dead_letters.get(at);
                 let cause = dead_letter
-                    .map_or(FailCause::DeliveryRejected, |dead_letter| dead_letter.cause);
+                    .map(|dead_letter| dead_letter.cause)
+                    .filter(|cause| !cause.is_final_rejection())
+                    .unwrap_or(FailCause::DeliveryRejected);
                 WatchKind::Skipped(Status::Failed(cause))
             }
             status => WatchKind::Skipped(status),
