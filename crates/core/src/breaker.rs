@@ -12,6 +12,7 @@ mod doubt;
 mod evidence;
 mod failures;
 mod first_tries;
+mod passes;
 mod rejections;
 
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, InterfaceId};
@@ -22,6 +23,7 @@ pub(crate) use doubt::{BEHIND_MAX, EarlierTries, OvertakeCounts};
 use evidence::OutageEvidence;
 use failures::PermanentFailures;
 use first_tries::FirstTries;
+pub use passes::SinceLastPass;
 pub(crate) use rejections::InterfaceRejections;
 use rejections::RecentRejections;
 use serde::{Deserialize, Serialize};
@@ -88,6 +90,9 @@ pub struct Breaker {
     /// The state added in feature level 9, which is stored separately as the row's extension.
     #[serde(skip)]
     pub extension: BreakerExtension,
+    /// The last pass, and what has happened since. Since feature level 10, and stored in a prefix of the row.
+    #[serde(skip)]
+    pub passes: SinceLastPass,
 }
 
 /// The part of a breaker's state that was added in feature level 9, mainly to tell bad messages from an outage.
@@ -139,7 +144,7 @@ impl Breaker {
 
     /// Returns true if the breaker has evidence of an outage, or recent final rejections that an alarm would list.
     pub(crate) fn has_failures_on_record(&self) -> bool {
-        !self.evidence.is_empty() || self.extension.rejections.has_run()
+        !self.evidence.is_empty() || self.passes.has_losses() || self.extension.rejections.has_run()
     }
 
     /// Returns the last 40 messages that failed permanently, newest first.
@@ -154,15 +159,16 @@ impl Breaker {
     }
 
     /// Attributes the current run of closely spaced permanent failures to an outage with the given reason. Returns the
-    /// messages that are newly listed as casualties of an outage.
-    pub(crate) fn note_outage(&mut self, reason_hash: u64) -> Vec<TriedMessage> {
+    /// messages that are newly listed as casualties of an outage. Without a reason, only failures that no pass has
+    /// disproved are attributed.
+    pub(crate) fn note_outage(&mut self, reason_hash: Option<u64>) -> Vec<TriedMessage> {
         self.failures
             .list_casualties(reason_hash, |message| self.evidence.has(message))
     }
 
     /// Records that a failure has been excused, and provisionally attributes the recent permanent failures to an
     /// outage, unless they are confined to one interface.
-    pub(crate) fn presume_outage(&mut self, reason_hash: u64) {
+    pub(crate) fn presume_outage(&mut self, reason_hash: Option<u64>) {
         self.extension.doubt.note_excuse();
         if self.is_confined() {
             return;
@@ -201,10 +207,10 @@ impl Breaker {
 
     /// Records that a message with an excused failure has since passed, which proves that there was an outage. The
     /// permanent failures before it are attributed to that outage, whichever interfaces they are on.
-    pub(crate) fn confirm_outage(&mut self) {
+    pub(crate) fn confirm_outage(&mut self, by_reason: bool) {
         self.extension.presumed_casualties.clear();
         if let Some(reason_hash) = self.failures.last_reason() {
-            self.note_outage(reason_hash);
+            self.note_outage(by_reason.then_some(reason_hash));
         }
     }
 }

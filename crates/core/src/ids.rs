@@ -237,7 +237,8 @@ impl Sequence {
     }
 
     /// Returns the preceding sequence, saturating at 0.
-    pub(crate) const fn previous(self) -> Self {
+    #[must_use]
+    pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 }

@@ -21,6 +21,7 @@ mod held_keys;
 mod kept_bodies;
 mod known;
 mod lineage;
+mod look_ahead;
 mod migration;
 mod orders;
 mod reentered;
@@ -34,6 +35,7 @@ mod slot_history;
 mod slot_row;
 mod stage;
 mod stage_lists;
+mod trial;
 mod undelivered;
 mod wait;
 
@@ -62,6 +64,7 @@ pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use known::SentAs;
 pub use lineage::{EditStart, Lineage, OperatorEdit};
+pub use look_ahead::{LookAhead, RefusedMessage};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use rejected::RejectedMessages;
 pub use repairs::{
@@ -77,6 +80,7 @@ pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch, SuspectMessage};
 pub use stage_lists::{StageLists, StageUse};
+pub use trial::{Excuse, Setback, Trial};
 pub use undelivered::UndeliveredCause;
 pub use wait::ReleaseWait;
 

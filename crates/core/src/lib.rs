@@ -47,7 +47,7 @@ mod watch;
 
 pub use apply::{GIVEN_UP, GIVEN_UP_AFTER_SENDING, note_text, split_note};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
-pub use breaker::{Breaker, BreakerExtension, Breakers, DependencyId, TriedMessage};
+pub use breaker::{Breaker, BreakerExtension, Breakers, DependencyId, SinceLastPass, TriedMessage};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
     ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
@@ -80,17 +80,17 @@ pub use incarnation::RestorePoint;
 pub use interface::{
     Attempts, AwaitedExtension, AwaitedReplies, AwaitedReply, BodyRef, BranchPoint, ConfigHistory,
     DeadLetter, DeadLetterSummary, DeadLetters, Decider, DeliveryTry, DependencyHealth,
-    Destination, DestinationDetails, DestinationExtension, DestinationReplies, EditStart,
+    Destination, DestinationDetails, DestinationExtension, DestinationReplies, EditStart, Excuse,
     FailCause, FinalRejections, FormerDestinationNumber, GapPhase, GiveUpCause, GrantHolder,
     HeadRefusal, HeldKey, ImpliedSettlement, Interface, InterfaceActivity, InterfaceExtras,
-    KeptBody, Lineage, ListedRejection, MessageDetails, NEEDLESS_REPEAT, OpenRepairs, OperatorEdit,
-    OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON,
-    ReceiverAhead, ReceiverGap, ReceiverProgress, RejectedMessages, RejectionAlarm, RejectionPlace,
-    ReleaseWait, RepairCheck, RepairHold, RepairProgress, RepairVerdict, Repairs, ReplyClock,
-    ReplyHabits, ReplyKey, ReplyKind, ReplyPace, RestoreState, Setbacks, Settlement, Slot,
-    StageLists, StageState, StageUse, Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder,
-    TryKind, UncountedFailure, UndeliveredCause, UnfinishedRepair, UnmatchedRejections, Waiter,
-    WaitingCopy, WaitingPlace,
+    KeptBody, Lineage, ListedRejection, LookAhead, MessageDetails, NEEDLESS_REPEAT, OpenRepairs,
+    OperatorEdit, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine,
+    REPAIR_HOLD_REASON, ReceiverAhead, ReceiverGap, ReceiverProgress, RefusedMessage,
+    RejectedMessages, RejectionAlarm, RejectionPlace, ReleaseWait, RepairCheck, RepairHold,
+    RepairProgress, RepairVerdict, Repairs, ReplyClock, ReplyHabits, ReplyKey, ReplyKind,
+    ReplyPace, RestoreState, Setback, Setbacks, Settlement, Slot, StageLists, StageState, StageUse,
+    Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trial, TryKind, UncountedFailure,
+    UndeliveredCause, UnfinishedRepair, UnmatchedRejections, Waiter, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

@@ -158,6 +158,18 @@ pub const UNTOLD_REJECTIONS_MAX: u64 = 5_000_000;
 pub const REJECTION_ALARM_MS: u64 = 3_600_000;
 /// The longest time between two probes of a failing dependency, in milliseconds.
 pub const PROBE_MS: u64 = 15_000;
+/// The time between the tries of a waiting message that loses workers or consumers, in milliseconds.
+pub const LOSS_REST_MS: u64 = 300_000;
+/// The number of messages behind a failed one in a stage that are searched for one that has passed.
+pub const OVERTAKERS_EXAMINED: usize = 1_024;
+/// The number of look-ahead tries that a receiver gets however long they take.
+pub const LOOK_AHEAD_MIN: usize = 4;
+/// The number of look-ahead tries that a receiver gets while they take less than [`LOOK_AHEAD_SPENT_MS`] in all.
+pub const LOOK_AHEAD_MAX: usize = 20;
+/// The time after which a receiver gets no look-ahead tries beyond [`LOOK_AHEAD_MIN`], in milliseconds.
+pub const LOOK_AHEAD_SPENT_MS: u64 = 2_000;
+/// The time after which a receiver that has accepted nothing gets look-ahead tries again, in milliseconds.
+pub const LOOK_AHEAD_AGAIN_MS: u64 = 300_000;
 /// The maximum length in bytes of the operator name that an audit row records.
 pub const ACTOR_BYTES_MAX: usize = 255;
 /// The maximum number of items in one multipart order.

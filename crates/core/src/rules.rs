@@ -161,6 +161,27 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         enough_have_passed
     }
 
+    /// Returns true if a message may fail at its last attempt or loss, which needs evidence that its stage or receiver
+    /// works (guarantee 8).
+    #[must_use]
+    fn has_evidence(&self, has_evidence: bool) -> bool {
+        has_evidence
+    }
+
+    /// Returns true if the messages that a look-ahead has stepped over fail once the receiver has a later one, and do
+    /// not count as delivered (guarantee 9).
+    #[must_use]
+    fn fails_stepped_over(&self) -> bool {
+        true
+    }
+
+    /// Returns true if the leader reads a receiver's stored position before it goes back to the head after a look-ahead
+    /// (guarantee 9).
+    #[must_use]
+    fn rereads_position(&self) -> bool {
+        true
+    }
+
     /// Returns true if a stage's final rejection leaves no dead letter, because the sender is told (guarantee 9).
     #[must_use]
     fn is_sender_told(&self, awaits_verdict: bool) -> bool {

@@ -29,9 +29,21 @@ impl CommandContext<'_> {
         let sequence = command.sequence;
         context.check_answer(number, command.epoch, sequence)?;
         let reply = command.reply.take();
-        match &command.kind {
-            AnswerKind::Ack => context.apply_ack(number, sequence, reply, command.began_index),
-            kind => context.interrupt_delivery(number, sequence, kind.clone(), reply)?,
+        let began_index = command.began_index;
+        match (&command.kind, context.interface.look_ahead_try(number)) {
+            (AnswerKind::Ack, _) => context.apply_ack(number, sequence, reply, began_index),
+            (kind, None) => {
+                context.interrupt_delivery(number, sequence, kind.clone(), reply, began_index)?
+            }
+            (kind, Some(later)) if later == sequence => {
+                context.answer_look_ahead(number, later, kind.clone(), reply)
+            }
+            (_, Some(head)) => {
+                return Err(Refusal::NotHead {
+                    given: sequence,
+                    head,
+                });
+            }
         }
         Ok(Reply::Answered {
             checkpoint: context.destination(number).checkpoint,
@@ -107,6 +119,7 @@ impl InterfaceContext<'_> {
         if moved == checkpoint {
             return;
         }
+        self.fail_stepped_over(number, moved, Decider::Receiver);
         self.count_ack(number, moved, reply.as_deref(), began_index);
         self.note_acknowledged(number, moved);
         self.acknowledge(number, moved, Decider::Receiver, reply.as_deref());
@@ -123,12 +136,13 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         kind: AnswerKind,
         reply: Option<Box<ReceiverReply>>,
+        began_index: u64,
     ) -> Result<(), Refusal> {
         let is_absent = reply.as_ref().is_some_and(|reply| reply.is_absent);
         // `attempt` holds whether the message was sent and what the receiver replied. It is `None` if the answer
         // describes no delivery attempt.
         let attempt = match kind {
-            AnswerKind::Behind { .. } => None,
+            AnswerKind::Behind { .. } | AnswerKind::Crashed { .. } => None,
             AnswerKind::Unavailable { sent, .. } if is_absent || reply.is_none() => {
                 sent.then_some((true, ReplyKind::None))
             }
@@ -138,7 +152,6 @@ impl InterfaceContext<'_> {
             } => Some((true, ReplyKind::Rejected)),
             AnswerKind::Unavailable { .. } => Some((true, ReplyKind::Unavailable)),
             AnswerKind::Retry { .. } => Some((true, ReplyKind::Error)),
-            AnswerKind::Crashed { .. } => None,
             AnswerKind::Reject { .. } | AnswerKind::OwnReject { .. } | AnswerKind::Ack => {
                 Some((true, ReplyKind::Rejected))
             }
@@ -151,7 +164,8 @@ impl InterfaceContext<'_> {
                 && before.is_some_and(|attempts| attempts.sent > 0);
             self.count_attempt(number, sent && !is_late, kind);
         }
-        let applied = self.apply_interruption(number, sequence, kind, reply.as_deref());
+        let applied =
+            self.apply_interruption(number, sequence, kind, reply.as_deref(), began_index);
         match (&applied, attempt.zip(reply)) {
             (Ok(()), Some(((_, kind), reply))) => self.keep_reply(number, sequence, kind, *reply),
             (Ok(()), None) => {}
@@ -166,25 +180,23 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         kind: AnswerKind,
         reply: Option<&ReceiverReply>,
+        began_index: u64,
     ) -> Result<(), Refusal> {
-        if let AnswerKind::Reject { reason } = &kind
-            && self.is_final_at(number, sequence, reply)
-        {
-            self.check_message_at_head(number, sequence)?;
-            let failure = (FailCause::DeliveryRejected, reason.clone());
-            return self.reject_delivery(
-                number,
-                sequence,
-                failure,
-                0,
-                RejectionTrigger::FinalRejection,
-            );
-        }
-        if self.excuse_answer(number, sequence, &kind, reply)? {
+        let is_final = matches!(
+            kind,
+            AnswerKind::Reject { .. } | AnswerKind::OwnReject { .. }
+        ) && self.is_final_at(number, sequence, reply);
+        let is_believed = is_final && (!self.weighs_evidence() || self.is_own_rejection(&kind));
+        if !is_believed && self.excuse_answer(number, sequence, &kind, reply, began_index)? {
             return Ok(());
         }
         match kind {
-            AnswerKind::Ack | AnswerKind::Crashed { .. } => Ok(()),
+            AnswerKind::Ack => Ok(()),
+            AnswerKind::Crashed { reason } => {
+                self.check_message_at_head(number, sequence)?;
+                self.count_crash(number, sequence, or_no_reason(reason));
+                Ok(())
+            }
             AnswerKind::Behind {
                 incarnation,
                 stored,
@@ -199,6 +211,10 @@ impl InterfaceContext<'_> {
             AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => {
                 self.check_message_at_head(number, sequence)?;
                 let cause = FailCause::DeliveryRejected;
+                if is_final {
+                    let by = RejectionTrigger::FinalRejection;
+                    return self.reject_delivery(number, sequence, (cause, reason), 0, by);
+                }
                 let attempts = self.destination(number).attempts + 1;
                 self.handle_delivery_failure(number, sequence, (cause, reason), attempts)
             }
@@ -232,6 +248,10 @@ impl InterfaceContext<'_> {
         by: Decider,
         reply: Option<&ReceiverReply>,
     ) {
+        self.fail_stepped_over(number, through, by);
+        if self.weighs_evidence() && through <= self.destination(number).checkpoint {
+            return;
+        }
         self.settle_acknowledged(number, through, by, reply);
         self.record_repeats(number);
         // Reset the count of consecutive failures only if a real message was acknowledged. Skip markers say nothing
@@ -348,11 +368,7 @@ impl InterfaceContext<'_> {
         kind: TryKind,
         reason: String,
     ) {
-        let reason = if reason.is_empty() {
-            NO_REASON.to_owned()
-        } else {
-            reason
-        };
+        let reason = or_no_reason(reason);
         let until = self.clock.cluster_time.after_ms(after_ms);
         let at = self.clock.wall_time;
         let destination = self.destination(number);
@@ -374,5 +390,13 @@ impl InterfaceContext<'_> {
         destination.turn = destination.turn.next();
         destination.epoch = rules.next_epoch(destination.epoch);
         self.destination_changed(number);
+    }
+}
+
+fn or_no_reason(reason: String) -> String {
+    if reason.is_empty() {
+        NO_REASON.to_owned()
+    } else {
+        reason
     }
 }

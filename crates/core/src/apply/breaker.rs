@@ -1,4 +1,4 @@
-//! Feeds outcomes to the circuit breakers, and decides whether a `retry` or `reject` is excused (guarantee 8).
+//! Feeds outcomes to the circuit breakers, and decides whether a failed try is excused (guarantee 8).
 //!
 //! From feature level 8 on, every interface feeds the breakers, but only interfaces that set `breaker_failures` have
 //! failures excused. This file has the logic common to stages and destinations.
@@ -7,11 +7,13 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts};
+use crate::breaker::{
+    Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts, SinceLastPass,
+};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
 use crate::interface::{
-    DependencyHealth, RejectionAlarm, Slot, UncountedFailure, normalize_reason,
+    DependencyHealth, Excuse, RejectionAlarm, Slot, UncountedFailure, normalize_reason,
 };
 use crate::level::FeatureLevel;
 use crate::mutation::Key;
@@ -24,6 +26,8 @@ struct FailedTry {
     earlier: EarlierTries,
     overtaking: OvertakeCounts,
     max_attempts: u32,
+    /// True if the message would fail now, but nothing shows that the dependency works.
+    lacks_evidence: bool,
 }
 
 /// One or more successful tries at a dependency, as input to the circuit breaker.
@@ -55,6 +59,15 @@ impl InterfaceContext<'_> {
         self.level >= FeatureLevel::CLEARED_FAILURES
     }
 
+    pub(super) fn weighs_evidence(&self) -> bool {
+        self.level >= FeatureLevel::FAILURE_EVIDENCE
+    }
+
+    /// Returns true if failures are excused at a stage or destination with this limit.
+    fn may_excuse(&self, max_attempts: u32) -> bool {
+        self.interface.has_breaker() && max_attempts > 1
+    }
+
     /// Returns a dependency's breaker for updating, and refreshes its last-activity time. If the breaker has to be
     /// created, an idle one may be evicted.
     pub(super) fn touch_breaker(&mut self, dependency: DependencyId) -> &mut Breaker {
@@ -73,13 +86,15 @@ impl InterfaceContext<'_> {
             .is_some_and(|slot| slot.redrive_of().is_some())
     }
 
-    /// Records a failed try in the dependency's breaker. Returns true if the failure is excused, which means that the
-    /// breaker is open and the message waits without using up an attempt.
-    fn count_failed_try(&mut self, failed: &FailedTry, reason: &str) -> bool {
+    /// Records a failed try in the dependency's breaker. If the failure is excused, the message waits without using
+    /// up an attempt.
+    fn count_failed_try(&mut self, failed: &FailedTry, reason: &str) -> Excuse {
         let message = (self.interface.id, failed.message);
         let is_first = failed.earlier == EarlierTries::None;
         let mut is_evidence = !self.is_redrive(failed.message.sequence);
-        let may_wait = self.interface.has_breaker() && failed.max_attempts > 1;
+        let may_wait = self.may_excuse(failed.max_attempts);
+        // With evidence, an earlier failure for the same reason is an invalid message, and no casualty.
+        let outage_reason = (!self.weighs_evidence()).then(|| hash_reason(reason));
         let failures = self.interface.config.breaker_failures as usize;
         let clears_failures = self.clears_failures();
         let rules = self.rules;
@@ -109,22 +124,44 @@ impl InterfaceContext<'_> {
         if is_evidence {
             breaker.evidence.add(message, is_first, index);
         }
-        let is_excused = may_wait && breaker.evidence.is_open(rules, failures);
-        if is_excused {
+        if may_wait && breaker.evidence.is_open(rules, failures) {
             breaker.has_had_waiters = true;
             if clears_failures {
-                breaker.presume_outage(hash_reason(reason));
+                breaker.presume_outage(outage_reason);
             } else {
-                breaker.note_outage(hash_reason(reason));
+                breaker.note_outage(outage_reason);
             }
-        } else if clears_failures && matches!(failed.earlier, EarlierTries::Excused(_)) {
+            return Excuse::OpenBreaker;
+        }
+        if failed.lacks_evidence {
+            breaker.has_had_waiters = true;
+            return Excuse::NoEvidence;
+        }
+        if clears_failures && matches!(failed.earlier, EarlierTries::Excused(_)) {
             breaker.extension.has_bad_waiter = true;
             breaker.review_casualties();
             // The breaker is closed, so wake the other waiting messages now. Normally the next successful message wakes
             // them, but there may be no valid message left.
             self.wake_waiters(failed.dependency);
         }
-        is_excused
+        Excuse::None
+    }
+
+    /// Decides whether a loss that would fail a message is excused. Losses do not open the breaker, because one crash
+    /// loses many valid messages.
+    fn excuse_last_loss(&mut self, dependency: DependencyId, is_proven: bool) -> Excuse {
+        let failures = self.interface.config.breaker_failures as usize;
+        let rules = self.rules;
+        let breaker = self.touch_breaker(dependency);
+        let excuse = if breaker.evidence.is_open(rules, failures) {
+            Excuse::OpenBreaker
+        } else if is_proven {
+            return Excuse::None;
+        } else {
+            Excuse::NoEvidence
+        };
+        breaker.has_had_waiters = true;
+        excuse
     }
 
     /// Counts a message's first failed try toward the alarm that reports a failing dependency. Redrives are not
@@ -238,7 +275,7 @@ impl InterfaceContext<'_> {
         let reason_hash = hash_reason(reason);
         breaker.failures.count_failure(message, reason_hash, now);
         if breaker.is_failing(now) {
-            breaker.note_outage(reason_hash);
+            breaker.note_outage(Some(reason_hash));
         } else {
             self.breakers.to_tidy = Some(dependency);
         }
@@ -254,13 +291,18 @@ impl InterfaceContext<'_> {
         let clears_failures = self.clears_failures();
         let now = self.clock.cluster_time;
         let rules = self.rules;
+        let weighs_evidence = self.weighs_evidence();
+        let index = self.index;
         let Some(breaker) = self.count_successes(dependency, messages, began_index) else {
             return;
         };
+        if weighs_evidence {
+            breaker.passes = SinceLastPass::at(index);
+        }
         if clears_failures
             && excused_at.is_some_and(|at| breaker.extension.doubt.prove_outage(at, now))
         {
-            breaker.confirm_outage();
+            breaker.confirm_outage(!weighs_evidence);
         }
         breaker.evidence.accept(rules, messages, began_index);
         let doubt = &mut breaker.extension.doubt;

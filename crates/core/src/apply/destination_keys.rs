@@ -134,7 +134,7 @@ impl InterfaceContext<'_> {
         ScreeningResult::SetAside
     }
 
-    fn park_for(&mut self, number: DestinationNumber, at: DeadLetterKey) {
+    pub(super) fn park_for(&mut self, number: DestinationNumber, at: DeadLetterKey) {
         self.park_ready(at);
         if let Some(slot) = self.interface.slot_mut(at.sequence) {
             slot.details_mut().parked_for.insert(number);

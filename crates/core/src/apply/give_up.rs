@@ -2,7 +2,6 @@
 
 use super::InterfaceContext;
 use super::dead_letter::MessageFailure;
-use crate::config::OnFailure;
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
 use crate::interface::{Decider, FailCause, HeadRefusal, ReplyKind, TryKind};
 use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
@@ -40,9 +39,7 @@ impl InterfaceContext<'_> {
         (cause, reason): (FailCause, String),
         attempts: u32,
     ) -> Result<(), Refusal> {
-        let config = &self.interface.config.destinations[usize::from(number.0)];
-        let goes_on = matches!(config.on_failure, OnFailure::Skip | OnFailure::HoldKey);
-        if goes_on && !self.interface.halts_under(&self.interface.config, number) {
+        if self.interface.goes_on_after_failure(number) {
             let by = RejectionTrigger::Failure;
             return self.reject_delivery(number, sequence, (cause, reason), attempts, by);
         }
@@ -111,12 +108,25 @@ impl InterfaceContext<'_> {
             let bytes = self.interface.capped_dead_letter_bytes();
             return Err(Refusal::DeadLettersFull { count, bytes });
         }
+        self.give_up_head(number, sequence, (cause, reason), attempts, by);
+        Ok(())
+    }
+
+    /// Does the work of [`Self::reject_delivery`], whatever the number of dead letters.
+    pub(super) fn give_up_head(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        (cause, reason): (FailCause, String),
+        attempts: u32,
+        by: RejectionTrigger,
+    ) {
+        let is_final = by == RejectionTrigger::FinalRejection;
         if by == RejectionTrigger::Failure {
             self.count_failure_at(number, sequence, cause, &reason);
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
-            self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
-            return Ok(());
+            return self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
         };
         slot.change_setbacks(|by| by.rejected.insert(number));
         let key = DeadLetterKey {
@@ -175,6 +185,5 @@ impl InterfaceContext<'_> {
         destination.turn = destination.turn.next();
         destination.epoch = rules.next_epoch(destination.epoch);
         self.advance_checkpoint(number, sequence, by);
-        Ok(())
     }
 }

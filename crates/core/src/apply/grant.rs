@@ -9,7 +9,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Grant, GrantEnd, GrantPrefix, PresentPosition};
 use crate::ids::{DestinationNumber, Incarnation, Sequence, WallTime};
-use crate::interface::{Decider, Destination, FailCause, GrantHolder, ReplyKind, TryKind};
+use crate::interface::{Decider, Destination, GrantHolder};
 use crate::level::FeatureLevel;
 use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
@@ -57,7 +57,8 @@ impl CommandContext<'_> {
     }
 
     /// Compares a position that a receiver has stored with the destination's state. Holds the destination if the
-    /// receiver has lost acknowledged messages, or is ahead of the cluster after a restore.
+    /// receiver has lost acknowledged messages, or is ahead of the cluster after a restore. After a look-ahead, a position
+    /// beyond the checkpoint counts as an acknowledgment.
     pub(super) fn present_position(&mut self, command: PresentPosition) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::POSITION_CHECKS, "presenting a position")?;
         let PresentPosition {
@@ -92,6 +93,13 @@ impl CommandContext<'_> {
                 // The new epoch makes the current consumer drop the deliveries that it has not started yet.
                 context.begin_epoch(number);
             }
+        } else if context
+            .interface
+            .is_past_look_ahead(destination, incarnation, sequence)
+        {
+            context.note_acknowledged(number, sequence);
+            context.acknowledge(number, sequence, Decider::StoredPosition, None);
+            context.begin_epoch(number);
         }
         Ok(Reply::Done)
     }
@@ -131,7 +139,16 @@ impl CommandContext<'_> {
             if let Some(head) = command.lost
                 && context.level >= FeatureLevel::DESTINATION_POLICIES
             {
-                context.count_consumer_loss(number, head, &holder, command.excused);
+                let cause = if command.excused {
+                    "lost its access"
+                } else {
+                    "vanished"
+                };
+                let reason = format!(
+                    "consumer {} {cause} with the message in flight",
+                    holder.name
+                );
+                context.count_consumer_loss(number, head, reason, command.excused);
             }
         }
         Ok(Reply::Done)
@@ -146,52 +163,6 @@ impl InterfaceContext<'_> {
         self.interface
             .destination(number)
             .ok_or(Refusal::UnknownDestination(number.0))
-    }
-
-    /// Counts a loss: the consumer `holder` disappeared while the message `head` may have been in flight. The next
-    /// consumer gets that message alone, so that the message is not blamed for a crash caused by a later one.
-    ///
-    /// An `excused` loss, where the consumer's access ended, only records the possible repeat and does not count toward
-    /// `max_losses`.
-    fn count_consumer_loss(
-        &mut self,
-        number: DestinationNumber,
-        head: Sequence,
-        holder: &GrantHolder,
-        excused: bool,
-    ) {
-        // The message may no longer be the head, because an answer may have been applied before this command.
-        if self.check_released(head).is_err() || self.check_message_at_head(number, head).is_err() {
-            return;
-        }
-        let cause = if excused {
-            "lost its access"
-        } else {
-            "vanished"
-        };
-        let reason = format!(
-            "consumer {} {cause} with the message in flight",
-            holder.name
-        );
-        self.count_attempt(number, true, ReplyKind::None);
-        let at = self.clock.wall_time;
-        let max_losses = self.interface.config.destinations[usize::from(number.0)].max_losses;
-        let destination = self.destination(number);
-        destination.repeats = destination.repeats.saturating_add(1);
-        destination.record_try(TryKind::Lost, at, &reason);
-        destination.reason.clone_from(&reason);
-        if excused {
-            return;
-        }
-        let losses = destination.extension.losses.saturating_add(1);
-        destination.change_details(|details| details.extension.losses = losses);
-        if max_losses > 0 && losses >= max_losses {
-            let failure = (FailCause::DeliveryLosses, reason);
-            let attempts = destination.attempts;
-            // This fails if the dead letter cap is reached. The message then stays the head, and the next loss tries
-            // again.
-            let _ = self.handle_delivery_failure(number, head, failure, attempts);
-        }
     }
 
     /// Returns true if `incarnation` lies in the interface's past: not before its first incarnation, and before the

@@ -14,7 +14,7 @@ use super::dead_letter::MessageFailure;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Header, Loss, Outcome, Report, ReportSource};
 use crate::ids::{DestinationNumber, DestinationSet, MessageKey, Sequence, StageNumber, Turn};
-use crate::interface::{FailCause, Slot, Status, header_bytes};
+use crate::interface::{FailCause, Setback, Slot, Status, header_bytes};
 use crate::invariants::IN_A_STAGE;
 use crate::level::FeatureLevel;
 use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
@@ -119,8 +119,13 @@ impl InterfaceContext<'_> {
         if outcome.is_complete() {
             self.count_completion(assigned, excused_at);
         }
+        let may_be_excused = match outcome {
+            Outcome::Retry { .. } => true,
+            Outcome::Reject { .. } => !self.weighs_evidence(),
+            _ => false,
+        };
         if let Some(awaited) = awaited
-            && !matches!(outcome, Outcome::Retry { .. } | Outcome::Reject { .. })
+            && !may_be_excused
         {
             self.wake_next_waiters(assigned, awaited, outcome.is_complete());
         }
@@ -293,7 +298,7 @@ impl InterfaceContext<'_> {
         reason: String,
         jitter: u16,
     ) -> Result<(), Refusal> {
-        if self.excuse_report(assigned, &reason, Some(jitter))? {
+        if self.excuse_in_stage(assigned, Setback::Retry, &reason, Some(jitter))? {
             return Ok(());
         }
         let now = self.clock.cluster_time;
@@ -335,6 +340,9 @@ impl InterfaceContext<'_> {
         reason: String,
         timed_out: bool,
     ) -> Result<(), Refusal> {
+        if self.weighs_evidence() && self.excuse_in_stage(assigned, Setback::Loss, &reason, None)? {
+            return Ok(());
+        }
         let config = Arc::clone(&self.interface.config);
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
@@ -398,7 +406,8 @@ impl InterfaceContext<'_> {
 
     fn reject(&mut self, assigned: AssignmentRef, reason: String) -> Result<(), Refusal> {
         let is_final = self.is_final_in_stage(assigned);
-        if !is_final && self.excuse_report(assigned, &reason, None)? {
+        let is_believed = is_final || self.weighs_evidence();
+        if !is_believed && self.excuse_in_stage(assigned, Setback::Rejection, &reason, None)? {
             return Ok(());
         }
         let sequence = assigned.sequence;

@@ -137,15 +137,17 @@ impl PermanentFailures {
     /// its casualties.
     ///
     /// The attribution starts at the first failure that has the outage's reason or is still evidence in the breaker.
-    /// Earlier failures in the run are taken to be ordinary invalid messages.
+    /// Earlier failures in the run are taken to be ordinary invalid messages. Without `reason_hash`, so are all that
+    /// are no evidence.
     pub(super) fn list_casualties(
         &mut self,
-        reason_hash: u64,
+        reason_hash: Option<u64>,
         is_evidence: impl Fn(TriedMessage) -> bool,
     ) -> Vec<TriedMessage> {
         let run = self.run.drain(..);
         let listed: Vec<_> = run
-            .skip_while(|(message, hash)| *hash != reason_hash && !is_evidence(*message))
+            .skip_while(|(message, hash)| Some(*hash) != reason_hash && !is_evidence(*message))
+            .filter(|(message, _)| reason_hash.is_some() || is_evidence(*message))
             .map(|(message, _)| message)
             .collect();
         for message in &listed {

@@ -1,11 +1,11 @@
 //! The state that an interface keeps for the circuit breakers of its stages and destinations, from feature level 8 on.
 //!
-//! A `retry` or `reject` is *excused* while the breaker is open: no attempt is counted, and the message becomes a
-//! *waiter*, which is not tried until the leader wakes it. If the breaker is enabled, a suspended stage or destination
-//! is a waiter too. A waiter records a turn, so anything that raises the turn, such as an operator's decision, also
-//! ends the wait.
+//! A failed try is *excused* while the breaker is open, and so is a message's last one without evidence (`trial.rs`). No
+//! attempt is counted, and the message becomes a *waiter*, which is not tried until the leader wakes it. If the breaker
+//! is enabled, a suspended stage or destination is a waiter too. A waiter records a turn, so anything that raises the
+//! turn, such as an operator's decision, also ends the wait.
 
-use super::{Destination, Interface, Slot, Status};
+use super::{Destination, Excuse, Interface, Slot, Status};
 use crate::breaker::DependencyId;
 use crate::ids::{
     ClusterTime, DeadLetterKey, DestinationNumber, Sequence, StageNumber, Turn, WallTime,
@@ -124,7 +124,9 @@ impl Interface {
     #[inline]
     pub fn message_waiter(&self, sequence: Sequence, slot: &Slot) -> Option<Waiter> {
         let waiter = slot.current_waiter()?;
-        (self.has_breaker() && !self.is_bypassed_in(slot.stage, sequence)).then_some(waiter)
+        let is_drained = self.config.draining && slot.trial().excuse == Excuse::NoEvidence;
+        (self.has_breaker() && !is_drained && !self.is_bypassed_in(slot.stage, sequence))
+            .then_some(waiter)
     }
 
     /// Returns the circuit breaker wait of a suspended stage for its dependency. `None` if the stage does not wait or
@@ -143,7 +145,9 @@ impl Interface {
     pub fn destination_waiter(&self, destination: &Destination) -> Option<Waiter> {
         let waiter = destination.extension.standing.waiter?;
         let dependency = destination.dependency;
-        (self.has_breaker() && waiter.turn == destination.turn).then_some(Waiter {
+        let is_drained = destination.extension.trial.excuse == Excuse::NoEvidence
+            && self.is_nearly_drained(destination);
+        (self.has_breaker() && !is_drained && waiter.turn == destination.turn).then_some(Waiter {
             dependency,
             ..waiter
         })

@@ -4,7 +4,8 @@
 //! that only a failing destination needs are boxed, which keeps healthy destinations small.
 
 use super::{
-    BodyRef, DependencyHealth, DestinationReplies, FailCause, ReceiverProgress, RepairHold,
+    BodyRef, DependencyHealth, DestinationReplies, FailCause, LookAhead, ReceiverProgress,
+    RepairHold, Trial,
 };
 use crate::breaker::DependencyId;
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
@@ -128,6 +129,12 @@ pub struct DestinationExtension {
     /// The destination's circuit breaker state. Since feature level 8.
     #[serde(skip)]
     pub standing: DependencyHealth,
+    /// What is known about the failures of the head. Since feature level 10.
+    #[serde(skip)]
+    pub trial: Trial,
+    /// The look-ahead that is under way, or from which delivery has gone back to the head. Since feature level 10.
+    #[serde(skip)]
+    pub look_ahead: Option<LookAhead>,
 }
 
 /// A range of messages that a receiver acknowledged and then lost, for example in a database failover.
@@ -203,6 +210,8 @@ static NONE: DestinationDetails = DestinationDetails {
         gap: None,
         repair_hold: None,
         standing: DependencyHealth::NONE,
+        trial: Trial::NONE,
+        look_ahead: None,
     },
 };
 
@@ -392,12 +401,20 @@ impl Destination {
         self.repeats = 0;
         self.reason = String::new();
         if self.details.is_some() {
+            let checkpoint = self.checkpoint;
             self.change_details(|details| {
                 details.extension.replies.head = None;
+                details.extension.look_ahead.take_if(|look_ahead| {
+                    look_ahead
+                        .refused
+                        .retain(|refused| refused.sequence > checkpoint);
+                    look_ahead.refused.is_empty()
+                });
                 *details = DestinationDetails {
                     since: details.since,
                     extension: DestinationExtension {
                         losses: 0,
+                        trial: Trial::NONE,
                         standing: details.extension.standing.for_next_head(),
                         ..std::mem::take(&mut details.extension)
                     },

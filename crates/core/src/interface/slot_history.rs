@@ -3,7 +3,7 @@
 //! Most messages pass at most three stages without any failure, and that history fits into 16 bytes within the slot.
 //! Only the other messages allocate the long form.
 
-use super::Waiter;
+use super::{Trial, Waiter};
 use crate::ids::{ClusterTime, DeadLetterKey, DestinationSet, Sequence, Turn};
 use smallvec::SmallVec;
 use std::fmt;
@@ -40,6 +40,7 @@ pub(crate) struct LongSlotHistory {
     pub(crate) setbacks: Setbacks,
     pub(crate) is_unchained: bool,
     pub(crate) waiter: Option<Box<Waiter>>,
+    pub(crate) trial: Option<Box<Trial>>,
     pub(crate) repeats_for: Box<[Sequence]>,
 }
 
@@ -70,10 +71,17 @@ impl LongSlotHistory {
     pub(crate) fn enter_stage(&mut self, turn: Turn) {
         self.turn_entered = turn;
         self.waiter = None;
+        if let Some(trial) = &self.trial {
+            self.set_trial(Trial::deferred(trial.deferred_at));
+        }
         self.setbacks = Setbacks {
             rejected: self.setbacks.rejected,
             ..Setbacks::NONE
         };
+    }
+
+    pub(crate) fn set_trial(&mut self, trial: Trial) {
+        self.trial = (trial != Trial::NONE).then(|| Box::new(trial));
     }
 
     /// Converts this history to the inline form; `None` if that form cannot represent it.
@@ -89,6 +97,7 @@ impl LongSlotHistory {
         let is_plain = self.redrive_of.is_none()
             && self.setbacks == Setbacks::NONE
             && self.waiter.is_none()
+            && self.trial.is_none()
             && self.repeats_for.is_empty();
         (is_plain && !self.is_unchained && self.turn_entered == short.turn_entered())
             .then_some(short)
@@ -146,6 +155,13 @@ impl SlotHistory {
         }
     }
 
+    pub(crate) fn trial(&self) -> Trial {
+        match self {
+            Self::Short { .. } => Trial::NONE,
+            Self::Long(long) => long.trial.as_deref().copied().unwrap_or_default(),
+        }
+    }
+
     #[inline]
     pub(crate) fn repeats_for(&self) -> &[Sequence] {
         match self {
@@ -163,6 +179,9 @@ impl SlotHistory {
             setbacks: *self.setbacks(),
             is_unchained: self.is_unchained(),
             waiter: self.waiter().map(Box::new),
+            trial: Some(self.trial())
+                .filter(|trial| *trial != Trial::NONE)
+                .map(Box::new),
             repeats_for: self.repeats_for().into(),
         }
     }

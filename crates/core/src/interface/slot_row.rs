@@ -83,8 +83,9 @@ impl From<SlotRow> for Slot {
             },
             // The storage codec encodes this flag separately, through the row's version, and sets it after decoding.
             is_unchained: false,
-            // The storage codec stores these two fields in a prefix of the row, and sets them after decoding.
+            // The storage codec stores these fields in a prefix of the row, and sets them after decoding.
             waiter: None,
+            trial: None,
             repeats_for: Box::default(),
         };
         Self {

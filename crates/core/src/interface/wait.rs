@@ -201,6 +201,13 @@ impl Interface {
         limit > 0 && failures >= limit - 1
     }
 
+    /// Returns true if a destination's later messages would go on if its head failed now.
+    pub(crate) fn goes_on_after_failure(&self, number: DestinationNumber) -> bool {
+        let config = &self.config.destinations[usize::from(number.0)];
+        matches!(config.on_failure, OnFailure::Skip | OnFailure::HoldKey)
+            && !self.halts_under(&self.config, number)
+    }
+
     fn held_until_ms_under(
         &self,
         config: &InterfaceConfig,

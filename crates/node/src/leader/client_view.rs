@@ -215,8 +215,11 @@ impl LeaderView<'_> {
     /// Returns true if a destination's receiver has reported a position that is too low, which the holder of the grant
     /// has yet to confirm or refute.
     pub(crate) fn is_position_doubted(&self, key: DestinationKey) -> bool {
+        // A position is also read after each look-ahead, without a suspicion.
+        let interface = self.state.interface(key.interface);
         self.loops
             .is_some_and(|loops| loops.1.offers.doubted.contains(&key))
+            && !interface.is_some_and(|interface| interface.has_gone_back(key.destination))
     }
 
     /// Returns a human-readable warning if two prefixes cover a destination and their owners name different receivers.

@@ -370,7 +370,16 @@ impl DeliveryQueue {
             return;
         };
         let number = self.key.destination;
-        let capacity = active.compute_capacity(subscriber, interface, number);
+        let mut capacity = active.compute_capacity(subscriber, interface, number);
+        let mut last = interface.sendable_through(number);
+        if destination.extension.look_ahead.is_some() {
+            // An acknowledgment is cumulative, and fails what was stepped over, so only one delivery may be in flight.
+            capacity = 1;
+            if let Some(later) = interface.look_ahead_try(number) {
+                active.sent = active.sent.max(later.previous());
+                last = last.min(later);
+            }
+        }
         let bytes_max = match subscriber.credit_bytes {
             0 => u64::MAX,
             bytes => u64::from(bytes),
@@ -379,7 +388,6 @@ impl DeliveryQueue {
         if is_head_for_others(interface, destination, number) {
             return;
         }
-        let last = interface.sendable_through(number);
         let waiting = last.0.saturating_sub(active.sent.0);
         let mut deliveries = Vec::with_capacity(free.min(PUSH_MAX).min(waiting as usize));
         while active.unacknowledged.len() < capacity
@@ -596,7 +604,8 @@ fn delivery(
     let (attempts, repeats) = if sequence == destination.checkpoint.next() {
         (destination.attempts, destination.repeats)
     } else {
-        (0, 0)
+        let look_ahead = destination.extension.look_ahead.as_ref();
+        (0, look_ahead.map_or(0, |look_ahead| look_ahead.repeats))
     };
     let skip = |reason| {
         let dead_letter = interface

@@ -45,6 +45,7 @@ impl Releaser {
         }
         if is_new_epoch {
             self.check_before_copies(destination, key, now);
+            self.check_before_going_back(state, key, now);
         }
         self.watch_holder(destination, key, now);
         self.dismiss_standbys(state, key);

@@ -19,8 +19,8 @@ use crate::metrics::Metrics;
 use crate::proposer::{LoopsLink, ProposalResult, ProposalTag, Proposer};
 use crate::resources::admission::Admission;
 use ordo_core::{
-    ClusterTime, Command, DestinationNumber, Effect, InterfaceId, Loss, QuarantineInterface, State,
-    Timings,
+    ClusterTime, Command, DestinationNumber, Effect, InterfaceId, Loss, QuarantineInterface, Rules,
+    State, Timings,
 };
 use ordo_storage::{ApplyBatch, MachineHandle, Observer, StateStore, StateView};
 use std::sync::Arc;
@@ -36,6 +36,7 @@ const LOSSES_AT_ONCE: usize = 512;
 
 /// The leader loops: the dispatcher, the releaser and their timers. They are inactive on every node but the leader.
 pub struct Loops {
+    rules: &'static dyn Rules,
     proposer: Proposer,
     gate: Arc<Gate>,
     admission: Arc<Admission>,
@@ -68,6 +69,7 @@ impl Loops {
     /// wakes them.
     #[must_use]
     pub(crate) fn new(
+        rules: &'static dyn Rules,
         proposer: Proposer,
         gate: Arc<Gate>,
         admission: Arc<Admission>,
@@ -76,6 +78,7 @@ impl Loops {
         let (wake, due) = watch::channel(None);
         (
             Self {
+                rules,
                 proposer,
                 gate,
                 admission,
@@ -209,7 +212,8 @@ impl Loops {
             self.admission.register(interface);
         }
         let dispatcher = Dispatcher::new(state, now);
-        let releaser = Releaser::new(state, now);
+        let mut releaser = Releaser::new(state, now);
+        releaser.positions.omits_rereads = !self.rules.rereads_position();
         self.leading = Some(ActiveLoops {
             dispatcher,
             releaser,

@@ -43,6 +43,8 @@ pub(super) struct PositionChecks {
     /// The destinations whose position store could not be read, each with the stream that said so and the time of the
     /// first failure.
     pub(super) unreadable: BTreeMap<DestinationKey, (SessionId, ClusterTime)>,
+    /// True only under the faulty rules of a simulation; see [`Rules::rereads_position`](ordo_core::Rules).
+    pub(super) omits_rereads: bool,
 }
 
 /// The progress of the position check on one consumer stream.
@@ -200,6 +202,20 @@ impl Releaser {
         }
     }
 
+    /// Queries the receiver's position from the grant holder before delivery goes back to the head after a look-ahead.
+    /// A refused try may have been committed after all, and the receiver would then acknowledge the head unseen.
+    ///
+    /// A doubted destination is queried too, since the position that ended its look-ahead has not ended the doubt.
+    pub(super) fn check_before_going_back(&mut self, state: &State, key: DestinationKey, now: Now) {
+        let goes_back =
+            find(state, key).is_some_and(|(interface, _)| interface.has_gone_back(key.destination));
+        if (goes_back && !self.positions.omits_rereads || self.offers.doubted.contains(&key))
+            && self.ask_holder(key, now)
+        {
+            self.offers.doubted.insert(key);
+        }
+    }
+
     /// Sends the next batch of position queries on one stream that is due.
     pub(super) fn query_positions(&mut self, state: &State, now: Now) {
         let Some(session) = self.positions.due.pop_due(now.instant) else {
@@ -311,6 +327,7 @@ impl Releaser {
                 Sequence::ZERO
             };
             if expected > Sequence::ZERO
+                || holder.is_some() && interface.has_gone_back(key.destination)
                 || claim.is_some() && interface.is_newly_restored(now.cluster)
             {
                 stream.get_or_insert_with(|| subscriber.push.clone());
@@ -405,6 +422,15 @@ impl Releaser {
                     incarnation,
                     sequence,
                     read_under: Some((epoch, asked.expected)),
+                }));
+            }
+            Some(_) if interface.is_past_look_ahead(destination, incarnation, sequence) => {
+                return Some(Command::PresentPosition(PresentPosition {
+                    interface: key.interface,
+                    destination: key.destination,
+                    incarnation,
+                    sequence,
+                    read_under: None,
                 }));
             }
             // An answer from an earlier epoch cannot disprove that the receiver has lost messages, so the current grant

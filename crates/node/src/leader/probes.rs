@@ -8,8 +8,8 @@
 //! The state only marks the waiters. The queues exist in the leader's memory, and a new leader rebuilds them.
 
 use super::deadlines::Deadlines;
-use ordo_core::limits::PAUSE_MS_DEFAULT;
-use ordo_core::{ClusterTime, DependencyId, Waiter};
+use ordo_core::limits::{LOSS_REST_MS, PAUSE_MS_DEFAULT};
+use ordo_core::{ClusterTime, DependencyId, Excuse, Setback, Trial, Waiter};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hash;
 use std::ops::RangeInclusive;
@@ -27,15 +27,43 @@ pub(super) struct WaitQueueEntry {
     /// The end of the waiting message's, stage's or destination's own pause or backoff. No try is made earlier, even
     /// after a wake-up.
     pub(super) not_before: ClusterTime,
+    /// The time before which the waiter is not used as a probe. A message that passes wakes it all the same.
+    pub(super) rests_until: ClusterTime,
     /// The longest time between probes, in milliseconds.
     pub(super) probe_ms_max: u64,
 }
 
 impl WaitQueueEntry {
+    pub(super) const fn new(waiter: Waiter, not_before: ClusterTime, probe_ms_max: u64) -> Self {
+        Self {
+            waiter,
+            not_before,
+            rests_until: not_before,
+            probe_ms_max,
+        }
+    }
+
+    /// Spaces the tries of a message that loses workers or consumers. A pass still wakes it if the next try would
+    /// decide its fate, which is not so while the breaker is open.
+    pub(super) fn resting_after_loss(mut self, trial: Trial) -> Self {
+        if trial.last == Setback::Loss && trial.excuse != Excuse::None {
+            self = self.resting_for(LOSS_REST_MS);
+            if trial.excuse == Excuse::OpenBreaker && trial.has_witness {
+                self.not_before = self.rests_until;
+            }
+        }
+        self
+    }
+
+    pub(super) fn resting_for(mut self, rest_ms: u64) -> Self {
+        self.rests_until = self.rests_until.max(self.waiter.tried_at.after_ms(rest_ms));
+        self
+    }
+
     /// Returns the sort key in the wait queue: the time of the last try, or a later time if the waiter's own pause
     /// outlasts the longest probe interval.
     fn sort_key(&self) -> ClusterTime {
-        let ready = ClusterTime(self.not_before.0.saturating_sub(self.probe_ms_max));
+        let ready = ClusterTime(self.rests_until.0.saturating_sub(self.probe_ms_max));
         self.waiter.tried_at.max(ready)
     }
 
@@ -143,8 +171,8 @@ impl<K: Ord + Copy + Hash> Probes<K> {
                 && let Some((_, first)) = self.first_of(dependency)
             {
                 let next = first.probe_after(self.since[&dependency], now);
-                if first.not_before > now {
-                    self.timers.set(dependency, next.min(first.not_before));
+                if first.rests_until > now {
+                    self.timers.set(dependency, next.min(first.rests_until));
                     continue;
                 }
                 self.timers.set(dependency, next);
@@ -176,8 +204,9 @@ impl<K: Ord + Copy + Hash> Probes<K> {
     pub(super) fn earliest_try(&self, key: K) -> Option<ClusterTime> {
         let waiting = self.waiting.get(&key)?;
         let probe = self.timers.get(&waiting.waiter.dependency);
-        let at = self.woken.get(&key).or(probe)?;
-        Some(at.max(waiting.not_before))
+        self.woken
+            .get(&key)
+            .or(probe.map(|at| at.max(waiting.rests_until)))
     }
 
     /// Returns the keys in this range whose messages, stages or destinations are waiting for a dependency.

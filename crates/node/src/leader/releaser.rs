@@ -6,6 +6,7 @@
 use super::continuations::Continuations;
 use super::deadlines::Deadlines;
 use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber, head_of};
+use super::destination_waiters::LastTries;
 use super::frames::SubscribeEvent;
 use super::holds::HoldTimers;
 use super::memory::PREFETCH_BATCH;
@@ -46,6 +47,7 @@ const NEXT_TICK: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 pub(crate) struct Releaser {
     pub(super) probes: Probes<DestinationKey>,
+    pub(super) last_tries: LastTries,
     pub(super) prefixes: Prefixes,
     pub(super) offers: Offers,
     pub(super) positions: PositionChecks,
@@ -206,7 +208,7 @@ impl Releaser {
         self.holds.track(state, place);
         let found = find(state, key);
         self.track_suspension(key, found, now);
-        self.destination_waits(key, found);
+        self.destination_waits(state, key, found);
         self.replies.track(
             key,
             found.and_then(|(_, destination)| destination.awaited()),
@@ -502,7 +504,7 @@ impl Releaser {
             self.prefetch_with_interfaces(state, keys);
             for key in keys {
                 let found = find(state, *key);
-                let waits = self.destination_waits(*key, found);
+                let waits = self.destination_waits(state, *key, found);
                 let Some(queue) = self.queues.get_mut(key) else {
                     continue;
                 };
@@ -512,6 +514,7 @@ impl Releaser {
                     && !self.offers.doubted.contains(key)
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
+                    && self.last_tries.admit(*key, interface, destination)
                 {
                     queue.pump(interface, destination);
                 }

@@ -29,10 +29,9 @@ impl Dispatcher {
         }
         let waiting = interface
             .message_waiter(message.sequence, slot)
-            .map(|waiter| WaitQueueEntry {
-                waiter,
-                not_before: slot.not_before,
-                probe_ms_max: probe_ms_max(interface, slot.stage),
+            .map(|waiter| {
+                WaitQueueEntry::new(waiter, slot.not_before, probe_ms_max(interface, slot.stage))
+                    .resting_after_loss(slot.trial())
             });
         self.probes.track(StageWaiter::Message(message), waiting)
     }
@@ -45,13 +44,9 @@ impl Dispatcher {
         let waiter = interface
             .stage_waiter(stage)
             .filter(|waiter| woken != Some(&waiter.turn));
-        let waiting = waiter
-            .zip(interface.outage(stage))
-            .map(|(waiter, outage)| WaitQueueEntry {
-                waiter,
-                not_before: outage.until,
-                probe_ms_max: probe_ms_max(interface, stage),
-            });
+        let waiting = waiter.zip(interface.outage(stage)).map(|(waiter, outage)| {
+            WaitQueueEntry::new(waiter, outage.until, probe_ms_max(interface, stage))
+        });
         self.probes.track(StageWaiter::Stage(key), waiting)
     }
 

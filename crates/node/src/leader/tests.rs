@@ -4,6 +4,7 @@ mod access;
 mod breaker;
 mod chains;
 mod dispatch;
+mod evidence;
 mod follow_ups;
 mod holds;
 mod losses;

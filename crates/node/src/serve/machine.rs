@@ -66,6 +66,7 @@ pub(super) fn start_machine<P: Components>(
     );
     let gate = gate.map_err(ServeError::Config)?;
     let (loops, timers) = Loops::new(
+        components.rules(),
         proposer.clone(),
         Arc::clone(&gate),
         Arc::clone(&admission),

@@ -11,6 +11,7 @@
 //! An ingested payload is stored unchanged. A payload that a stage wrote is followed by that stage's number + 1 (one
 //! byte) and [`MARK`]. An ingested payload that happens to end in the mark is followed by 0 and the mark.
 
+mod level_10;
 mod level_6;
 mod level_7;
 mod level_8;
@@ -93,6 +94,9 @@ const WITH_LEVEL_7: u8 = 11;
 /// The row version of a stage, destination or slot that begins with the fields of feature level 8, followed by a
 /// complete row of an earlier version.
 const WITH_LEVEL_8: u8 = 12;
+/// The row version of a breaker, destination or slot that begins with the fields of feature level 10, followed by a
+/// complete row of an earlier version.
+const WITH_LEVEL_10: u8 = 13;
 /// The row version of a slot, dead letter, record or variant that begins with what a final rejection means for the
 /// sender, followed by a complete row of an earlier version. Since feature level 10.
 const WITH_SENDER: u8 = 14;
@@ -179,6 +183,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
     level_6::prepend(row, out);
     level_7::prepend(row, out);
     level_8::prepend(row, out);
+    level_10::prepend(row, out);
     senders::prepend(row, out);
 }
 
@@ -210,6 +215,15 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
 }
 
 fn decode_without_sender(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
+    match (key, bytes) {
+        (Key::Breaker(_) | Key::Destination(..) | Key::Slot(..), [WITH_LEVEL_10, rest @ ..]) => {
+            level_10::decode(key, rest).ok_or(RowError::Unreadable(bytes.len()))
+        }
+        _ => decode_below_level_10(key, bytes),
+    }
+}
+
+fn decode_below_level_10(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     match (key, bytes) {
         (Key::Stage(..) | Key::Destination(..) | Key::Slot(..), [WITH_LEVEL_8, rest @ ..]) => {
             level_8::decode(key, rest).ok_or(RowError::Unreadable(bytes.len()))

@@ -40,6 +40,7 @@
 //! interface .. final keep_payload= | listed | failing | dismiss SEQUENCE[/DESTINATION]      at level 9
 //! interface .. defaults                         breaker= and delivery_losses= are not set, rather than off
 //! ingest .. awaits | forgo SEQUENCE             the sender awaits the verdict, or no longer does; at level 10
+//! refused .. own | crashed DESTINATION SEQUENCE | trying DESTINATION      at level 10
 //! mark | complete|ack .. since_mark             the try began at the mark, and not just before its report
 //! use INTERFACE                                 for the next lines, in place of the one that was created last
 //! headers SEQUENCE | kept SEQUENCE
@@ -273,7 +274,7 @@ impl Scenario {
             }
             "see" | "slot" | "dead_letters" | "stored" | "known" | "watermark" | "counts"
             | "reason" | "tries" | "corrects" | "waits" | "stage" | "held" | "state"
-            | "headers" | "kept" => self.question(words),
+            | "headers" | "kept" | "trying" => self.question(words),
             "watch" => self.watch(words),
             "find" => self.find(words),
             "by" => {
@@ -496,7 +497,9 @@ impl Scenario {
                 interface: self.id(words),
                 forwarding: words.has("back"),
             }),
-            "ack" | "again" | "refused" | "unavailable" | "behind" => self.answer(words),
+            "ack" | "again" | "refused" | "unavailable" | "behind" | "crashed" => {
+                self.answer(words)
+            }
             "skip" => Command::SkipDelivery(SkipDelivery {
                 interface: self.id(words),
                 destination: self.destination(words.at(1)),
@@ -894,6 +897,8 @@ impl Scenario {
                     stored: Sequence(words.number(3)),
                 },
                 "again" => AnswerKind::Retry { after_ms, reason },
+                "crashed" => AnswerKind::Crashed { reason },
+                "refused" if words.has("own") => AnswerKind::OwnReject { reason },
                 "refused" => AnswerKind::Reject { reason },
                 _ => AnswerKind::Unavailable {
                     after_ms,

@@ -85,6 +85,10 @@ impl Scenario {
                 };
                 pairs(&store.kept_headers(interface.id, sequence, body)).join(" ")
             }
+            "trying" => {
+                let later = interface.look_ahead_try(self.destination(words.at(1)));
+                later.map_or("the head".to_owned(), |later| later.to_string())
+            }
             "reason" => {
                 let there = interface.destination(self.destination(words.at(1)));
                 there.expect("it was named").reason.clone()

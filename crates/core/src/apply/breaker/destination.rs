@@ -6,7 +6,9 @@ use crate::apply::InterfaceContext;
 use crate::breaker::{Breaker, DependencyId, OvertakeCounts};
 use crate::command::{AnswerKind, ReceiverReply};
 use crate::ids::{ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, Sequence};
-use crate::interface::{DependencyHealth, FailCause, RejectionAlarm, TryKind, Waiter};
+use crate::interface::{
+    DependencyHealth, Excuse, FailCause, RefusedMessage, RejectionAlarm, Setback, TryKind, Waiter,
+};
 use crate::limits::{HOLD_MS, PASSED_AT_ONCE, PROBE_MS};
 use crate::reply::Refusal;
 
@@ -60,9 +62,11 @@ impl InterfaceContext<'_> {
             DependencyId::of_consumer(consumer, self.interface.destination_name(number))
         };
         self.interface.touch_destination(number);
-        // A waiting head now waits for the new dependency, so messages that pass there must trigger a wakeup.
+        // A failed head now depends on the new dependency, so messages that pass there must be noticed.
         let destination = self.destination(number);
-        if destination.extension.standing.waiter.is_some() {
+        if destination.extension.standing.waiter.is_some()
+            || destination.extension.trial.has_failed()
+        {
             let dependency = destination.dependency;
             self.touch_breaker(dependency).has_had_waiters = true;
         }
@@ -83,10 +87,18 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         kind: &AnswerKind,
         reply: Option<&ReceiverReply>,
+        began_index: u64,
     ) -> Result<bool, Refusal> {
-        let (after_ms, reason) = match kind {
-            AnswerKind::Retry { after_ms, reason } => (*after_ms, reason),
-            AnswerKind::Reject { reason } => (0, reason),
+        let (setback, cause, after_ms, reason) = match kind {
+            AnswerKind::Retry { after_ms, reason } => (
+                Setback::Retry,
+                FailCause::DeliveryAttempts,
+                *after_ms,
+                reason,
+            ),
+            AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => {
+                (Setback::Rejection, FailCause::DeliveryRejected, 0, reason)
+            }
             _ => return Ok(false),
         };
         if !self.is_watched_at(number, sequence) {
@@ -94,7 +106,7 @@ impl InterfaceContext<'_> {
         }
         self.check_message_at_head(number, sequence)?;
         let attempts = self.destination(number).attempts;
-        if reply.is_some_and(|reply| reply.is_absent) {
+        if reply.is_some_and(|reply| reply.is_absent) || self.is_own_rejection(kind) {
             if attempts == 0 && self.clears_failures() {
                 let dependency = self.dependency_at(number);
                 self.count_first_failure(dependency, sequence, OvertakeCounts::default());
@@ -102,7 +114,9 @@ impl InterfaceContext<'_> {
             return Ok(false);
         }
         let dependency = self.dependency_at(number);
-        let earlier = self.destination(number).extension.standing.excused.clone();
+        let max_attempts = self.interface.config.destinations[usize::from(number.0)].max_attempts;
+        let is_last = setback == Setback::Rejection || attempts + 1 >= max_attempts;
+        let is_proven = self.weigh_at(number, setback, began_index, is_last);
         let failed = FailedTry {
             dependency,
             message: DeadLetterKey {
@@ -111,10 +125,12 @@ impl InterfaceContext<'_> {
             },
             earlier: earlier_tries(attempts, self.head_excused_at(number)),
             overtaking: OvertakeCounts::default(),
-            max_attempts: self.interface.config.destinations[usize::from(number.0)].max_attempts,
+            max_attempts,
+            lacks_evidence: is_proven == Some(false),
         };
         self.change_dependency_state(number, |standing| standing.unavailable = None);
-        if !self.count_failed_try(&failed, reason) {
+        let excuse = self.count_failed_try(&failed, reason);
+        if !excuse.is_excused() {
             return Ok(false);
         }
         // Without a reply, the consumer's handler may have failed after sending the message, so the next try is marked
@@ -125,11 +141,120 @@ impl InterfaceContext<'_> {
             TryKind::Sent
         };
         self.suspend_destination(number, after_ms, tried, reason.clone());
-        self.make_head_wait(number, dependency);
-        let trouble =
-            self.describe_uncounted_failure(earlier.as_ref(), dependency, sequence, reason);
-        self.change_dependency_state(number, |standing| standing.excused = Some(trouble));
+        let head = RefusedMessage {
+            sequence,
+            cause,
+            reason: reason.clone(),
+        };
+        self.excuse_head(number, excuse, head);
         Ok(true)
+    }
+
+    /// Returns true if an answer is the application's own rejection, which is believed at once. The rejection at a JMS
+    /// bridge's lock is one even without the flag, which the bridge of feature level 9 does not set.
+    pub(in crate::apply) fn is_own_rejection(&self, kind: &AnswerKind) -> bool {
+        match kind {
+            AnswerKind::OwnReject { .. } => true,
+            AnswerKind::Reject { .. } => self.weighs_evidence() && self.interface.is_bridge_lock(),
+            _ => false,
+        }
+    }
+
+    /// Records a failed try in the head's [`Trial`](crate::Trial). If the try `is_last` and the head may fail only with
+    /// evidence, returns whether there is any.
+    fn weigh_at(
+        &mut self,
+        number: DestinationNumber,
+        setback: Setback,
+        began_index: u64,
+        is_last: bool,
+    ) -> Option<bool> {
+        let head = self.destination(number).checkpoint.next();
+        let max_attempts = self.interface.config.destinations[usize::from(number.0)].max_attempts;
+        if !self.weighs_evidence()
+            || !self.may_excuse(max_attempts)
+            || !self.is_watched_at(number, head)
+        {
+            return None;
+        }
+        let key = DeadLetterKey {
+            sequence: head,
+            destination: Some(number),
+        };
+        let message = (self.interface.id, key);
+        let dependency = self.dependency_at(number);
+        let passes = &mut self.touch_breaker(dependency).passes;
+        if setback == Setback::Loss {
+            passes.note_loss(message);
+        }
+        let passed_index = passes.index;
+        let indexes = (began_index, self.index);
+        let mut is_proven = false;
+        self.interface.touch_destination(number);
+        self.destination(number).change_details(|details| {
+            is_proven = details
+                .extension
+                .trial
+                .note_failure(setback, indexes, passed_index);
+        });
+        let interface = &*self.interface;
+        let is_drained =
+            interface.is_nearly_drained(&interface.destinations[usize::from(number.0)]);
+        (is_last && interface.needs_evidence_at(number, setback))
+            .then(|| self.rules.has_evidence(is_proven || is_drained))
+    }
+
+    /// Records the loss of a consumer with the message `lost`, which is the head or the message that a look-ahead tries,
+    /// and has had `losses` losses with this one. Returns true if the message fails now. If it would fail but the loss
+    /// is excused, the destination waits for its dependency.
+    pub(in crate::apply) fn is_fatal_loss_at(
+        &mut self,
+        number: DestinationNumber,
+        lost: &RefusedMessage,
+        losses: u32,
+    ) -> bool {
+        let max_losses = self.interface.config.destinations[usize::from(number.0)].max_losses;
+        let is_last = max_losses > 0 && losses >= max_losses;
+        let Some(is_proven) = self.weigh_at(number, Setback::Loss, 0, is_last) else {
+            return is_last;
+        };
+        let dependency = self.dependency_at(number);
+        let excuse = self.excuse_last_loss(dependency, is_proven);
+        if excuse.is_excused() {
+            self.change_dependency_state(number, |standing| standing.unavailable = None);
+            self.begin_epoch(number);
+            self.excuse_head(number, excuse, lost.clone());
+        }
+        !excuse.is_excused()
+    }
+
+    /// Makes a destination wait for its dependency after an excused failure, and looks ahead if only evidence is
+    /// lacking.
+    fn excuse_head(&mut self, number: DestinationNumber, excuse: Excuse, failed: RefusedMessage) {
+        let dependency = self.dependency_at(number);
+        let destination = self.destination(number);
+        let head = destination.checkpoint.next();
+        if destination.extension.trial.has_failed() {
+            destination.change_details(|details| details.extension.trial.excuse = excuse);
+        }
+        let trial = destination.extension.trial;
+        let earlier = destination.extension.standing.excused.clone();
+        let trouble =
+            self.describe_uncounted_failure(earlier.as_ref(), dependency, head, &failed.reason);
+        self.change_dependency_state(number, |standing| standing.excused = Some(trouble));
+        self.make_head_wait(number, dependency);
+        if trial.is_next_try_decisive() {
+            self.end_wait_at(number);
+        } else if excuse == Excuse::NoEvidence && failed.sequence == head {
+            self.begin_look_ahead(number, failed);
+        }
+    }
+
+    /// Makes a destination wait for its dependency again after a look-ahead has gone back to the head.
+    pub(in crate::apply) fn await_receiver(&mut self, number: DestinationNumber) {
+        let dependency = self.dependency_at(number);
+        self.change_dependency_state(number, |standing| standing.unavailable = None);
+        self.make_head_wait(number, dependency);
     }
 
     /// Returns when the breaker last excused a failure of the destination's head, or `None` if it never did.

@@ -10,7 +10,9 @@ use crate::apply::report::AssignmentRef;
 use crate::breaker::{BEHIND_MAX, DependencyId, OvertakeCounts};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence, StageNumber, Turn};
-use crate::interface::{DependencyHealth, FailCause, RejectionAlarm, Status, Waiter};
+use crate::interface::{
+    DependencyHealth, Excuse, FailCause, RejectionAlarm, Setback, Status, Trial, Waiter,
+};
 use crate::limits::PROBE_MS;
 use crate::mutation::EventKind;
 use crate::reply::Refusal;
@@ -47,12 +49,12 @@ impl InterfaceContext<'_> {
                 .is_bypassed_in(assigned.stage, assigned.sequence)
     }
 
-    /// Feeds a worker's `retry` or `reject` to the circuit breaker. If the breaker excuses the failure, makes the
-    /// message wait for the dependency and returns true. `jitter` is the backoff jitter of a `retry`, and `None` for a
-    /// `reject`.
-    pub(in crate::apply) fn excuse_report(
+    /// Feeds a failed try to the circuit breaker. If the failure is excused, makes the message wait for the dependency
+    /// and returns true. `jitter` is the backoff jitter of a `retry`, and `None` otherwise.
+    pub(in crate::apply) fn excuse_in_stage(
         &mut self,
         assigned: AssignmentRef,
+        setback: Setback,
         reason: &str,
         jitter: Option<u16>,
     ) -> Result<bool, Refusal> {
@@ -67,6 +69,7 @@ impl InterfaceContext<'_> {
         let trouble = self.describe_uncounted_failure(earlier, dependency, sequence, reason);
         let slot = self.current_mut(assigned)?;
         let attempts = u32::from(slot.attempts);
+        let losses = u32::from(slot.losses);
         let last_waiter = slot.last_waiter();
         let config = self
             .interface
@@ -74,21 +77,47 @@ impl InterfaceContext<'_> {
             .stage(stage)
             .ok_or(Refusal::UnknownStage(stage.0))?;
         let backoff_ms = jitter.map_or(0, |jitter| config.backoff_after(attempts + 1, jitter));
-        let failed = FailedTry {
-            dependency,
-            message: DeadLetterKey::of(sequence),
-            earlier: earlier_tries(attempts, last_waiter.map(|waiter| waiter.tried_at)),
-            overtaking: self.measure_overtaking(sequence),
-            max_attempts: config.max_attempts,
+        let max_attempts = config.max_attempts;
+        let is_last = match setback {
+            Setback::Loss => losses + 1 >= config.max_losses,
+            Setback::Retry | Setback::Rejection => attempts + 1 >= max_attempts,
         };
-        if !self.count_failed_try(&failed, reason) {
+        let is_proven = self.weigh_in_stage(assigned, setback, max_attempts, is_last)?;
+        let excuse = match (setback, is_proven) {
+            (Setback::Loss, None) => Excuse::None,
+            (Setback::Loss, Some(is_proven)) => self.excuse_last_loss(dependency, is_proven),
+            _ => {
+                let failed = FailedTry {
+                    dependency,
+                    message: DeadLetterKey::of(sequence),
+                    earlier: earlier_tries(attempts, last_waiter.map(|waiter| waiter.tried_at)),
+                    overtaking: self.measure_overtaking(sequence),
+                    max_attempts,
+                    lacks_evidence: is_proven == Some(false),
+                };
+                self.count_failed_try(&failed, reason)
+            }
+        };
+        if !excuse.is_excused() {
             return Ok(false);
         }
         let now = self.clock.cluster_time;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        slot.change_setbacks(|by| by.not_before = now.after_ms(backoff_ms));
+        slot.change_setbacks(|by| {
+            by.not_before = now.after_ms(backoff_ms);
+            // A message is assigned alone once it has a loss.
+            by.losses = by.losses.max((setback == Setback::Loss).into());
+        });
         slot.set_waiter(Waiter::after(last_waiter, dependency, slot.turn, now));
+        let mut trial = slot.trial();
+        if trial.has_failed() {
+            trial.excuse = excuse;
+            slot.set_trial(trial);
+        }
+        if trial.is_next_try_decisive() {
+            slot.end_wait(now);
+        }
         self.dependency_state_in(stage).excused = Some(trouble);
         // An outage can cause any number of excused tries, so only the first is written to the message's history.
         if last_waiter.is_none() {
@@ -102,6 +131,40 @@ impl InterfaceContext<'_> {
         self.interface.touch_slot(sequence);
         self.emit_work(sequence);
         Ok(true)
+    }
+
+    /// Records a failed try in the message's [`Trial`]. If the try `is_last` and the message may fail only with
+    /// evidence, returns whether there is any.
+    fn weigh_in_stage(
+        &mut self,
+        assigned: AssignmentRef,
+        setback: Setback,
+        max_attempts: u32,
+        is_last: bool,
+    ) -> Result<Option<bool>, Refusal> {
+        if !self.weighs_evidence() || !self.may_excuse(max_attempts) {
+            return Ok(None);
+        }
+        let indexes = (assigned.source.began_index, self.index);
+        let passed_index = self
+            .touch_breaker(self.dependency_of(assigned))
+            .passes
+            .index;
+        let slot = self.current_mut(assigned)?;
+        let mut trial = slot.trial();
+        let is_proven = trial.note_failure(setback, indexes, passed_index);
+        slot.set_trial(trial);
+        let interface = &*self.interface;
+        let slot = interface.slot(assigned.sequence);
+        let slot = slot.filter(|slot| is_last && interface.needs_evidence_in_stage(slot));
+        Ok(slot.map(|slot| {
+            // A later message counts only if it passed before the first failure, which is so if there is no witness.
+            // Otherwise the failed try may have begun during an outage that this pass has ended.
+            let is_overtaken =
+                || !trial.has_witness && interface.is_overtaken(assigned.sequence, slot);
+            self.rules
+                .has_evidence(is_proven || interface.config.draining || is_overtaken())
+        }))
     }
 
     /// Counts how many of the messages behind `sequence` passed the stage while that message's failed try could have
@@ -126,8 +189,7 @@ impl InterfaceContext<'_> {
         let since_ms = failed.last_progress().0.max(excused_ms);
         let later = (sequence.0 + 1..).map_while(|later| self.interface.slot(Sequence(later)));
         for slot in later.take(BEHIND_MAX) {
-            let after_ms = slot.stage_times().get(failed.stage_times().len());
-            let passed_at = after_ms.map(|after_ms| slot.accepted_at.0 + u64::from(*after_ms));
+            let passed_at = slot.passed_stage_of(failed);
             if passed_at >= Some(since_ms) {
                 overtaking.passed += 1;
             }
@@ -146,8 +208,11 @@ impl InterfaceContext<'_> {
     ) {
         if self.is_watched_in_stage(assigned) {
             let dependency = self.dependency_of(assigned);
+            let sequence = assigned.sequence;
             if cause == FailCause::Losses {
-                self.count_first_failure(dependency, assigned.sequence, OvertakeCounts::default());
+                self.count_first_failure(dependency, sequence, OvertakeCounts::default());
+            } else if cause == FailCause::Rejected && self.weighs_evidence() {
+                self.count_first_failure(dependency, sequence, self.measure_overtaking(sequence));
             }
             self.count_failure(dependency, DeadLetterKey::of(assigned.sequence), reason);
         }
@@ -189,11 +254,28 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Counts a deferral as a success for the failing-dependency alarm. A deferral cannot close the breaker, but it
-    /// shows that the dependency responds.
+    /// Counts a deferral, which shows that the dependency responds. It is a success for the failing-dependency alarm,
+    /// and strikes earlier failures from the evidence of an outage, but it is no pass that lets another message fail.
     pub(in crate::apply) fn count_deferral(&mut self, assigned: AssignmentRef) {
-        if self.clears_failures() {
-            self.count_successes(self.dependency_of(assigned), 1, assigned.source.began_index);
+        if !self.clears_failures() {
+            return;
+        }
+        let began_index = assigned.source.began_index;
+        let weighs_evidence = self.weighs_evidence();
+        let rules = self.rules;
+        let breaker = self.count_successes(self.dependency_of(assigned), 1, began_index);
+        if !weighs_evidence {
+            return;
+        }
+        if let Some(breaker) = breaker {
+            breaker.evidence.accept(rules, 1, began_index);
+        }
+        let trial = Trial::deferred(self.clock.wall_time);
+        if let Some(slot) = self.interface.slot_mut(assigned.sequence) {
+            slot.past.change(|past| {
+                past.waiter = None;
+                past.set_trial(trial);
+            });
         }
     }
 

@@ -1,0 +1,200 @@
+//! The state of a destination's *look-ahead*, and the choice of the message that it tries (guarantee 8).
+//!
+//! Only the head of a destination can be tried, so a receiver with one busy interface can never show that it works
+//! while it refuses that head. A look-ahead therefore steps over the head and tries the messages behind it, one at a
+//! time. If the receiver accepts one, those in front of it fail. Otherwise delivery goes back to the head.
+
+use super::{Destination, Excuse, FailCause, Interface, Setback, Slot};
+use crate::breaker::Breakers;
+use crate::config::OnReject;
+use crate::ids::{ClusterTime, DestinationNumber, Incarnation, Sequence};
+use crate::limits::{LOOK_AHEAD_AGAIN_MS, LOOK_AHEAD_MAX, PASSED_AT_ONCE, PROBE_MS};
+use serde::{Deserialize, Serialize};
+
+/// The messages that a destination has stepped over, and the one that it tries. The list outlives the return to the
+/// head, because a receiver's stored position may still show that it has accepted a later message. Since feature
+/// level 10.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LookAhead {
+    /// The head and the later messages that the receiver has refused, in order. Some may have been canceled since.
+    pub refused: Vec<RefusedMessage>,
+    /// The later message that is being tried; `None` once delivery has gone back to the head. Read it through
+    /// [`Interface::look_ahead_try`].
+    pub(crate) trying: Option<Sequence>,
+    /// When the last try of a later message began; `None` before the first.
+    pub tried_at: Option<ClusterTime>,
+    /// The number of times that the message being tried may have reached the receiver without an answer.
+    pub repeats: u32,
+    /// The number of consumers that were lost with the message being tried.
+    pub losses: u32,
+}
+
+/// A message that fails if the receiver accepts a later one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusedMessage {
+    /// The message.
+    pub sequence: Sequence,
+    /// The cause for its dead letter.
+    pub cause: FailCause,
+    /// The reason for its dead letter.
+    pub reason: String,
+}
+
+/// The next try of a look-ahead.
+pub(crate) struct LookAheadStep {
+    pub(crate) sequence: Sequence,
+    /// True if the earlier refusals of the messages behind the head are too old to rely on.
+    pub(crate) starts_again: bool,
+}
+
+impl Interface {
+    /// Returns the later message that a destination tries in place of its head, if any.
+    #[must_use]
+    #[inline]
+    pub fn look_ahead_try(&self, number: DestinationNumber) -> Option<Sequence> {
+        let look_ahead = self.destination(number)?.extension.look_ahead.as_ref()?;
+        let mut refused = look_ahead.refused.iter();
+        let is_needed = refused.any(|refused| self.message_for(number, refused.sequence).is_some());
+        let trying = look_ahead.trying?;
+        (is_needed && self.message_for(number, trying).is_some()).then_some(trying)
+    }
+
+    /// Returns true if delivery has gone back to the head after the try of a later message.
+    #[must_use]
+    pub fn has_gone_back(&self, number: DestinationNumber) -> bool {
+        let destination = self.destination(number);
+        let look_ahead =
+            destination.and_then(|destination| destination.extension.look_ahead.as_ref());
+        look_ahead.is_some_and(|look_ahead| look_ahead.tried_at.is_some())
+            && self.look_ahead_try(number).is_none()
+    }
+
+    /// Returns true if a destination would look ahead if its waiting head failed again in the same way now. The leader
+    /// then tries the head at once.
+    #[must_use]
+    pub fn would_look_ahead(
+        &self,
+        number: DestinationNumber,
+        breakers: &Breakers,
+        now: ClusterTime,
+    ) -> bool {
+        self.excused_at(number).is_some()
+            && self.look_ahead_try(number).is_none()
+            && self.next_look_ahead(number, breakers, now).is_some()
+    }
+
+    /// Returns true if a receiver's stored position shows that it has accepted a message during a look-ahead, whatever
+    /// its consumer answered.
+    #[must_use]
+    pub fn is_past_look_ahead(
+        &self,
+        destination: &Destination,
+        incarnation: Incarnation,
+        stored: Sequence,
+    ) -> bool {
+        destination.extension.look_ahead.is_some()
+            && incarnation == self.incarnation
+            && destination.checkpoint < stored
+            && stored <= self.watermark
+    }
+
+    /// Returns the first released message after `after` that is for this destination and no skip marker.
+    #[must_use]
+    pub fn next_message_for(&self, number: DestinationNumber, after: Sequence) -> Option<Sequence> {
+        self.messages_behind(number, after)
+            .next()
+            .map(|(sequence, _)| sequence)
+    }
+
+    /// Returns the sendable messages after `after`, within `PASSED_AT_ONCE` sequences of the checkpoint.
+    fn messages_behind(
+        &self,
+        number: DestinationNumber,
+        after: Sequence,
+    ) -> impl Iterator<Item = (Sequence, &Slot)> {
+        let checkpoint = self.destinations[usize::from(number.0)].checkpoint;
+        let last = (checkpoint.0 + PASSED_AT_ONCE).min(self.sendable_through(number).0);
+        (after.0 + 1..=last)
+            .map(Sequence)
+            .filter_map(move |sequence| Some((sequence, self.message_for(number, sequence)?)))
+    }
+
+    pub(crate) fn message_for(
+        &self,
+        number: DestinationNumber,
+        sequence: Sequence,
+    ) -> Option<&Slot> {
+        self.slot(sequence)
+            .filter(|slot| slot.is_message_for(number))
+    }
+
+    /// Chooses the message to try after the last refusal; `None` if a bound is reached or there is no such message.
+    ///
+    /// Messages are tried once each. But a refusal during an outage must not fail a valid message much later, when only
+    /// the head is still refused. A look-ahead that is more than `PROBE_MS` old therefore starts again behind the head.
+    pub(crate) fn next_look_ahead(
+        &self,
+        number: DestinationNumber,
+        breakers: &Breakers,
+        now: ClusterTime,
+    ) -> Option<LookAheadStep> {
+        let destination = self.destination(number)?;
+        let trial = destination.extension.trial;
+        let look_ahead = destination.extension.look_ahead.as_ref()?;
+        let allowance = &breakers.get(destination.dependency)?.passes;
+        if trial.excuse != Excuse::NoEvidence
+            || !allowance.allows_look_ahead(trial.last == Setback::Loss, now)
+        {
+            return None;
+        }
+        let untried = self.message_after_refused(number, &look_ahead.refused);
+        let rest_ms = match untried {
+            Some(_) => PROBE_MS,
+            None => LOOK_AHEAD_AGAIN_MS,
+        };
+        let starts_again = look_ahead.trying.is_none()
+            && look_ahead
+                .tried_at
+                .is_some_and(|at| now >= at.after_ms(rest_ms));
+        let sequence = if starts_again {
+            self.message_after_refused(number, look_ahead.refused.get(..1)?)?
+        } else {
+            untried?
+        };
+        Some(LookAheadStep {
+            sequence,
+            starts_again,
+        })
+    }
+
+    /// Returns the first message behind the `refused` ones that would still be delivered if all of them failed. `None`
+    /// if so many failures would reach a limit.
+    fn message_after_refused(
+        &self,
+        number: DestinationNumber,
+        refused: &[RefusedMessage],
+    ) -> Option<Sequence> {
+        let config = &self.config.destinations[usize::from(number.0)];
+        let destination = &self.destinations[usize::from(number.0)];
+        let in_a_row = destination.extension.failures_in_a_row as usize + refused.len();
+        if refused.len() > LOOK_AHEAD_MAX
+            || (1..=in_a_row).contains(&(config.halt_after_failures as usize))
+            || self.dead_letters_full()
+            || self.dead_letters.len() + refused.len() > self.config.dead_letters_max as usize
+        {
+            return None;
+        }
+        let held_key = |refused: &RefusedMessage| {
+            let slot = self.message_for(number, refused.sequence)?;
+            let is_final = refused.cause == FailCause::DeliveryRejected
+                && config.on_reject == OnReject::Final
+                && !slot.is_sent_again();
+            slot.key()
+                .filter(|_| self.holds_keys_for(number) && !is_final)
+        };
+        let held: Vec<_> = refused.iter().filter_map(held_key).collect();
+        self.messages_behind(number, refused.last()?.sequence)
+            .find(|(_, slot)| slot.key().is_none_or(|key| !held.contains(&key)))
+            .map(|(sequence, _)| sequence)
+    }
+}

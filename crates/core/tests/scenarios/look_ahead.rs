@@ -1,0 +1,219 @@
+//! A destination whose head is refused tries the messages behind it, if nothing else shows that the receiver works.
+
+use ordo_test_support::state_machine::scenario::{Scenario, play, play_on};
+
+/// One interface with `count` messages, whose first has been refused.
+fn refused(settings: &str, count: u64) -> Scenario {
+    let mut lab = play(&format!(
+        "raise -> done \n interface lab breaker=5 {settings} granted -> version 1"
+    ));
+    for sequence in 1..=count {
+        play_on(&mut lab, &format!("ingest {sequence} -> {sequence}"));
+    }
+    play_on(&mut lab, "refused default 1 -> checkpoint 0");
+    lab
+}
+
+/// Refuses every later message that is tried, each after `reply_ms`. Returns their sequences.
+fn refuse_all(lab: &mut Scenario, reply_ms: u64) -> Vec<u64> {
+    let mut tried = Vec::new();
+    while let Some(later) = lab
+        .interface()
+        .look_ahead_try(ordo_core::DestinationNumber(0))
+    {
+        play_on(
+            lab,
+            &format!("time +{reply_ms} \n refused default {later} -> checkpoint 0"),
+        );
+        tried.push(later.0);
+    }
+    tried
+}
+
+#[test]
+fn an_acceptance_fails_the_messages_in_front_of_it() {
+    play_on(
+        &mut refused("", 4),
+        "
+        trying default          -> 2
+        again default 2         -> checkpoint 0
+        trying default          -> 3
+        ack default 3           -> checkpoint 3
+        dead_letters            -> 1/default DeliveryRejected, 2/default DeliveryAttempts
+        counts default          -> delivered 1 skipped 2 attempts 0 until 0
+        trying default          -> the head
+        see default             -> 4
+    ",
+    );
+}
+
+#[test]
+fn an_outage_goes_back_to_the_head_and_fails_nothing() {
+    for (reply_ms, last) in [(1, 21), (300, 8), (5_000, 5)] {
+        let mut lab = refused("", 30);
+        assert_eq!(
+            refuse_all(&mut lab, reply_ms),
+            (2..=last).collect::<Vec<_>>()
+        );
+        play_on(
+            &mut lab,
+            "time +200000 \n refused default 1 -> checkpoint 0",
+        );
+        play_on(&mut lab, "trying default -> the head \n waiting -> lab1");
+        play_on(
+            &mut lab,
+            "time +100000 \n refused default 1 -> checkpoint 0",
+        );
+        assert_eq!(
+            refuse_all(&mut lab, reply_ms),
+            (2..=last).collect::<Vec<_>>()
+        );
+        play_on(
+            &mut lab,
+            "ack default 1 -> checkpoint 1 \n ack default 30 -> checkpoint 30",
+        );
+        play_on(&mut lab, "dead_letters ->");
+    }
+}
+
+#[test]
+fn a_new_arrival_is_tried_after_the_head_and_an_old_refusal_is_not_relied_on() {
+    for (after_ms, next) in [(1_000, 3), (60_000, 2)] {
+        let mut lab = refused("", 2);
+        assert_eq!(refuse_all(&mut lab, 1), [2]);
+        play_on(&mut lab, &format!("time +{after_ms} \n ingest new -> 3"));
+        play_on(
+            &mut lab,
+            &format!("refused default 1 -> checkpoint 0 \n trying default -> {next}"),
+        );
+    }
+}
+
+#[test]
+fn a_try_without_a_refusal_is_repeated() {
+    play_on(
+        &mut refused("delivery_losses=3", 3),
+        "
+        unavailable default 2 sent=1    -> checkpoint 0
+        trying default                  -> 2
+        refused default 1               -> refused: this applies only to checkpoint + 1, which is 2, not to sequence 1
+        crashed default 2               -> checkpoint 0
+        end default lost=1              -> done
+        grant default                   -> epoch 6 after 0
+        crashed default 2               -> checkpoint 0
+        crashed default 2               -> checkpoint 0
+        trying default                  -> 2
+        waiting                         -> lab1
+        ack default 2                   -> checkpoint 2
+        dead_letters                    -> 1/default DeliveryRejected
+    ",
+    );
+}
+
+#[test]
+fn a_position_beyond_the_head_fails_what_was_stepped_over() {
+    for (present, answer) in [
+        ("present default 3", "done"),
+        ("grant default position=3", "epoch 9 after 3"),
+    ] {
+        let mut lab = refused("", 3);
+        assert_eq!(refuse_all(&mut lab, 1), [2, 3]);
+        play_on(&mut lab, &format!("{present} -> {answer}"));
+        play_on(
+            &mut lab,
+            "dead_letters -> 1/default DeliveryRejected, 2/default DeliveryRejected",
+        );
+    }
+}
+
+#[test]
+fn a_position_from_before_a_restore_does_so_too() {
+    let mut lab = refused("", 2);
+    play_on(
+        &mut lab,
+        "restore 2 -> done \n present default 2 incarnation=1 -> done",
+    );
+    play_on(&mut lab, "dead_letters -> 1/default DeliveryRejected");
+    assert_eq!(lab.interface().destinations[0].checkpoint.0, 2);
+}
+
+#[test]
+fn a_late_acceptance_of_the_head_leaves_the_try_under_way() {
+    play_on(
+        &mut refused("", 3),
+        "
+        refused default 2       -> checkpoint 0
+        ack default 1           -> checkpoint 1
+        trying default          -> 3
+        ack default 3           -> checkpoint 3
+        dead_letters            -> 2/default DeliveryRejected
+    ",
+    );
+}
+
+#[test]
+fn skip_markers_and_held_keys_are_passed_over() {
+    play(
+        "
+        raise                   -> done
+        interface lab breaker=5 delivery_on_failure=hold:key granted -> version 1
+        ingest new,change key=k -> 1, 2
+        ingest gone             -> 3
+        ingest other key=o      -> 4
+        cancel 3/default        -> done
+        refused default 1       -> checkpoint 0
+        trying default          -> 4
+        ack default 4           -> checkpoint 4
+        held for=default        -> k 1 1: 2
+        counts default          -> delivered 1 skipped 3 attempts 0 until 0
+    ",
+    );
+}
+
+#[test]
+fn it_stops_before_a_halt_and_the_cap_on_dead_letters() {
+    for settings in ["delivery_halt_after=3", "dead_letters=2"] {
+        assert_eq!(refuse_all(&mut refused(settings, 9), 1), [2, 3]);
+    }
+}
+
+#[test]
+fn a_crashing_message_is_stepped_over_unless_the_consumer_crashes_on_several() {
+    for (other, expected) in [
+        ("", "2"),
+        (
+            "use b \n crashed default 1 -> checkpoint 0 \n use a",
+            "the head",
+        ),
+    ] {
+        play(&format!(
+            "
+            raise                       -> done
+            interface b breaker=5       -> version 1
+            grant default receiver=lab  -> epoch 1 after 0
+            ingest one                  -> 1
+            interface a breaker=5 delivery_losses=2 -> version 1
+            grant default receiver=lab  -> epoch 1 after 0
+            ingest one,two              -> 1, 2
+            {other}
+            crashed default 1           -> checkpoint 0
+            crashed default 1           -> checkpoint 0
+            trying default              -> {expected}
+            dead_letters                ->
+        "
+        ));
+    }
+}
+
+#[test]
+fn draining_ends_the_wait_at_the_end_of_the_queue_but_not_before_a_backlog() {
+    for (count, checkpoint) in [(2, 1), (30, 0)] {
+        let mut lab = refused("", count);
+        refuse_all(&mut lab, 1);
+        play_on(&mut lab, "update version=1 breaker=5 draining -> version 2");
+        play_on(
+            &mut lab,
+            &format!("refused default 1 -> checkpoint {checkpoint}"),
+        );
+    }
+}
