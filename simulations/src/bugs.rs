@@ -216,6 +216,12 @@ bugs! {
     FailuresNeverCleared,
     /// Rejections are never final, although the scenario requires `on_reject = final`.
     FinalRejectionsOff,
+    /// A message fails without evidence that its stage or receiver works.
+    FailsWithoutEvidence,
+    /// Messages that a look-ahead has stepped over count as delivered.
+    SteppedOverDelivered,
+    /// Delivery returns from a look-ahead to the head without rereading the receiver's stored position.
+    PositionNotReread,
     /// A gateway writes an old lab order to the connection again after later ones.
     OldOrderWrittenAgain,
     /// A gateway treats a missing reply as a successful delivery.
@@ -248,7 +254,10 @@ impl Bug {
             | Self::StaleAcceptanceCounts
             | Self::PartialOutageIgnored
             | Self::FailuresNeverCleared
-            | Self::FinalRejectionsOff => Scenario::Outages,
+            | Self::FinalRejectionsOff
+            | Self::FailsWithoutEvidence
+            | Self::SteppedOverDelivered
+            | Self::PositionNotReread => Scenario::Outages,
             Self::OldOrderWrittenAgain
             | Self::SilenceIsDelivery
             | Self::LateRejectionMisread

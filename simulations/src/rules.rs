@@ -293,6 +293,18 @@ impl Rules for FaultyRules {
         !has(Bug::FailuresNeverCleared) && Production.clears_failures(enough_have_passed)
     }
 
+    fn has_evidence(&self, has_evidence: bool) -> bool {
+        has(Bug::FailsWithoutEvidence) || Production.has_evidence(has_evidence)
+    }
+
+    fn fails_stepped_over(&self) -> bool {
+        !has(Bug::SteppedOverDelivered)
+    }
+
+    fn rereads_position(&self) -> bool {
+        !has(Bug::PositionNotReread)
+    }
+
     fn steps_down(&self) -> bool {
         !has(Bug::NeverGivesWay)
     }

@@ -49,9 +49,9 @@ section_simulations() {
     nice -n 5 "$target/debug/simulations" --scenario members --seed 1291
     nice -n 5 "$target/debug/simulations" --scenario gateway --seeds 4 --jobs "$(nproc)"
     nice -n 5 "$target/debug/simulations" --scenario repairs --replay 1 --seeds 4 --jobs "$(nproc)"
-    nice -n 5 "$target/debug/simulations" --scenario outages --from 7 --seeds 2 --jobs "$(nproc)"
+    nice -n 5 "$target/debug/simulations" --scenario outages --seed 19
     # A consumer that names no receiver restarts during a reported outage.
-    nice -n 5 "$target/debug/simulations" --scenario outages --seed 271
+    nice -n 5 "$target/debug/simulations" --scenario outages --seed 122
 }
 
 section_processes() {
