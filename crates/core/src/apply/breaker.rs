@@ -7,9 +7,7 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{
-    Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts, SinceLastPass,
-};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
 use crate::interface::{
@@ -297,7 +295,7 @@ impl InterfaceContext<'_> {
             return;
         };
         if weighs_evidence {
-            breaker.passes = SinceLastPass::at(index);
+            breaker.passes.note_pass(began_index, index);
         }
         if clears_failures
             && excused_at.is_some_and(|at| breaker.extension.doubt.prove_outage(at, now))
