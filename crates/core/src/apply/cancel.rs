@@ -166,6 +166,10 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         set: fn(&mut MessageDetails) -> &mut DestinationSet,
     ) {
+        // The receiver may have a message that a look-ahead tries, so it must not get those in front of it any more.
+        if self.interface.look_ahead_try(number) == Some(sequence) {
+            self.fail_stepped_over(number, sequence, Decider::Operator);
+        }
         if sequence == self.destination(number).checkpoint.next() {
             self.record_unanswered_attempts(number);
             self.settle_head(number, Decider::Operator);

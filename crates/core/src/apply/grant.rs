@@ -25,7 +25,7 @@ impl CommandContext<'_> {
             }
             Some((incarnation, sequence)) => {
                 context.check_position(incarnation, sequence)?;
-                if sequence > checkpoint {
+                if sequence > checkpoint && !context.interface.is_stepped_over(number, sequence) {
                     context.note_acknowledged(number, sequence);
                     context.acknowledge(number, sequence, Decider::StoredPosition, None);
                 }

@@ -62,9 +62,10 @@ impl InterfaceContext<'_> {
             self.rules.limit_old_position(branch.watermark, sequence)
         });
         let through = counted.min(self.interface.last_sequence);
+        let is_stepped_over = self.interface.is_stepped_over(number, sequence);
         let destination = self.destination(number);
         let before = destination.extension.receiver;
-        if through > destination.checkpoint.max(before.received_through) {
+        if !is_stepped_over && through > destination.checkpoint.max(before.received_through) {
             self.set_received_through(number, through, true);
         }
         let covers =

@@ -98,6 +98,26 @@ impl Interface {
             && stored <= self.watermark
     }
 
+    /// Returns true if a position that a consumer presents from memory proves nothing. A client whose acknowledgment of
+    /// the message being tried is unconfirmed presents the sequence before it, which has only been stepped over.
+    ///
+    /// After the loss of a consumer with the head, the next one has not been sent that message, and may well have the
+    /// head.
+    pub(crate) fn is_stepped_over(&self, number: DestinationNumber, position: Sequence) -> bool {
+        let Some(destination) = self.destination(number) else {
+            return false;
+        };
+        let look_ahead = destination.extension.look_ahead.as_ref();
+        let follows_loss = look_ahead.is_some_and(|look_ahead| {
+            destination.holder.is_none()
+                && look_ahead.repeats == 0
+                && matches!(&look_ahead.refused[..], [head] if head.cause == FailCause::DeliveryLosses)
+        });
+        !follows_loss
+            && destination.checkpoint < position
+            && self.look_ahead_try(number) > Some(position)
+    }
+
     /// Returns the first released message after `after` that is for this destination and no skip marker.
     #[must_use]
     pub fn next_message_for(&self, number: DestinationNumber, after: Sequence) -> Option<Sequence> {

@@ -127,6 +127,38 @@ fn a_position_beyond_the_head_fails_what_was_stepped_over() {
 }
 
 #[test]
+fn a_position_in_front_of_the_try_counts_only_after_the_loss_of_the_head() {
+    play_on(
+        &mut refused("", 2),
+        "grant default position=1 -> epoch 4 after 0 \n trying default -> 2",
+    );
+    play(
+        "
+        raise                       -> done
+        interface lab breaker=5 delivery_losses=1 granted -> version 1
+        ingest one,two              -> 1, 2
+        end default lost=1          -> done
+        trying default              -> 2
+        grant default position=1    -> epoch 5 after 1
+        see default                 -> 2
+        dead_letters                ->
+    ",
+    );
+}
+
+#[test]
+fn canceling_the_message_being_tried_fails_those_in_front_of_it() {
+    play_on(
+        &mut refused("", 3),
+        "
+        cancel 2/default        -> done
+        dead_letters            -> 1/default DeliveryRejected
+        see default             -> skip 2, 3
+    ",
+    );
+}
+
+#[test]
 fn a_position_from_before_a_restore_does_so_too() {
     let mut lab = refused("", 2);
     play_on(

@@ -376,7 +376,7 @@ impl DeliveryQueue {
             // An acknowledgment is cumulative, and fails what was stepped over, so only one delivery may be in flight.
             capacity = 1;
             if let Some(later) = interface.look_ahead_try(number) {
-                active.sent = active.sent.max(later.previous());
+                active.sent = active.sent.max(Sequence(later.0 - 1));
                 last = last.min(later);
             }
         }

@@ -82,7 +82,9 @@ async fn a_default_that_is_turned_off_stays_off() {
         shell.ok(&pass).await;
     }
     shell.ok("ordo resend a 1").await;
-    shell.says("ordo resend c 1 --destination x", 3, "keep_payload").await;
+    shell
+        .says("ordo resend c 1 --destination x", 3, "keep_payload")
+        .await;
 
     shell.write("c.csv", "name,destinations\nc,x\n");
     shell.ok("ordo apply c.csv").await;
