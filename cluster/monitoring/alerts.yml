@@ -311,6 +311,22 @@ groups:
           summary: "Interfaces that wait for a stage or receiver that answers nothing: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-stage-or-receiver-hangs
 
+      - alert: OrdoMessageKeepsFailing
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="message_keeps_failing"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces with a message that keeps failing, and blocks nothing: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-message-keeps-failing
+
+      - alert: OrdoMessageBlocksOthers
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="message_blocks_others"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that wait behind a message that keeps failing: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-message-keeps-failing
+
       - alert: OrdoFailedInOutage
         expr: max by (job, kind) (ordo_problem_interfaces{kind="failed_in_outage"}) > 0
         for: 5m

@@ -58,6 +58,8 @@ const CASES = {
   OrdoQuarantine: [kind("quarantined")],
   OrdoDependencyFailing: [kind("dependency_failing")],
   OrdoDependencyHangs: [kind("dependency_hangs")],
+  OrdoMessageKeepsFailing: [kind("message_keeps_failing")],
+  OrdoMessageBlocksOthers: [kind("message_blocks_others")],
   OrdoFailedInOutage: [kind("failed_in_outage")],
   OrdoFailureBurst: [kind("failure_burst")],
   OrdoManyRejections: [kind("many_rejections")],

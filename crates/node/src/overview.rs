@@ -16,6 +16,7 @@ mod standstills;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod unproven;
 
 pub(crate) use activity::{ActivityReading, SAMPLE_EVERY};
 pub(crate) use cause::{FindingReason, ProblemId};

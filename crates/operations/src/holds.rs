@@ -69,6 +69,16 @@ pub const fn is_decidable(kind: ProblemKind) -> bool {
         kind,
         ProblemKind::HeadHeld | ProblemKind::DestinationHeld | ProblemKind::KeysHeld
     ) || is_outage(kind)
+        || is_unproven(kind)
+}
+
+/// Returns true if this kind of problem concerns messages that keep failing, and wait because nothing shows that their
+/// stage or receiver works.
+pub const fn is_unproven(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::MessageKeepsFailing | ProblemKind::MessageBlocksOthers
+    )
 }
 
 /// Returns true if this kind of problem concerns a failing dependency. Besides holds, such a problem covers plain dead
@@ -90,22 +100,22 @@ type BlockedHeads = BTreeMap<String, (u64, u32)>;
 impl HoldSelection {
     /// Reads the selected holds or expired orders, keeping the first `limit` and counting the rest.
     pub async fn read(&self, admin: &Admin, limit: usize) -> Result<SelectedHolds, PlanError> {
-        self.read_matching(admin, limit, |_| true).await
+        self.read_matching(admin, limit, |_, _| true).await
     }
 
     async fn read_matching(
         &self,
         admin: &Admin,
         limit: usize,
-        is_wanted: impl Fn(&Held) -> bool,
+        is_wanted: impl Fn(ProblemKind, &Held) -> bool,
     ) -> Result<SelectedHolds, PlanError> {
         let (problem, heads) = self.find(admin).await?;
         let mut request = ListHeldRequest {
             prefix: problem.common_prefix.clone(),
             ..ListHeldRequest::default()
         };
-        let is_of_outage = is_outage(problem.kind());
-        if is_of_outage || problem.kind() == ProblemKind::KeysHeld {
+        let is_of_dependency = is_outage(problem.kind()) || is_unproven(problem.kind());
+        if is_of_dependency || problem.kind() == ProblemKind::KeysHeld {
             request.problem_id.clone_from(&self.problem_id);
         }
         let mut holds = SelectedHolds {
@@ -120,7 +130,9 @@ impl HoldSelection {
                 None
             };
             for held in page.held {
-                if !self.selects(&holds.problem, &heads, &held) || !is_wanted(&held) {
+                if !self.selects(&holds.problem, &heads, &held)
+                    || !is_wanted(holds.problem.kind(), &held)
+                {
                 } else if holds.held.len() < limit {
                     holds.held.push(held);
                 } else {
@@ -139,7 +151,7 @@ impl HoldSelection {
             let Some(last) = last.filter(has_more) else {
                 return Ok(holds);
             };
-            request.after_destination = if last.key.is_empty() && !is_of_outage {
+            request.after_destination = if last.key.is_empty() && !is_of_dependency {
                 String::new()
             } else {
                 last.destination
@@ -189,7 +201,9 @@ impl HoldSelection {
         let is_of_problem = match problem.kind() {
             // The leader has already filtered by problem. Do not compare the destination, because one receiver may
             // serve destinations with different names.
-            kind if is_outage(kind) => return self.selects_reason(&held.reason),
+            kind if is_outage(kind) || is_unproven(kind) => {
+                return self.selects_reason(&held.reason);
+            }
             ProblemKind::KeysHeld => is_key_hold(held),
             ProblemKind::OrdersExpired => held.expired_orders > 0,
             // Require the sequence and turn that the leader saw, because a message that has failed since then may have

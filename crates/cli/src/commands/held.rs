@@ -6,7 +6,7 @@ use anyhow::{Error, Result};
 use ordo_client::Admin;
 use ordo_client::proto::{Held, Interface, ListProblemsRequest};
 use ordo_operations::command::option;
-use ordo_operations::holds::{HoldAction, HoldSelection, is_outage};
+use ordo_operations::holds::{HoldAction, HoldSelection, is_outage, is_unproven};
 use ordo_operations::query::no_such_prefix;
 use ordo_operations::resume::PlanError;
 
@@ -126,7 +126,7 @@ fn row_of(held: Held, problem_id: &str) -> HeldRow {
     row
 }
 
-/// Prints a note for each outage in which messages wait for a circuit breaker. Such messages need no operator, so they
+/// Prints a note for each problem in which messages wait with excused failures. Such messages need no operator, so they
 /// are not listed as holds, and errors in looking them up are ignored.
 async fn note_outages(admin: &Admin, prefix: &str) {
     let request = ListProblemsRequest {
@@ -137,13 +137,18 @@ async fn note_outages(admin: &Admin, prefix: &str) {
         return;
     };
     for problem in listed.problems {
-        if is_outage(problem.kind()) && problem.waiting > 0 {
-            output::note(&format!(
-                "messages wait for a failing dependency; see `ordo held --problem {}{}`",
-                problem.id,
-                option("prefix", prefix)
-            ));
-        }
+        let what = match problem.kind() {
+            kind if is_unproven(kind) => "messages keep failing, and wait until another passes",
+            kind if is_outage(kind) && problem.waiting > 0 => {
+                "messages wait for a failing dependency"
+            }
+            _ => continue,
+        };
+        output::note(&format!(
+            "{what}; see `ordo held --problem {}{}`",
+            problem.id,
+            option("prefix", prefix)
+        ));
     }
 }
 

@@ -82,9 +82,9 @@ impl ProblemId {
         Self(dependency.0 >> 16)
     }
 
-    /// Returns the problem id for a hang, or for a receiver's late messages. The id does not depend on the place,
-    /// because a receiver's destinations may have different names.
-    pub(super) fn of_slow_dependency(kind: ProblemKind, dependency: DependencyId) -> Self {
+    /// Returns the id of a dependency's problem other than its outage. The id does not depend on the place, because a
+    /// receiver's destinations may have different names.
+    pub(super) fn of_kind_at(kind: ProblemKind, dependency: DependencyId) -> Self {
         let place = format!("receiver {}", dependency.0);
         Self::of(kind, &place, &FindingReason::None)
     }
@@ -129,6 +129,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::KeysHeld
         | ProblemKind::FailedInOutage
         | ProblemKind::FailureBurst
+        | ProblemKind::MessageKeepsFailing
         | ProblemKind::ManyRejections
         | ProblemKind::OrdersExpired
         | ProblemKind::DeadLetters
@@ -145,6 +146,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::MessageSuspendsDestination
         | ProblemKind::DependencyFailing
         | ProblemKind::DependencyHangs
+        | ProblemKind::MessageBlocksOthers
         | ProblemKind::NoWorkers
         | ProblemKind::HeadHeld
         | ProblemKind::DeadLetterCap

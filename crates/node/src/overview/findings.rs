@@ -49,11 +49,13 @@ pub(super) struct InterfaceFinding {
     /// The sequence of the message that blocks the later messages, and the turn that an operator's decision about that
     /// message must name.
     pub(super) head: (Sequence, u32),
+    /// The later message that a look-ahead tries in place of `head`, if any.
+    pub(super) tried_ahead: Option<Sequence>,
     /// The messages that caused key holds or are affected by an outage. Sorted once the finding has its id.
     pub(super) members: Vec<AffectedMessage>,
     pub(super) outage: Option<Box<OutagePart>>,
-    /// The stage or receiver that hangs. For late messages, the receiver that delays them, if the consumer has given a
-    /// receiver name.
+    /// The stage or receiver that hangs, or at which messages wait for evidence. For late messages, the receiver that
+    /// delays them, if the consumer has given a receiver name.
     pub(super) dependency: Option<DependencyId>,
     /// Number of the finding's held keys whose hold began with a rejection.
     pub(super) rejected: u64,
@@ -103,6 +105,7 @@ impl InterfaceFinding {
             count: 0,
             last_failed_at_ms: 0,
             head: (Sequence::ZERO, 0),
+            tried_ahead: None,
             members: Vec::new(),
             outage: None,
             dependency: None,
@@ -165,6 +168,7 @@ impl InterfaceExamination<'_> {
         found.extend(self.restore_hold());
         found.extend(self.vacant_lock());
         found.extend(self.outages());
+        found.extend(self.unproven_failures());
         found.extend(self.blocked_head());
         self.add_repairs(&mut found);
         found.extend(self.suspect_messages());
@@ -179,6 +183,11 @@ impl InterfaceExamination<'_> {
         }
         self.add_hangs(&mut found);
         self.add_delays(&mut found);
+        for finding in found.iter_mut().filter(|finding| finding.waiting > 0) {
+            if let Some(DeadLetterPlace::Destination(number)) = finding.place {
+                finding.tried_ahead = interface.look_ahead_try(number);
+            }
+        }
         found.extend(self.dead_letter_cap());
         found.extend(self.full_window_or_backlog());
         found.extend(self.refused_sender());
@@ -575,9 +584,14 @@ impl InterfaceExamination<'_> {
                     .because(&trouble.reason),
             );
         }
-        if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view) {
+        // An excused failure is recorded like `unavailable`, and stays the last try while the next one is under way.
+        let standing = &destination.extension.standing;
+        let is_excused = standing.excused.is_some() && standing.unavailable.is_none();
+        if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view)
+            && !(is_excused && kind == ProblemKind::DestinationUnreachable)
+        {
             return Some(InterfaceFinding {
-                has_answered: destination.extension.standing.has_answered,
+                has_answered: standing.has_answered,
                 ..InterfaceFinding::new(kind, since_ms, waiting).because(&destination.reason)
             });
         }

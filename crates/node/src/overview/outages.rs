@@ -8,13 +8,14 @@ use super::cause::FindingReason;
 use super::findings::{AffectedMessage, InterfaceExamination, InterfaceFinding};
 use super::key_holds::HOLDS_EXAMINED_MAX;
 use super::survey::SurveyRow;
+use super::unproven::is_unproven;
 use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::limits::REJECTION_ALARM_MS;
 use ordo_core::{
-    Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, DestinationNumber, Interface,
-    InterfaceId, Sequence, UncountedFailure, WallTime,
+    Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, Interface, InterfaceId, Sequence,
+    UncountedFailure, WallTime,
 };
 use ordo_wire::v1::{self, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,23 +171,8 @@ impl InterfaceExamination<'_> {
     pub(super) fn outages(&self) -> impl Iterator<Item = InterfaceFinding> {
         let interface = self.interface;
         let mut parts = OutageFindings::default();
-        for stage in interface.stages.keys() {
-            if let Some(excused) = interface.excused_in(*stage)
-                && !interface.is_work_stopped()
-            {
-                self.add_excused(&mut parts, DeadLetterPlace::Stage(*stage), excused);
-            }
-        }
-        for (number, destination) in (0..=u8::MAX)
-            .map(DestinationNumber)
-            .zip(&interface.destinations)
-        {
-            if let Some(excused) = interface.excused_at(number)
-                && !interface.is_delivery_held()
-                && destination.operator_hold().is_none()
-            {
-                self.add_excused(&mut parts, DeadLetterPlace::Destination(number), excused);
-            }
+        for (place, excused) in self.excused() {
+            self.add_excused(&mut parts, place, excused);
         }
         if let Some(casualties) = self.casualties.by_interface.get(&interface.id)
             && !rejects_on_purpose(interface)
@@ -203,6 +189,26 @@ impl InterfaceExamination<'_> {
                 outage: Some(Box::new(part)),
                 ..finding
             })
+    }
+
+    /// Returns a message whose failure is excused for each stage and destination that has one and is not stopped.
+    pub(super) fn excused(
+        &self,
+    ) -> impl Iterator<Item = (DeadLetterPlace, (Sequence, &UncountedFailure))> {
+        let interface = self.interface;
+        let in_stages = interface.stages.keys().filter_map(|stage| {
+            let excused = interface.excused_in(*stage)?;
+            (!interface.is_work_stopped()).then_some((DeadLetterPlace::Stage(*stage), excused))
+        });
+        let at_destinations =
+            interface
+                .numbered_destinations()
+                .filter_map(|(number, destination)| {
+                    let excused = interface.excused_at(number)?;
+                    (!interface.is_delivery_held() && destination.operator_hold().is_none())
+                        .then_some((DeadLetterPlace::Destination(number), excused))
+                });
+        in_stages.chain(at_destinations)
     }
 
     fn add_excused(
@@ -223,7 +229,7 @@ impl InterfaceExamination<'_> {
         let breaker = self.view.state.breakers().get(trouble.dependency);
         let is_settling = breaker.is_some_and(Breaker::is_cleared)
             && self.view.age_ms(trouble.since) < OPEN_TRIES_MS;
-        if self.has_lasted(finding) && !is_settling {
+        if self.has_lasted(finding) && !is_settling && !self.lacks_evidence(place, sequence) {
             let kind = if breaker.is_some_and(Breaker::is_confined) {
                 ProblemKind::FailureBurst
             } else {
@@ -419,17 +425,55 @@ fn raise_kind(kind: &mut ProblemKind, other: ProblemKind) {
     }
 }
 
+/// Returns true for the kinds of a dependency's problem that include the messages which wait for it.
+const fn is_ongoing(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::DependencyFailing | ProblemKind::FailureBurst
+    )
+}
+
+/// Returns the dependencies at which as many messages wait for evidence as would open a circuit breaker. The breaker
+/// itself does not count the tries of a look-ahead, so it stays closed in the outage of a single interface's receiver.
+fn failing_without_evidence(rows: &[SurveyRow]) -> BTreeSet<DependencyId> {
+    let mut counts = BTreeMap::<DependencyId, u64>::new();
+    let mut failing = BTreeSet::new();
+    for row in rows {
+        let unproven = row
+            .findings
+            .iter()
+            .filter(|finding| is_unproven(finding.kind));
+        for (dependency, count) in unproven.filter_map(|it| Some((it.dependency?, it.count))) {
+            let total = counts.entry(dependency).or_default();
+            *total += count;
+            if *total >= row.config.breaker_failures.into() {
+                failing.insert(dependency);
+            }
+        }
+    }
+    failing
+}
+
 /// Gives all findings about one dependency the same kind, and drops those that do not amount to a problem.
 ///
 /// For example, interface A has waited for a minute, B for a second, and C only has a message that failed permanently.
 /// All three belong to the failing dependency. Without A, the wait of B is not a problem yet, and C's message failed in
 /// an outage that is over.
+///
+/// The messages that wait for a dependency which fails or hangs belong to that problem alone.
 pub(super) fn conclude(rows: &mut [SurveyRow]) {
     let findings = rows.iter().flat_map(|row| &row.findings);
     let parts = findings.filter_map(|finding| Some((finding.kind, finding.outage.as_deref()?)));
     let open = parts.clone().filter(|(_, part)| part.has_open_tries);
-    let undecided: BTreeSet<_> = open.map(|(_, part)| part.dependency).collect();
+    let all = rows.iter().flat_map(|row| &row.findings);
+    let hangs = all.filter(|finding| finding.kind == ProblemKind::DependencyHangs);
+    let hanging: BTreeSet<_> = hangs.filter_map(|finding| finding.dependency).collect();
+    let mut undecided: BTreeSet<_> = open.map(|(_, part)| part.dependency).collect();
+    undecided.extend(&hanging);
     let mut kinds = BTreeMap::new();
+    for dependency in failing_without_evidence(rows).difference(&hanging) {
+        kinds.insert(*dependency, ProblemKind::DependencyFailing);
+    }
     for (kind, part) in parts {
         let shared = kinds.entry(part.dependency).or_default();
         raise_kind(shared, kind);
@@ -441,16 +485,17 @@ pub(super) fn conclude(rows: &mut [SurveyRow]) {
         let mut counted = Vec::new();
         row.findings.retain_mut(|finding| {
             let Some(part) = &mut finding.outage else {
-                return true;
+                let is_covered = |dependency| {
+                    hanging.contains(&dependency)
+                        || kinds.get(&dependency).is_some_and(|kind| is_ongoing(*kind))
+                };
+                return !(is_unproven(finding.kind) && finding.dependency.is_some_and(is_covered));
             };
             finding.kind = kinds[&part.dependency];
             if finding.kind == ProblemKind::DependencyFailing {
                 counted.extend(finding.members.iter().map(|member| member.at));
             }
-            if matches!(
-                finding.kind,
-                ProblemKind::DependencyFailing | ProblemKind::FailureBurst
-            ) {
+            if is_ongoing(finding.kind) {
                 finding.members.append(&mut part.excused);
             } else {
                 finding.waiting = 0;

@@ -209,6 +209,7 @@ impl<'a> ProblemGroup<'a> {
             interface: row.name.to_string(),
             sequence: finding.head.0.0,
             turn: finding.head.1,
+            tried_ahead: finding.tried_ahead.unwrap_or_default().0,
             instance: Instance::new(row.id.0, row.incarnation.0).to_string(),
         };
         let examples = if self.examples.is_empty() {

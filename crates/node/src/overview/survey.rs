@@ -232,7 +232,7 @@ impl SurveyRow {
             let place = finding.place.map_or("", |place| place.name(&self.config));
             finding.id = match (&finding.outage, finding.dependency) {
                 (Some(part), _) => ProblemId::of_dependency(part.dependency),
-                (None, Some(dependency)) => ProblemId::of_slow_dependency(finding.kind, dependency),
+                (None, Some(dependency)) => ProblemId::of_kind_at(finding.kind, dependency),
                 (None, None) => ProblemId::of(finding.kind, place, &finding.reason),
             };
             finding.members.sort_unstable();

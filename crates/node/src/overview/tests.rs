@@ -2,6 +2,7 @@
 
 mod lateness;
 mod outages;
+mod unproven;
 
 use super::*;
 use crate::test_state::{TestState, id, one_stage};

@@ -176,6 +176,7 @@ fn draft_explanation(interface: &Interface, view: &LeaderView<'_>) -> DraftExpla
             destination,
         ));
     }
+    response.sentences.extend(failures::look_aheads(interface));
     response.sentences.extend(failures::suspects(interface));
     response
         .sentences
@@ -429,7 +430,10 @@ fn waits_for_worker(
         .excused_in(slot.stage)
         .filter(|(sequence, _)| sequence.0 == message.sequence)
     {
-        format!("it {}", failures::excused(trouble, "stage", view))
+        format!(
+            "it {}",
+            failures::excused(trouble, slot.trial(), "stage", view)
+        )
     } else if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
         format!("it is deferred for {wait} more")
     } else if message.retry_in_ms > 0 {
@@ -639,7 +643,7 @@ fn destination_sentence(
     if let Some((_, trouble)) = interface.excused_at(number)
         && destination.holder.is_some()
     {
-        let excused = failures::excused(trouble, "receiver", view);
+        let excused = failures::excused(trouble, destination.extension.trial, "receiver", view);
         return format!("destination {name}: sequence {head} {excused}{repeats}; {waits}");
     }
     if suspended_ms > 0 {

@@ -226,6 +226,9 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
         ProblemKind::Quarantined => "quarantine",
         ProblemKind::DependencyFailing | ProblemKind::FailedInOutage => "a-dependency-is-failing",
         ProblemKind::DependencyHangs => "a-stage-or-receiver-hangs",
+        ProblemKind::MessageKeepsFailing | ProblemKind::MessageBlocksOthers => {
+            "a-message-keeps-failing"
+        }
         ProblemKind::FailureBurst => "one-interface-fails-many-messages",
         ProblemKind::ManyRejections => "many-messages-were-rejected",
         ProblemKind::DestinationUnreachable | ProblemKind::MessageSuspendsDestination => {

@@ -62,12 +62,13 @@ pub(super) fn advice(problem: &proto::Problem) -> &'static str {
             "The reasons show whether the messages or their check were at fault. Send the messages again, or have their \
              senders correct them, before their records expire."
         }
-        ProblemKind::DependencyFailing if problem.destination.is_empty() => {
-            "Fix the cause. Until then, every message fails that no circuit breaker holds back."
-        }
         ProblemKind::DependencyFailing => {
-            "Fix the cause. Until then, every message fails that no circuit breaker holds back. A breaker works less \
-             well if a consumer serves several receivers without naming them."
+            "Fix the cause. Until then, messages keep failing if the application itself rejects them, or if their interface \
+             has no circuit breaker."
+        }
+        ProblemKind::MessageKeepsFailing | ProblemKind::MessageBlocksOthers => {
+            "No other message has passed there since, so this may be an outage. Ordo keeps retrying, and lets a message fail \
+             only after another has passed."
         }
         ProblemKind::FailedInOutage => {
             "These messages may be valid. Ordo does not send them again by itself."
@@ -262,6 +263,9 @@ impl RemedyBuilder<'_> {
                     .collect()
             }
             ProblemKind::KeysHeld => self.decide_all(),
+            ProblemKind::MessageKeepsFailing | ProblemKind::MessageBlocksOthers => {
+                self.of_unproven_failures()
+            }
             ProblemKind::DependencyFailing
             | ProblemKind::FailureBurst
             | ProblemKind::FailedInOutage
@@ -526,7 +530,11 @@ impl RemedyBuilder<'_> {
             option("destination", &self.problem.destination),
             instance::option(&first.instance)
         );
-        let purpose = "If the message itself is at fault, make it a dead letter";
+        let purpose = if first.tried_ahead > 0 {
+            "If the message itself is at fault, first make the refused one in front of it a dead letter"
+        } else {
+            "If the message itself is at fault, make it a dead letter"
+        };
         (!first.interface.starts_with('-')).then(|| self.for_first(purpose, "resolve", &rest))
     }
 

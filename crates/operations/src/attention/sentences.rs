@@ -91,7 +91,21 @@ pub(super) const fn is_reported_delay(problem: &proto::Problem) -> bool {
     problem.waiting > 0 && !problem.reason.is_empty()
 }
 
+/// Returns what is wrong, and for a single interface also the message that a look-ahead is trying.
 fn statement(problem: &proto::Problem, now_ms: u64) -> String {
+    let text = statement_of_kind(problem, now_ms);
+    match &problem.examples[..] {
+        [only] if only.tried_ahead > 0 => {
+            format!(
+                "{text}; #{} is being tried ahead of #{}",
+                only.tried_ahead, only.sequence
+            )
+        }
+        _ => text,
+    }
+}
+
+fn statement_of_kind(problem: &proto::Problem, now_ms: u64) -> String {
     let who = match (problem.interfaces, problem.examples.first()) {
         (1, Some(only)) => only.interface.clone(),
         (count, _) => counted(count, "interface"),
@@ -134,6 +148,21 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
             "{} seems to hang on {who}: it has answered no message{lasting}",
             dependency(problem)
         ),
+        ProblemKind::MessageKeepsFailing | ProblemKind::MessageBlocksOthers => {
+            let (messages, has, blocks) = match (&problem.examples[..], problem.count) {
+                ([only], 1) => (format!("message #{}", only.sequence), "has", "blocks"),
+                (_, count) => (counted(count, "message"), "have", "block"),
+            };
+            let blocked = if problem.waiting > 0 {
+                "later messages"
+            } else {
+                "nothing"
+            };
+            format!(
+                "{messages} of {who} {has} kept failing at {}{lasting}, and {blocks} {blocked}",
+                dependency(problem)
+            )
+        }
         ProblemKind::FailureBurst => format!(
             "{who} {wait} for the circuit breaker of {}{lasting}, which fails many messages of one interface while others pass",
             dependency(problem)
@@ -192,7 +221,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::StageSuspended => in_stage("suspended"),
         ProblemKind::MessageSuspendsStage | ProblemKind::MessageSuspendsDestination => {
             let message = match &problem.examples[..] {
-                [only] => format!("message #{}", only.sequence),
+                [only] => format!("message #{}", only.sequence.max(only.tried_ahead)),
                 _ => "a message".to_owned(),
             };
             format!(

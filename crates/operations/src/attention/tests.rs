@@ -361,3 +361,45 @@ fn clients_are_not_blamed_for_a_leader_that_cannot_commit() {
     });
     assert_eq!(kinds(&attention(status, Vec::new())), ["commits_stalled"]);
 }
+
+#[test]
+fn a_hang_offers_no_command_that_changes_anything() {
+    let hang = proto::Problem {
+        since_ms: NOW_MS - 35_000,
+        ..found(ProblemKind::DependencyHangs, 1, "")
+    };
+    let problem = Problem::new(hang, "", NOW_MS);
+    assert_eq!(
+        problem.sentence,
+        "destination lab seems to hang on in/a: it has answered no message for 35 s"
+    );
+    assert_eq!(
+        commands(&problem),
+        ["ordo why in/a", "ordo clients --consumers"]
+    );
+}
+
+#[test]
+fn a_message_that_keeps_failing_says_what_it_blocks() {
+    let mut waits = proto::Problem {
+        count: 1,
+        ..found(ProblemKind::MessageKeepsFailing, 1, "AR")
+    };
+    waits.examples[0].sequence = 7;
+    let problem = Problem::new(waits.clone(), "", NOW_MS);
+    assert_eq!(
+        problem.sentence,
+        "message #7 of in/a has kept failing at destination lab, and blocks nothing: AR"
+    );
+    assert_eq!(
+        commands(&problem)[2],
+        "ordo resolve in/a --problem 0123456789ab bypass"
+    );
+
+    waits.set_kind(ProblemKind::MessageBlocksOthers);
+    waits.waiting = 3;
+    waits.examples[0].tried_ahead = 8;
+    let sentence = Problem::new(waits, "", NOW_MS).sentence;
+    let end = "blocks later messages; #8 is being tried ahead of #7 (3 messages waiting): AR";
+    assert!(sentence.ends_with(end), "{sentence}");
+}

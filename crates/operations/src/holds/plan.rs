@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage, reason_id,
+    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage, is_unproven,
+    reason_id,
 };
 use crate::resend::{RepairPlan, SelectedSequences};
 use crate::resume::PlanError;
@@ -145,8 +146,9 @@ impl HoldAction {
         }
     }
 
-    const fn applies_to(self, held: &Held) -> bool {
+    const fn applies_to(self, kind: ProblemKind, held: &Held) -> bool {
         match self {
+            _ if is_unproven(kind) => held.is_excused,
             Self::Retry => !held.is_excused,
             Self::Skip => !held.is_excused && !held.is_dead_letter,
             Self::Bypass => held.is_excused,
@@ -165,7 +167,9 @@ impl HoldSelection {
         let id = &self.problem_id;
         let admin = admin.clone().without_contents();
         let mut holds = self
-            .read_matching(&admin, HOLDS_MAX, |held| action.applies_to(held))
+            .read_matching(&admin, HOLDS_MAX, |kind, held| {
+                action.applies_to(kind, held)
+            })
             .await?;
         if !is_decidable(holds.problem.kind()) {
             return Err(PlanError::WrongKind(format!(
@@ -176,6 +180,12 @@ impl HoldSelection {
         // not be skipped along with them.
         if action == HoldAction::Skip && holds.held.iter().any(|held| held.is_final_rejection) {
             holds.held.retain(|held| held.is_final_rejection);
+        }
+        // One bypass covers all messages of an interface at a stage or destination.
+        if action == HoldAction::Bypass {
+            holds
+                .held
+                .dedup_by(|a, b| a.interface == b.interface && a.destination == b.destination);
         }
         if !holds.held.is_empty() {
             return Ok(holds);
@@ -231,6 +241,7 @@ impl HoldPlan {
         match self.decision {
             HoldAction::Skip if self.is_dismissal() => "final rejection",
             HoldAction::Bypass => "queue",
+            _ if is_unproven(self.kind) => "waiting message",
             HoldAction::Retry if is_outage(self.kind) => "failed message",
             HoldAction::Retry | HoldAction::Skip => "hold",
         }
@@ -386,6 +397,9 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
             "All messages that these interfaces have now are tried in that stage or at that destination without the \
              circuit breaker. Later ones are protected again."
         }
+        (kind, HoldAction::Retry) if is_unproven(kind) => {
+            "Each waiting message is tried again now, under its own sequence. The order is kept."
+        }
         (kind, HoldAction::Retry) if is_outage(kind) => {
             "A failed message that blocks its interface or destination is retried in place. Any other is requeued at \
              the tail in order of origin, and the later messages of its key follow it, also those that were delivered."
@@ -420,6 +434,7 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
         HoldAction::Retry if is_outage(kind) => {
             "If the dependency is still broken, they may fail again."
         }
+        HoldAction::Retry if is_unproven(kind) => "A message that fails again goes on waiting.",
         HoldAction::Retry => "A message that fails again is held again.",
         HoldAction::Skip => {
             "Each skipped message is kept as a dead letter. A later redrive delivers it after the messages that went \

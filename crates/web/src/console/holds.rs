@@ -7,7 +7,7 @@ use ordo_client::proto::{self, ListHeldRequest, ListHeldResponse, ListProblemsRe
 use ordo_client::{Admin, CallError};
 use ordo_operations::attention::without_outage;
 use ordo_operations::holds::{
-    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage,
+    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage, is_unproven,
 };
 use ordo_operations::resume::PlanError;
 use ordo_operations::{HeldRow, InterfaceSelector, reasons, release_command, word};
@@ -157,6 +157,7 @@ fn group_rows(groups: &HoldGroups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serd
                 "is_part": reason_id.contains(ordo_wire::reason_id::SEPARATOR),
                 "holds": holds,
                 "is_outage": is_outage(problem.kind()),
+                "is_unproven": is_unproven(problem.kind()),
                 "has_failed": problem.count > 0,
                 "has_rejections": problem.final_rejections > 0,
                 "has_waiting": problem.waiting > 0,

@@ -159,6 +159,11 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             }
             buttons
         }
+        ("message_keeps_failing" | "message_blocks_others", _) => vec![
+            button("Show messages", "/holds", &its_holds),
+            button("Let them fail", "/actions/bypass-breaker", &its_holds),
+            button("Retry now", "/actions/retry-holds", &its_holds),
+        ],
         ("message_suspends_destination", true) => vec![
             button("Show message", "/message", &message),
             button("Skip", "/actions/skip-delivery", &deliveries),

@@ -4,9 +4,10 @@
 use super::in_brackets;
 use crate::leader::LeaderView;
 use ordo_core::{
-    DeadLetterKey, DeadLetterSummary, DestinationNumber, Interface, OnFailure, UncountedFailure,
+    DeadLetterKey, DeadLetterSummary, DestinationNumber, Excuse, Interface, OnFailure, Trial,
+    UncountedFailure,
 };
-use ordo_wire::units::span;
+use ordo_wire::units::{counted, span};
 use std::collections::BTreeSet;
 
 /// Maximum number of dead letters, and of key holds, that are examined to find a failed message without a key.
@@ -14,13 +15,22 @@ const EXAMINED_MAX: usize = 10_000;
 /// Maximum number of candidate dead letters that are read from the store to see whether they have a key.
 const READ_MAX: usize = 16;
 
-/// Describes a message whose failures the circuit breaker excuses. Example: "waits for the circuit breaker, which has
+/// Describes a message whose failures are excused. Example: "waits for the circuit breaker, which has
 /// excused failures here for 43.5 s (KeyError) because …".
 pub(super) fn excused(
     trouble: &UncountedFailure,
+    trial: Trial,
     dependency: &str,
     view: &LeaderView<'_>,
 ) -> String {
+    if trial.excuse == Excuse::NoEvidence {
+        return format!(
+            "has kept failing for {}{}, but nothing shows that the {dependency} works; it is retried automatically and \
+             fails only after another message has passed, and `ordo status` has the command that lets it fail now",
+            span(view.age_ms(trouble.since)),
+            in_brackets(&trouble.reason)
+        );
+    }
     format!(
         "waits for the circuit breaker, which has excused failures here for {}{} because the {dependency} fails other \
          messages too; it is retried automatically, and `ordo status` has the command for really bad messages",
@@ -52,14 +62,32 @@ pub(super) fn suspects(interface: &Interface) -> impl Iterator<Item = String> {
         ))
     });
     let at_destinations = destinations(interface).filter_map(|number| {
+        let (head, _) = interface.suspect_at(number)?;
         Some((
-            interface.suspect_at(number)?.0,
+            interface.look_ahead_try(number).unwrap_or(head),
             "at destination",
             interface.destination_name(number),
         ))
     });
     in_stages.chain(at_destinations).map(|(sequence, place, name)| {
         format!("sequence {sequence} keeps failing {place} {name} while others pass; `ordo status` has the command that skips it")
+    })
+}
+
+/// Returns a sentence for each destination that tries a later message in place of its head.
+pub(super) fn look_aheads(interface: &Interface) -> impl Iterator<Item = String> {
+    interface.numbered_destinations().filter_map(|(number, destination)| {
+        let later = interface.look_ahead_try(number)?;
+        let losses = match destination.extension.look_ahead.as_ref()?.losses {
+            0 => String::new(),
+            losses => format!(", and has lost {} with it", counted(losses.into(), "consumer")),
+        };
+        Some(format!(
+            "destination {} tries sequence {later} ahead of sequence {}{losses}; it cannot go back before the receiver \
+             has accepted or refused {later}",
+            interface.destination_name(number),
+            destination.checkpoint.next()
+        ))
     })
 }
 

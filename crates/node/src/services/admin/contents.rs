@@ -173,7 +173,7 @@ classify! {
         common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage final_rejections parked
     }
     OutageShare { count waiting interfaces }
-    ProblemExample { interface sequence turn instance }
+    ProblemExample { interface sequence turn instance tried_ahead }
     InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters parked }
     InterfaceStatus { interface problem problems oldest_waiting_at_ms oldest_parked_at_ms }
     ConnectedClient {

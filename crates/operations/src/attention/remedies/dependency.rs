@@ -8,20 +8,12 @@ impl RemedyBuilder<'_> {
     /// Suggests commands for an outage. The command that lists the messages comes first, because the operator must know
     /// the cause before deciding.
     pub(super) fn of_outage(&self) -> Vec<Remedy> {
-        let mut selection = self.selection();
-        if selection.interface.starts_with('-') {
-            selection.prefix = std::mem::take(&mut selection.interface);
-        }
         if self.problem.count == 0 && self.problem.waiting == 0 {
             let purpose = "List the rejected messages";
             return vec![self.for_first(purpose, "message list", " --outcome rejected")];
         }
-        let list = format!("ordo held{}", self.group());
-        let mut remedies = vec![Remedy::new("List the messages with their reasons", list)];
-        let mut offer = |purpose: &str, action: HoldAction| {
-            let command = selection.command(action);
-            remedies.extend(command.map(|command| Remedy::new(purpose, command)));
-        };
+        let mut remedies = vec![self.list_messages()];
+        let mut offer = |purpose: &str, action| remedies.extend(self.decision(purpose, action));
         if self.problem.count > 0 {
             let purpose = format!(
                 "Once the cause is fixed, send the failed messages{REPEATING} (--dry-run shows the effect on order)"
@@ -41,5 +33,33 @@ impl RemedyBuilder<'_> {
             );
         }
         remedies
+    }
+
+    /// Suggests commands for messages that wait because nothing shows that their stage or receiver works.
+    pub(super) fn of_unproven_failures(&self) -> Vec<Remedy> {
+        let decisions = [
+            self.decision("Once the cause is fixed, try them now", HoldAction::Retry),
+            self.decision(
+                "Only if they are really bad, let them fail",
+                HoldAction::Bypass,
+            ),
+        ];
+        [self.list_messages()]
+            .into_iter()
+            .chain(decisions.into_iter().flatten())
+            .collect()
+    }
+
+    fn list_messages(&self) -> Remedy {
+        let list = format!("ordo held{}", self.group());
+        Remedy::new("List the messages with their reasons", list)
+    }
+
+    fn decision(&self, purpose: &str, action: HoldAction) -> Option<Remedy> {
+        let mut selection = self.selection();
+        if selection.interface.starts_with('-') {
+            selection.prefix = std::mem::take(&mut selection.interface);
+        }
+        Some(Remedy::new(purpose, selection.command(action)?))
     }
 }

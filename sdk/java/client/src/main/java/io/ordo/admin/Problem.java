@@ -132,6 +132,10 @@ public record Problem(
      * A stage or receiver has several messages, and has answered none for far longer than usual.
      */
     DEPENDENCY_HANGS,
+    /** Messages keep failing, and wait because nothing shows that their stage or receiver works. */
+    MESSAGE_KEEPS_FAILING,
+    /** As {@link #MESSAGE_KEEPS_FAILING}, but later messages are blocked behind them. */
+    MESSAGE_BLOCKS_OTHERS,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }
