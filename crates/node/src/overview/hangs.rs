@@ -262,7 +262,11 @@ impl InterfaceExamination<'_> {
         let interface = self.interface;
         if interface.window() > 0 && !interface.is_work_stopped() {
             let stages = interface.config.all_stages();
-            found.extend(stages.filter_map(|(stage, _)| self.hang_in(stage)));
+            for hang in stages.filter_map(|(stage, _)| self.hang_in(stage)) {
+                // Workers that have stopped extending their leases count as missing, although they are connected.
+                found.retain(|it| it.kind != ProblemKind::NoWorkers || it.place != hang.place);
+                found.push(hang);
+            }
         }
         for (number, destination) in interface.numbered_destinations() {
             let Some(hang) = self.hang_at(number, destination) else {
