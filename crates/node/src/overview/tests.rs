@@ -276,7 +276,7 @@ fn each_condition_has_its_kind() {
     let severities: Vec<_> = problems(&cluster).iter().map(|it| it.severity).collect();
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 40);
+    assert_eq!(counts.len(), 43);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))

@@ -114,7 +114,10 @@ fn a_receiver_that_stops_answering_is_one_problem_until_it_answers() {
     ["a", "b"]
         .iter()
         .for_each(|name| answer(&mut site.cluster, name, AnswerKind::Ack));
-    assert_eq!(site.after(5), []);
+    assert_eq!(
+        site.after(5),
+        [(ProblemKind::MessagesLate, "default".into(), 1)]
+    );
 }
 
 #[test]
