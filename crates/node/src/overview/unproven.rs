@@ -62,10 +62,12 @@ impl InterfaceExamination<'_> {
 
     /// Returns a finding for each stage and destination at which messages have waited for evidence for long enough.
     pub(super) fn unproven_failures(&self) -> impl Iterator<Item = InterfaceFinding> {
-        self.excused().filter_map(|(place, (first, trouble))| {
-            (self.lacks_evidence(place, first) && self.view.age_ms(trouble.since) >= WAIT_MS_MIN)
-                .then(|| self.unproven_finding(place, first, trouble))
-        })
+        self.excused()
+            .filter(|(place, (first, trouble))| {
+                self.lacks_evidence(*place, *first)
+                    && self.view.age_ms(trouble.since) >= WAIT_MS_MIN
+            })
+            .map(|(place, (first, trouble))| self.unproven_finding(place, first, trouble))
     }
 
     fn unproven_finding(
