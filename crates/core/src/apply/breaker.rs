@@ -7,7 +7,9 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts};
+use crate::breaker::{
+    Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts, SinceLastPass,
+};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
 use crate::interface::{
@@ -295,7 +297,7 @@ impl InterfaceContext<'_> {
             return;
         };
         if weighs_evidence {
-            breaker.passes.note_pass(began_index, index);
+            breaker.passes = SinceLastPass::at(index);
         }
         if clears_failures
             && excused_at.is_some_and(|at| breaker.extension.doubt.prove_outage(at, now))

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 /// The last pass at a dependency, and what has happened since. Since feature level 10.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinceLastPass {
-    pub(crate) last: PassIndexes,
+    /// The log index of the last pass; 0 if none is known.
+    pub(crate) index: u64,
     lost: LostMessages,
     /// When the first of `tries` began.
     tries_since: ClusterTime,
@@ -19,15 +20,6 @@ pub struct SinceLastPass {
     tries: u32,
     /// The time that the refused ones among `tries` have taken, in milliseconds.
     spent_ms: u64,
-}
-
-/// The log indexes of the passes at a dependency; 0 if none is known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PassIndexes {
-    /// The latest index at which a try began that has passed.
-    pub(crate) began: u64,
-    /// The index at which the last pass was reported.
-    pub(crate) reported: u64,
 }
 
 /// The messages with which consumers were lost.
@@ -40,16 +32,11 @@ enum LostMessages {
 }
 
 impl SinceLastPass {
-    /// Starts again after a pass that began at `began_index` and is reported at `index`.
-    pub(crate) fn note_pass(&mut self, began_index: u64, index: u64) {
-        let last = PassIndexes {
-            began: self.last.began.max(began_index),
-            reported: index,
-        };
-        *self = Self {
-            last,
+    pub(crate) fn at(index: u64) -> Self {
+        Self {
+            index,
             ..Self::default()
-        };
+        }
     }
 
     pub(crate) fn note_loss(&mut self, message: TriedMessage) {

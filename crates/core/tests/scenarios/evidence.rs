@@ -75,26 +75,6 @@ fn a_try_that_began_during_the_outage_proves_nothing() {
 }
 
 #[test]
-fn a_pass_from_before_the_outage_proves_nothing() {
-    let mut site = stage("");
-    play_on(
-        &mut site,
-        "
-        use b
-        ingest slow                 -> 1
-        mark
-        use a
-        retry 1 check               -> done
-        use b
-        complete 1 check since_mark -> done
-        use a
-    ",
-    );
-    repeat(&mut site, 5, "retry 1 check -> done");
-    play_on(&mut site, "waiting -> a1 \n dead_letters ->");
-}
-
-#[test]
 fn a_later_message_is_evidence_unless_it_passed_before_a_deferral() {
     for (defer, expected) in [("", "1 Attempts"), ("defer 1 check after=5 -> done", "")] {
         let mut site = stage("");

@@ -187,7 +187,7 @@ impl InterfaceContext<'_> {
         if setback == Setback::Loss {
             passes.note_loss(message);
         }
-        let passes = passes.last;
+        let passed_index = passes.index;
         let indexes = (began_index, self.index);
         let mut is_proven = false;
         self.interface.touch_destination(number);
@@ -195,7 +195,7 @@ impl InterfaceContext<'_> {
             is_proven = details
                 .extension
                 .trial
-                .note_failure(setback, indexes, passes);
+                .note_failure(setback, indexes, passed_index);
         });
         let interface = &*self.interface;
         let is_drained =
