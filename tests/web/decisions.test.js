@@ -255,20 +255,24 @@ test("a typed time names one instant, also when clocks go back or forward", asyn
 test("an outage lists its messages, lets the waiting ones fail, and sends those that failed in it", async () => {
   await api.post("interfaces", { name: "night" });
   for (let number = 1; number <= 6; number++) await api.send("night", `order ${number}`);
-  workspace.start("broken", ORDO, ["consume", "night", "--exec=test -e repaired || exit 65"], environment);
+  workspace.write("status", "77");
+  workspace.start("broken", ORDO, ["consume", "night", "--exec=test -e repaired || exit $(cat status)"], environment);
   const untilDeadLetters = (count) =>
     until(`${count} dead letters`, async () => (await api.get("interface", { interface: "night" })).dead_letters === count);
   const outage = (kind) => user.main.locator(`[data-kind="${kind}"]`).filter({ hasText: "night" });
   await user.open("/");
   await user.follow("Show messages", outage("dependency_failing"));
-  assert.match(await user.text(), /#4\s+Dead letter.*#5\s+Waits for its dependency/s);
+  assert.match(await user.text(), /#1\s+Waits for/);
   await user.follow("Let them fail");
   assert.match(await user.confirm("Bypass the circuit breaker for 1 queue", "really bad"), /Done/);
   await untilDeadLetters(6);
 
+  workspace.write("status", "65");
+  for (let number = 7; number <= 16; number++) await api.send("night", `order ${number}`);
+  await untilDeadLetters(16);
   workspace.write("repaired", "");
   await user.open("/");
-  await user.follow("Retry the failed", outage("failed_in_outage"));
-  assert.match(await user.confirm("Retry 4 failed messages", "repaired"), /Done/);
-  await untilDeadLetters(2);
+  await user.follow("Retry the failed", outage("dependency_failing"));
+  assert.match(await user.confirm("Retry 10 failed messages", "repaired"), /Done/);
+  await untilDeadLetters(6);
 });

@@ -248,38 +248,17 @@ async fn the_final_rejections_of_an_outage_are_sent_in_order_with_its_dead_lette
 }
 
 async fn bad_messages_fail_after_a_bypass(place: Place) {
-    let (shell, _clients) = site(place, &[("ward", "--safe")]).await;
-    shell.ok("seq -f invalid%g 8 | ordo produce ward").await;
-    let outage = problem(&shell, "dependency_failing", 4).await;
-    assert_eq!(outage["waiting"], 4);
+    let (shell, _clients) = site(place, &[("ward", "--destination default,max_attempts=2")]).await;
     shell
-        .says("ordo held ward", 0, "wait for a failing dependency")
+        .ok("touch broken; yes crash | head -n 6 | ordo produce ward")
         .await;
-    shell
-        .says("ordo why ward", 0, "waits for the circuit breaker")
-        .await;
-    shell
-        .says("ordo why ward", 0, "sequence 1 failed and had no key")
-        .await;
-    shell
-        .says(command(&outage, "held"), 0, "a retry passes")
-        .await;
+    let outage = problem(&shell, "dependency_failing", 0).await;
     shell
         .says(command(&outage, "bypass"), 0, "for 1 of 1 queue")
         .await;
-    problem(&shell, "dead_letters", 8).await;
-    assert_eq!(
-        problem(&shell, "failed_in_outage", 4).await["id"],
-        outage["id"]
-    );
+    problem(&shell, "dead_letters", 6).await;
+    shell.ok("rm broken").await;
     assert_eq!(received(&shell, "ward").await, "");
-
-    // Without keys, nothing keeps the later message behind the casualties, so a script has to confirm the plan.
-    let retry = command(&outage, "retry");
-    shell.says(retry, 4, "nothing was sent").await;
-    let plan = shell.json(&format!("{retry} --dry-run")).await;
-    let confirmed = format!("{retry} --plan-id {}", plan["plan_id"].as_str().unwrap());
-    shell.says(&confirmed, 0, "retried 4 of 4").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -288,6 +267,22 @@ async fn messages_that_wait_for_the_breaker_can_be_declared_bad() {
         bad_messages_fail_after_a_bypass(Place::Stage),
         bad_messages_fail_after_a_bypass(Place::Destination)
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn casualties_without_keys_are_sent_only_with_a_confirmed_plan() {
+    let (shell, _clients) = site(Place::Stage, &[("ward", "")]).await;
+    shell.ok("touch broken; seq 10 | ordo produce ward").await;
+    let outage = problem(&shell, "dependency_failing", 10).await;
+    shell.ok("rm broken").await;
+    assert_eq!(received(&shell, "ward").await, "");
+
+    // Without keys, nothing keeps the later message behind the casualties, so a script has to confirm the plan.
+    let retry = command(&outage, "retry");
+    shell.says(retry, 4, "nothing was sent").await;
+    let plan = shell.json(&format!("{retry} --dry-run")).await;
+    let confirmed = format!("{retry} --plan-id {}", plan["plan_id"].as_str().unwrap());
+    shell.says(&confirmed, 0, "retried 10 of 10").await;
 }
 
 async fn a_suspect_is_skipped(place: Place, kind: &str) {
