@@ -1,4 +1,5 @@
-//! The circuit breaker: when it is open, and what that does to a `retry` or `reject`.
+//! The circuit breaker: when it is open, and what that does to a `retry` or `reject`. The scripted scenarios run at
+//! level 9, where nothing else excuses a failure; `evidence.rs` has what level 10 adds.
 //!
 //! After every line, a second replica restarts from its rows and must have the same state. So each of these scenarios
 //! also shows that neither a restart nor an election changes a breaker.
@@ -16,7 +17,7 @@ pub struct Site {
 
 impl Site {
     pub fn new(is_stage: bool, settings: &str) -> Self {
-        Self::after("raise -> done", is_stage, settings)
+        Self::after("raise to=9 -> done", is_stage, settings)
     }
 
     /// Creates the interfaces after the line `raise`, which chooses the feature level.
@@ -322,7 +323,7 @@ fn only_the_word_of_the_receiver_counts() {
 #[test]
 fn a_skip_marker_is_no_acceptance() {
     run("
-        raise                           -> done
+        raise to=9                      -> done
         interface a stages=check breaker=2 granted  -> version 1
         ingest x,y,z                    -> 1, 2, 3
         complete 1,3 check              -> done
@@ -517,7 +518,7 @@ fn level_7_keeps_no_evidence() {
     play_on(
         &mut scenario,
         "
-        raise                           -> done
+        raise to=9                      -> done
         update version=1 stages=check breaker=2 -> version 2
         reject 6,7 check                -> done
         waiting                         -> a7
@@ -543,6 +544,8 @@ const LINES: &[&str] = &[
     "defer N check after=100",
     "expire N check",
     "lose N check",
+    "crashed default H",
+    "refused default H own",
     "outage N check",
     "probe N check",
     "cancel N",

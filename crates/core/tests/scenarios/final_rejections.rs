@@ -17,7 +17,7 @@ fn what_level_9_has_listed_stays_after_a_raise_and_nothing_is_added() {
     for mut site in both_at_level_9() {
         site.send(TEN, "reject");
         site.play("raise -> done");
-        site.send(TEN, "reject");
+        site.send(TEN, "reject own");
         site.play(&format!("listed -> {TEN_LISTED}"));
     }
 }

@@ -114,7 +114,7 @@ fn a_try_without_a_refusal_is_repeated() {
 fn a_position_beyond_the_head_fails_what_was_stepped_over() {
     for (present, answer) in [
         ("present default 3", "done"),
-        ("grant default position=3", "epoch 9 after 3"),
+        ("grant default position=3", "epoch 8 after 3"),
     ] {
         let mut lab = refused("", 3);
         assert_eq!(refuse_all(&mut lab, 1), [2, 3]);

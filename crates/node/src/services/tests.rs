@@ -188,6 +188,7 @@ impl Node {
         let request = v1::CreateInterfaceRequest {
             name: name.to_owned(),
             config: Some(config),
+            zero_is_off: true,
             ..Default::default()
         };
         let created = self

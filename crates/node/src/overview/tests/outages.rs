@@ -71,8 +71,9 @@ fn an_outage_has_the_commonest_reason_in_scope_and_keeps_its_id_when_it_is_over(
         },
     );
     cluster.create("b", one_stage());
+    process(&mut cluster, "b", Some("no table 1"));
     process(&mut cluster, "a", Some("rare"));
-    for number in 1..=9 {
+    for number in 2..=9 {
         assert_eq!(problems(&cluster)[0].kind(), ProblemKind::HeadHeld);
         process(&mut cluster, "b", Some(&format!("no table {number}")));
     }
@@ -240,11 +241,16 @@ fn the_burst_of_one_interface_is_a_warning_while_another_passes() {
     }
     cluster.now_ms += 5_000;
     assert_eq!(counted_kinds(&cluster), [(ProblemKind::ManyRejections, 12)]);
-    (0..12).for_each(|_| process(&mut cluster, "protected", Some("invalid")));
+    let fail = |cluster: &mut TestState, sequence: u64| {
+        let reason = "invalid".to_owned();
+        cluster.ingest("protected", "");
+        cluster.report("protected", sequence, Outcome::Retry { reason, jitter: 0 });
+    };
+    (1..=12).for_each(|sequence| fail(&mut cluster, sequence));
     cluster.now_ms += 5_000;
     assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::FailureBurst);
     // Without a recent pass, nothing shows that the stage still works.
     cluster.now_ms += 15_000;
-    process(&mut cluster, "protected", Some("invalid"));
+    fail(&mut cluster, 13);
     assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::DependencyFailing);
 }

@@ -344,7 +344,10 @@ async fn the_response_to_a_duplicate_says_if_the_original_was_discarded_or_had_a
     deliver.until(|all| deliveries(all).len() == 2).await;
     deliver.send(ack(1, 1)).await;
     deliver.until(|all| !all.results.is_empty()).await;
-    let reject = v1::answer::Answer::Reject(v1::AnswerReject::default());
+    let reject = v1::answer::Answer::Reject(v1::AnswerReject {
+        is_own: true,
+        ..Default::default()
+    });
     deliver.send(answer(2, 1, reject)).await;
     deliver.until(|all| !all.results.is_empty()).await;
     assert_eq!(send(vec![keyed(2, "p")]).await, [plain]);

@@ -184,6 +184,7 @@ async fn a_history_makes_way_for_the_payload_of_its_dead_letter() {
     let mut node = fast_node().await;
     let mut config = for_large_payloads(&["parse"]);
     config.stages[0].max_attempts = ATTEMPTS;
+    config.breaker_failures = Some(0);
     node.create("a", config).await;
     accept(&node, "a", vec![numbered(0, RECEIVE_BYTES_DEFAULT - 6_000)]).await;
     let mut work = node.work(&["parse"], 1).await;

@@ -183,6 +183,7 @@ async fn a_result_says_who_decided_what_the_receiver_replied_and_how_often_it_wa
         let config = v1::InterfaceConfig {
             destinations: destinations(names),
             keep_payload_hours: 1,
+            breaker_failures: Some(0),
             ..Default::default()
         };
         node.create("a", config).await;
@@ -621,7 +622,7 @@ async fn with_hide_reasons_only_a_reader_gets_what_a_receiver_wrote() {
     }
     for (sequence, kind) in (1..).zip([
         AnswerKind::Ack,
-        AnswerKind::Reject { reason: reason() },
+        AnswerKind::OwnReject { reason: reason() },
         held,
     ]) {
         // The leader ends a grant that has no stream only after seconds.
