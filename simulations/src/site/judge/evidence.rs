@@ -65,8 +65,9 @@ impl Judge<'_> {
             .flat_map(SiteMessage::passes)
             .filter(|pass| pass.at_ms <= last_ms)
             .any(|pass| {
-                pass.at_ms >= first_ms || self.record.calm_ms(pass.at_ms, first_ms) <= self.plan
-                    ..work_ms.1 + COMMIT_MS
+                pass.at_ms >= first_ms
+                    || self.record.calm_ms(pass.at_ms, first_ms)
+                        <= self.plan.passing_ms_max() + COMMIT_MS
             })
     }
 
