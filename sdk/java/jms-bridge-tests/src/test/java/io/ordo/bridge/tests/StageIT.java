@@ -32,7 +32,9 @@ class StageIT {
           { name = 'silent', stages = [{ name = 'silent', max_attempts = 1, pause_ms_max = 100 }] },
         ]
         """);
-    rig.cluster.apply(fromGuide("[[interface]]") + "stages = ['unanswered']\n");
+    // Nothing passes this stage, so with the breaker its only message would never fail.
+    String settings = "stages = ['unanswered']\nbreaker_failures = 0\n";
+    rig.cluster.apply(fromGuide("[[interface]]") + settings);
     return route("enrich", "timeout_ms = 600000")
         + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
         + route(
@@ -131,7 +133,7 @@ class StageIT {
   }
 
   @EachProvider
-  void withTheSettingsOfTheGuideAnUnansweredMessageBecomesADeadLetter(Provider provider)
+  void withTheRouteOfTheGuideAnUnansweredMessageUsesUpItsAttempts(Provider provider)
       throws Exception {
     Rig rig = SHARED.rig(provider);
     rig.cluster.produce("RAD", List.of("request"), "--key=ann");
