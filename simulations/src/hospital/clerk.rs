@@ -4,7 +4,9 @@ use super::flow::check_flow;
 use super::judge::judge;
 use super::plan::{AFFINITY_MS, IGNORED};
 use super::{CANCELS, HOLDS, Hospital, Phase, WARDS, interface_of, until, validation};
-use ordo_client::proto::{CancelMessageRequest, DestinationConfig, InterfaceConfig};
+use ordo_client::proto::{
+    CancelMessageRequest, Decision, DestinationConfig, InterfaceConfig, ResolveMessageRequest,
+};
 use ordo_client::{Admin, CallError, Cluster, Message};
 use ordo_operations::hold_confirmation;
 use ordo_operations::names::InterfaceNameSet;
@@ -142,6 +144,16 @@ async fn drain(hospital: &Hospital, admin: &Admin) {
                 let _ = admin
                     .resume_delivery(&interface.name, DESTINATION, None)
                     .await;
+            } else if state.checkpoint + 1 == interface.last_sequence {
+                // If the last order is refused, no other may follow to show that the laboratory works.
+                let request = ResolveMessageRequest {
+                    interface: interface.name.clone(),
+                    sequence: interface.last_sequence,
+                    destination: DESTINATION.to_owned(),
+                    decision: Decision::BypassBreaker.into(),
+                    ..Default::default()
+                };
+                let _ = admin.resolve_message(request).await;
             }
         }
         quiet_looks = if is_quiet { quiet_looks + 1 } else { 0 };

@@ -150,7 +150,7 @@ impl HoldAction {
         match self {
             _ if is_unproven(kind) => held.is_excused,
             Self::Retry => !held.is_excused,
-            Self::Skip => !held.is_excused && !held.is_dead_letter,
+            Self::Skip => !held.is_excused && (!held.is_dead_letter || held.is_final_rejection),
             Self::Bypass => held.is_excused,
         }
     }
@@ -300,8 +300,8 @@ impl HoldPlan {
             turn: held.turn,
             generation: held.generation,
             behind: held.behind,
-            redriven: held.is_dead_letter
-                || held.is_final_rejection && decision == HoldAction::Retry,
+            redriven: (held.is_dead_letter || held.is_final_rejection)
+                && decision == HoldAction::Retry,
             final_rejection: held.is_final_rejection,
             is_listed: held.is_final_rejection && !held.is_dead_letter,
             repair: None,

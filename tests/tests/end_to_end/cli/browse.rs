@@ -167,7 +167,7 @@ async fn a_wrong_mapping_is_repaired_from_the_originals() {
 
     let reprocess = "resend lab --reprocess --destination default";
     for (line, status, part) in [
-        ("interface export", 0, "keep_original = true"),
+        ("interface export", 0, "keep_payload = \"1h\""),
         ("message read lab 1 | grep -x w", 0, ""),
         ("message read lab 1 --original | grep -x a", 0, ""),
         ("message list lab --contains b", 0, "no matching"),

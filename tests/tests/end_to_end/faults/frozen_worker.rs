@@ -186,6 +186,7 @@ async fn a_crash_or_a_rejection_in_a_chain_is_charged_to_its_own_stage() {
     };
     let config = proto::InterfaceConfig {
         stages: vec![stage("check", false), stage(STAGE, true)],
+        breaker_failures: Some(0),
         ..proto::InterfaceConfig::default()
     };
     admin.create_interface(INTERFACE, config).await.unwrap();

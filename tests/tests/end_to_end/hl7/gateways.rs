@@ -391,8 +391,8 @@ async fn every_interface_shows_that_a_shared_receiver_is_down_and_one_resume_end
     let producer = cluster.producer().start().unwrap();
     for site in SITES {
         let interface = format!("in/{site}");
-        let created = admin.create_interface(&interface, staged(&[]));
-        created.await.unwrap();
+        // With the breaker, the leader would resume the other interfaces, and not the gateway.
+        ordo_tests::clients::create_without_breaker(&cluster, &interface).await;
         let sent = producer.send(&interface, Message::new(order(site, 1)));
         sent.await.unwrap();
     }
