@@ -23,6 +23,7 @@ pub(crate) use doubt::{BEHIND_MAX, EarlierTries, OvertakeCounts};
 use evidence::OutageEvidence;
 use failures::PermanentFailures;
 use first_tries::FirstTries;
+pub(crate) use passes::PassIndexes;
 pub use passes::SinceLastPass;
 pub(crate) use rejections::InterfaceRejections;
 use rejections::RecentRejections;

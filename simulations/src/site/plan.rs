@@ -265,14 +265,6 @@ impl Plan {
         }
     }
 
-    /// Returns the longest time that a passing try takes.
-    pub(super) fn passing_ms_max(&self) -> u64 {
-        match self.incident {
-            Incident::Batch(batch) => batch.work_ms.1,
-            _ => 0,
-        }
-    }
-
     /// Returns the indexes of the ordinary interfaces, which exclude `BYSTANDER` and `ONE_ATTEMPT`.
     pub fn interfaces(&self) -> Range<usize> {
         let count = match self.traffic {

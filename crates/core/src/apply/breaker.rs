@@ -7,9 +7,7 @@ mod destination;
 mod stage;
 
 use super::InterfaceContext;
-use crate::breaker::{
-    Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts, SinceLastPass,
-};
+use crate::breaker::{Breaker, DependencyId, EarlierTries, ListingChange, OvertakeCounts};
 use crate::effect::Effect;
 use crate::ids::{ClusterTime, DeadLetterKey, Sequence};
 use crate::interface::{
@@ -297,7 +295,7 @@ impl InterfaceContext<'_> {
             return;
         };
         if weighs_evidence {
-            breaker.passes = SinceLastPass::at(index);
+            breaker.passes.note_pass(began_index, index);
         }
         if clears_failures
             && excused_at.is_some_and(|at| breaker.extension.doubt.prove_outage(at, now))
@@ -306,8 +304,13 @@ impl InterfaceContext<'_> {
         }
         breaker.evidence.accept(rules, messages, began_index);
         let doubt = &mut breaker.extension.doubt;
+        let has_failures = doubt.has_failures();
         if clears_failures && doubt.count_passes(rules, messages, began_index, now) {
             breaker.close();
+            // All tries of a batch begin before its first failure, but so many passes are no stragglers.
+            if weighs_evidence && has_failures {
+                breaker.passes.note_pass(index, index);
+            }
         }
         breaker
             .unavailable_index

@@ -124,6 +124,10 @@ impl FailureDiagnosis {
         true
     }
 
+    pub(crate) const fn has_failures(&self) -> bool {
+        self.tally.failed > 0
+    }
+
     pub(crate) const fn note_excuse(&mut self) {
         self.tally.has_excused = true;
     }

@@ -11,15 +11,25 @@ use serde::{Deserialize, Serialize};
 /// The last pass at a dependency, and what has happened since. Since feature level 10.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinceLastPass {
-    /// The log index of the last pass; 0 if none is known.
-    pub(crate) index: u64,
+    pub(crate) last: PassIndexes,
     lost: LostMessages,
+    /// The log index of the first loss in `lost`. A pass whose try began earlier says nothing about the crashes.
+    lost_index: u64,
     /// When the first of `tries` began.
     tries_since: ClusterTime,
     /// The number of look-ahead tries.
     tries: u32,
     /// The time that the refused ones among `tries` have taken, in milliseconds.
     spent_ms: u64,
+}
+
+/// The log indexes of the passes at a dependency; 0 if none is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PassIndexes {
+    /// The latest index at which a try began that has passed.
+    pub(crate) began: u64,
+    /// The index at which the last pass was reported.
+    pub(crate) reported: u64,
 }
 
 /// The messages with which consumers were lost.
@@ -32,14 +42,29 @@ enum LostMessages {
 }
 
 impl SinceLastPass {
-    pub(crate) fn at(index: u64) -> Self {
-        Self {
-            index,
+    /// Starts again after a pass that began at `began_index` and is reported at `index`.
+    pub(crate) fn note_pass(&mut self, began_index: u64, index: u64) {
+        let last = PassIndexes {
+            began: self.last.began.max(began_index),
+            reported: index,
+        };
+        let is_stale = began_index < self.lost_index;
+        *self = Self {
+            last,
+            lost: if is_stale {
+                self.lost
+            } else {
+                LostMessages::None
+            },
+            lost_index: if is_stale { self.lost_index } else { 0 },
             ..Self::default()
-        }
+        };
     }
 
-    pub(crate) fn note_loss(&mut self, message: TriedMessage) {
+    pub(crate) fn note_loss(&mut self, message: TriedMessage, index: u64) {
+        if !self.has_losses() {
+            self.lost_index = index;
+        }
         let only = LostMessages::One(message);
         let is_only = self.lost == LostMessages::None || self.lost == only;
         self.lost = if is_only { only } else { LostMessages::Several };

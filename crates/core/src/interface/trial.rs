@@ -1,13 +1,15 @@
 //! The evidence that a message's failures are its own fault, and not an outage (guarantee 8).
 //!
-//! A message fails only if another has passed in the same stage or at the same receiver after the message's first
-//! failure, and the message has failed again in a try that began after that pass.
+//! A message fails only if another has passed in the same stage or at the same receiver in a try that began after
+//! the message's first failure, and the message has failed again in a try that began after that pass. A slow try from
+//! before an outage therefore proves nothing.
 //!
 //! For example, 7 fails at log index 100, and is tried again from index 110 on. The service recovers, and 8 passes at
 //! index 120. The failure of 7 at index 130 proves nothing, because that try began during the outage. Its next failure
 //! does.
 
 use super::{Destination, Interface, Slot};
+use crate::breaker::PassIndexes;
 use crate::config::{OnFailure, OnReject};
 use crate::ids::{DestinationNumber, Sequence, WallTime};
 use crate::limits::{LOOK_AHEAD_MAX, OVERTAKERS_EXAMINED};
@@ -88,19 +90,19 @@ impl Trial {
         self.excuse == Excuse::NoEvidence && self.has_witness
     }
 
-    /// Records a failed try that began at the log index `began_index` (0 if unknown) and is reported at `index`. The
-    /// last pass at the dependency was at `passed_index`. Returns true if the failure proves the message bad.
+    /// Records a failed try that began at the log index `began_index` (0 if unknown) and is reported at `index`.
+    /// `passes` are those at the dependency. Returns true if the failure proves the message bad.
     pub(crate) const fn note_failure(
         &mut self,
         setback: Setback,
         (began_index, index): (u64, u64),
-        passed_index: u64,
+        passes: PassIndexes,
     ) -> bool {
         if !self.has_failed() {
             self.failed_index = index;
         }
-        let has_passed = passed_index > self.failed_index;
-        let is_proven = self.has_witness || has_passed && passed_index <= began_index;
+        let has_passed = passes.began >= self.failed_index;
+        let is_proven = self.has_witness || has_passed && passes.reported <= began_index;
         self.has_witness |= has_passed;
         self.last = setback;
         self.excuse = Excuse::None;

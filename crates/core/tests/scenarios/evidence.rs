@@ -75,6 +75,43 @@ fn a_try_that_began_during_the_outage_proves_nothing() {
 }
 
 #[test]
+fn a_pass_from_before_the_outage_proves_nothing() {
+    let mut site = stage("");
+    play_on(
+        &mut site,
+        "
+        use b
+        ingest slow                 -> 1
+        mark
+        use a
+        retry 1 check               -> done
+        use b
+        complete 1 check since_mark -> done
+        use a
+    ",
+    );
+    repeat(&mut site, 5, "retry 1 check -> done");
+    play_on(&mut site, "waiting -> a1 \n dead_letters ->");
+}
+
+#[test]
+fn the_passes_of_a_batch_are_evidence_although_their_tries_began_earlier() {
+    let mut site = stage("");
+    play_on(&mut site, "mark \n retry 1 check -> done \n use b");
+    for sequence in 1..=10 {
+        play_on(
+            &mut site,
+            &format!(
+                "ingest {sequence} -> {sequence} \n complete {sequence} check since_mark -> done"
+            ),
+        );
+    }
+    play_on(&mut site, "use a");
+    repeat(&mut site, 2, "retry 1 check -> done");
+    play_on(&mut site, "dead_letters -> 1 Attempts");
+}
+
+#[test]
 fn a_later_message_is_evidence_unless_it_passed_before_a_deferral() {
     for (defer, expected) in [("", "1 Attempts"), ("defer 1 check after=5 -> done", "")] {
         let mut site = stage("");

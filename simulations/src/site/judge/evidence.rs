@@ -53,8 +53,8 @@ impl Judge<'_> {
         tries.map(|tried| tried.at_ms).chain(losses)
     }
 
-    /// Returns true if another message passed the same dependency in a try that began before a message's last failure,
-    /// and may have been reported after its first.
+    /// Returns true if another message passed the same dependency in a try that began between a message's first and
+    /// last failure.
     fn has_other_passed(&self, message: &SiteMessage, first_ms: u64, last_ms: u64) -> bool {
         self.record
             .messages()
@@ -63,12 +63,7 @@ impl Judge<'_> {
                 (other.interface, other.sequence) != (message.interface, message.sequence)
             })
             .flat_map(SiteMessage::passes)
-            .filter(|pass| pass.at_ms <= last_ms)
-            .any(|pass| {
-                pass.at_ms >= first_ms
-                    || self.record.calm_ms(pass.at_ms, first_ms)
-                        <= self.plan.passing_ms_max() + COMMIT_MS
-            })
+            .any(|pass| (first_ms..=last_ms).contains(&pass.at_ms))
     }
 
     /// Returns true if a later message of the interface passed the stage before a message's last failure was reported.

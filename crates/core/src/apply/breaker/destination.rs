@@ -183,19 +183,20 @@ impl InterfaceContext<'_> {
         };
         let message = (self.interface.id, key);
         let dependency = self.dependency_at(number);
+        let index = self.index;
         let passes = &mut self.touch_breaker(dependency).passes;
         if setback == Setback::Loss {
-            passes.note_loss(message);
+            passes.note_loss(message, index);
         }
-        let passed_index = passes.index;
-        let indexes = (began_index, self.index);
+        let passes = passes.last;
+        let indexes = (began_index, index);
         let mut is_proven = false;
         self.interface.touch_destination(number);
         self.destination(number).change_details(|details| {
             is_proven = details
                 .extension
                 .trial
-                .note_failure(setback, indexes, passed_index);
+                .note_failure(setback, indexes, passes);
         });
         let interface = &*self.interface;
         let is_drained =

@@ -146,20 +146,17 @@ impl InterfaceContext<'_> {
             return Ok(None);
         }
         let indexes = (assigned.source.began_index, self.index);
-        let passed_index = self
-            .touch_breaker(self.dependency_of(assigned))
-            .passes
-            .index;
+        let passes = self.touch_breaker(self.dependency_of(assigned)).passes.last;
         let slot = self.current_mut(assigned)?;
         let mut trial = slot.trial();
-        let is_proven = trial.note_failure(setback, indexes, passed_index);
+        let is_proven = trial.note_failure(setback, indexes, passes);
         slot.set_trial(trial);
         let interface = &*self.interface;
         let slot = interface.slot(assigned.sequence);
         let slot = slot.filter(|slot| is_last && interface.needs_evidence_in_stage(slot));
         Ok(slot.map(|slot| {
-            // A later message counts only if it passed before the first failure, which is so if there is no witness.
-            // Otherwise the failed try may have begun during an outage that this pass has ended.
+            // A later message counts only if its try began before the first failure, which is so if there is no
+            // witness. Otherwise the failed try may have begun during an outage that this pass has ended.
             let is_overtaken =
                 || !trial.has_witness && interface.is_overtaken(assigned.sequence, slot);
             self.rules
