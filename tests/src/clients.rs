@@ -40,7 +40,11 @@ pub async fn create_without_breaker(cluster: &Cluster, name: &str) {
     create_from(cluster, name, config).await;
 }
 
-async fn create_from(cluster: &Cluster, name: &str, config: proto::InterfaceConfig) {
+/// Creates an interface with this configuration.
+///
+/// # Panics
+/// When it is refused.
+pub async fn create_from(cluster: &Cluster, name: &str, config: proto::InterfaceConfig) {
     let admin = cluster.admin().timeout(crate::PATIENCE);
     let created = ordo_cli_support::nodes::create_interface(&admin, name, config).await;
     created.expect(name);

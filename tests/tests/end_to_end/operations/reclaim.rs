@@ -5,7 +5,7 @@ use crate::support::shell::Shell;
 use bytes::Bytes;
 use ordo_client::proto::ClusterProblemKind;
 use ordo_client::{Message, OnRefusal, Outcome};
-use ordo_tests::clients::{consume, create};
+use ordo_tests::clients::{consume, create_from, staged};
 use ordo_tests::small_disk::SmallDisk;
 use ordo_tests::{Nodes, eventually, eventually_within, within};
 use std::path::Path;
@@ -19,6 +19,13 @@ const DISK: u64 = 192;
 const EMPTY_BYTES: u64 = 32 * MIB;
 const LONG: Duration = Duration::from_secs(300);
 const PAYLOAD_BYTES: usize = 250_000;
+
+/// Creates an interface that keeps no delivered payloads.
+async fn create(cluster: &ordo_client::Cluster, name: &str, stages: &[&str]) {
+    let mut config = staged(stages);
+    config.keep_original = Some(false);
+    create_from(cluster, name, config).await;
+}
 
 /// Starts a node on a disk of each size, in MiB, and creates "lab" with these stages.
 async fn on_disks(sizes: &[u64], stages: &[&str]) -> (Nodes, Vec<SmallDisk>) {

@@ -346,8 +346,8 @@ async fn contents_and_secrets_reach_no_log_metric_error_or_viewer() {
     nodes.create_certificates().unwrap();
     nodes.start_secure().await.unwrap();
     let shell = Shell { nodes };
-    shell.ok("ordo interface create LAB --stage check,backoff_ms=10 --hold-key --keep-payload 1d --index-header note
-        ordo interface create HL7 --hold-key --index-header PID-5.1 --keep-header PID-5.1
+    shell.ok("ordo interface create LAB --stage check,backoff_ms=10 --breaker-failures 0 --hold-key --keep-payload 1d --index-header note
+        ordo interface create HL7 --breaker-failures 0 --hold-key --index-header PID-5.1 --keep-header PID-5.1
         ordo interface create SMALL --payload-max 32
         ordo cert server gateway --dir . --host 127.0.0.1
         ordo token generate --out unknown.token".replace('\n', " && ").as_str()).await;
