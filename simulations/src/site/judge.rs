@@ -552,7 +552,12 @@ impl Judge<'_> {
             );
             self.count(LONG_PAUSES, usize::from(failed.after_ms > PROBE_MS));
             if failed.symptom != Some(Symptom::Unavailable) {
-                self.check("one_attempt_is_one_try", !has_one_attempt, message);
+                let is_loss = failed.symptom == Some(Symptom::Crash);
+                self.check(
+                    "one_attempt_is_one_try",
+                    is_loss || !has_one_attempt,
+                    message,
+                );
                 let may_have_arrived = !self.plan.dependency.is_stage() && !self.plan.has_replies;
                 self.check(
                     "repeats_are_marked",
