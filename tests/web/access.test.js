@@ -44,7 +44,7 @@ before(async () => {
   const send = (name, payload, ...options) =>
     cluster.ordo("produce", name, `--whole=${cluster.write("payload", payload)}`, ...options);
   for (const name of ["lab/orders", "rad/orders"]) {
-    await create(name, "--stage=check", "--on-failure=halt");
+    await create(name, "--stage=check", "--on-failure=halt", "--keep-original=false");
     await send(name, order("1", { patient: PATIENT }), `--key=${KEY}`);
   }
   await create(FORMULA);
@@ -422,7 +422,7 @@ describe("sessions", () => {
 });
 
 test("a download has the exact bytes and is audited, and an embedded document is folded", async (context) => {
-  const settings = ["--keep-payload=1d", "--payload-max=2MiB"];
+  const settings = ["--keep-payload=1d", "--keep-original=false", "--payload-max=2MiB"];
   await cluster.ordo("interface", "create", "files/lab", ...settings);
   const document = randomBytes(800_000).toString("base64");
   const result = `OBX|1|ED|PDF||^application^pdf^Base64^${document}||||||F\rNTE|1||5 µg\r`;

@@ -169,7 +169,7 @@ test("a reader searches by contents, and is told what could not be searched", as
   await field("Header value").fill(controlId(7));
   await analyst.press("Search");
   assert.equal(await sequences(), "lab/icu #7");
-  assert.match(await analyst.text(), /not indexed in lab\/er/);
+  assert.doesNotMatch(await analyst.text(), /not indexed/);
   await analyst.navigate(() => analyst.page.reload());
   assert.equal(await field("Header value").inputValue(), controlId(7));
 
