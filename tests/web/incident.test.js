@@ -106,6 +106,7 @@ test("ordo apply declares the interfaces, and the console finds one among them",
      index_headers = ["MSH-10"]
      index_ids = true
      keep_payload = "1d"
+     keep_original = false
      [template.archive]
      index_headers = ["MSH-10"]
      ${WARDS.map(declare("lab")).join("")}
