@@ -211,7 +211,9 @@ impl StateLoader {
             }
             (Key::DeadLetter(id, key), Row::DeadLetter(row)) => {
                 self.state.totals.dead_letters += 1;
-                self.state.totals.untold_rejections += u64::from(row.cause.is_final_rejection());
+                if row.cause.is_final_rejection() {
+                    self.state.totals.untold_rejections += 1;
+                }
                 let interface = self.get(id)?;
                 if key
                     .destination

@@ -547,7 +547,10 @@ fn is_managed(interface: &Interface) -> bool {
 /// of `interface` as not set, which means that the cluster is below feature level 10. Managed interfaces are exempt,
 /// because a JMS bridge's lock gets no defaults at any level.
 pub fn lacks_zero(interface: &Interface, asked: &InterfaceConfig) -> bool {
-    let Some(reported) = interface.config.as_ref().filter(|_| !is_managed(interface)) else {
+    if is_managed(interface) {
+        return false;
+    }
+    let Some(reported) = &interface.config else {
         return false;
     };
     let lacks_at = |asked: &DestinationConfig| {

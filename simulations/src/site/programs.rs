@@ -196,12 +196,11 @@ async fn consume(
                 None,
             ),
         };
-        let reply = code
-            .filter(|_| site.plan.has_replies)
-            .map(|code| ReceiverReply {
-                code: code.to_owned(),
-                ..ReceiverReply::default()
-            });
+        let code = if site.plan.has_replies { code } else { None };
+        let reply = code.map(|code| ReceiverReply {
+            code: code.to_owned(),
+            ..ReceiverReply::default()
+        });
         match delivery.answer_as(basis, answer, reply) {
             // After an election, the message is delivered again.
             Err(AnswerError::EpochOver { .. }) => {}

@@ -362,7 +362,9 @@ impl InterfaceContext<'_> {
         interface.count_dead_letter(key.sequence, dead_letter.body, dead_letter.payload_bytes);
         interface.index_parked(key, &dead_letter);
         self.totals.dead_letters += 1;
-        self.totals.untold_rejections += u64::from(dead_letter.cause.is_final_rejection());
+        if dead_letter.cause.is_final_rejection() {
+            self.totals.untold_rejections += 1;
+        }
         if let Some(replaced) = self.put_dead_letter(key, dead_letter) {
             self.uncount_dead_letter(&replaced);
         }
@@ -396,7 +398,9 @@ impl InterfaceContext<'_> {
     fn uncount_dead_letter(&mut self, dead_letter: &DeadLetterSummary) {
         let bytes = u64::from(dead_letter.payload_bytes);
         self.totals.dead_letters -= 1;
-        self.totals.untold_rejections -= u64::from(dead_letter.cause.is_final_rejection());
+        if dead_letter.cause.is_final_rejection() {
+            self.totals.untold_rejections -= 1;
+        }
         match self.interface.dead_letter_bytes.checked_sub(bytes) {
             Some(left) => self.interface.extras.dead_letter_bytes = left,
             None => self.mark_broken(DEAD_LETTERS_ARE_COUNTED),

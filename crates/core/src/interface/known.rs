@@ -93,7 +93,10 @@ impl Interface {
     pub(crate) fn repeated_rejection(&self, sent: &SentAs) -> Option<(Sequence, VariantRejection)> {
         let (newest, variant) = self.variants.of(sent.message_id).next()?;
         // An operator who has removed the rejection's dead letter has decided against the message.
-        let dead_letter = variant.rejection.filter(|_| variant.discarded)?.dead_letter;
+        if !variant.discarded {
+            return None;
+        }
+        let dead_letter = variant.rejection?.dead_letter;
         if dead_letter.is_some_and(|key| self.dead_letters.get(key).is_none()) {
             return None;
         }

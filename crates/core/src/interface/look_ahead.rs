@@ -209,8 +209,11 @@ impl Interface {
             let is_final = refused.cause == FailCause::DeliveryRejected
                 && config.on_reject == OnReject::Final
                 && !slot.is_sent_again();
-            slot.key()
-                .filter(|_| self.holds_keys_for(number) && !is_final)
+            if self.holds_keys_for(number) && !is_final {
+                slot.key()
+            } else {
+                None
+            }
         };
         let held: Vec<_> = refused.iter().filter_map(held_key).collect();
         self.messages_behind(number, refused.last()?.sequence)

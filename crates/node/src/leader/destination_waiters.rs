@@ -45,7 +45,10 @@ impl LastTries {
             .as_ref()
             .map_or(0, |look_ahead| look_ahead.losses);
         let is_last = max_losses > 0 && extension.losses.max(later_losses) >= max_losses - 1;
-        let Some(holder) = destination.holder.as_ref().filter(|_| is_last) else {
+        if !is_last {
+            return true;
+        }
+        let Some(holder) = &destination.holder else {
             return true;
         };
         let current = self.0.entry(holder.consumer).or_insert_with(|| LastTry {

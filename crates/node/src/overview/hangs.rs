@@ -149,10 +149,13 @@ impl SilenceSampler {
             let before = earlier.destinations.get(&key);
             let answers = answers_at(destination);
             let new_answers = answers.abs_diff(before.map_or(0, |before| before.answers));
-            let earlier_ms = before.and_then(|before| before.sent_ms);
+            let earlier_ms = if new_answers == 0 {
+                before.and_then(|before| before.sent_ms)
+            } else {
+                None
+            };
             let messages = messages_with_consumer(interface, number, destination, view);
-            let sent_ms =
-                (messages > 0).then(|| self.advance(earlier_ms.filter(|_| new_answers == 0)));
+            let sent_ms = (messages > 0).then(|| self.advance(earlier_ms));
             if answers > 0 || messages > 0 {
                 self.sample
                     .destinations
@@ -195,7 +198,11 @@ impl SilenceSampler {
         for _ in 0..tally.answers.min(ANSWERS_NOTED_MAX) {
             pace.note_answer(tally.slowest_ms);
         }
-        let earlier_ms = before.lasted_ms.filter(|_| tally.answers == 0);
+        let earlier_ms = if tally.answers == 0 {
+            before.lasted_ms
+        } else {
+            None
+        };
         let silence = Silence {
             pace,
             lasted_ms: (tally.messages >= SEVERAL).then(|| self.advance(earlier_ms)),
@@ -211,9 +218,11 @@ impl SilenceSampler {
         late_after_ms: u64,
         view: &LeaderView<'_>,
     ) {
-        let earlier_ms = before
-            .lasted_ms
-            .filter(|_| load.pace.answers == before.pace.answers);
+        let earlier_ms = if load.pace.answers == before.pace.answers {
+            before.lasted_ms
+        } else {
+            None
+        };
         // After their leases have expired, messages are queued again, and may be assigned one at a time or not at all.
         let has_several = load.assigned.len() >= SEVERAL
             || load.has_queue && (!load.assigned.is_empty() || earlier_ms.is_some());

@@ -187,7 +187,7 @@ impl Processes {
     pub async fn stop_worker(&mut self, stage: &str, may_have_crashed: bool) -> Result<()> {
         let worker = self.clients.remove(stage);
         // Dropping a process kills it.
-        stop(worker.filter(|_| !may_have_crashed)).await
+        stop(if may_have_crashed { None } else { worker }).await
     }
 
     /// Starts a stage's worker again if it has exited, as a supervisor does.
