@@ -431,8 +431,16 @@ async fn a_handler_may_extend_its_lease_itself() {
         std::future::pending().await
     };
     let (_node, _worker, mut stream) = start(work).await;
-    assign(&stream, [5]);
-    let extends = stream.next().await.extends;
+    // The lease is too long for the worker to extend it unasked.
+    let long = WorkAssignment {
+        lease_ms: 3_600_000,
+        ..assignment(5)
+    };
+    assign_these(&stream, [long]);
+    let mut extends = Vec::new();
+    while extends.is_empty() {
+        extends = stream.next().await.extends;
+    }
     assert_eq!(
         extends
             .iter()
