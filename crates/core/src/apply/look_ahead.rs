@@ -30,6 +30,20 @@ impl InterfaceContext<'_> {
         self.destination_changed(number);
     }
 
+    /// Returns the cause with which a rejected message fails if the receiver accepts a later one.
+    pub(super) fn cause_of_rejection(
+        &self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        reply: Option<&ReceiverReply>,
+    ) -> FailCause {
+        if self.is_final_at(number, sequence, reply) {
+            FailCause::FinalDeliveryRejection
+        } else {
+            FailCause::DeliveryRejected
+        }
+    }
+
     /// Notes a refusal of the head for which evidence is lacking, and tries a later message if the bounds allow that.
     pub(super) fn begin_look_ahead(&mut self, number: DestinationNumber, head: RefusedMessage) {
         self.change_look_ahead(number, |look_ahead| {
@@ -101,9 +115,11 @@ impl InterfaceContext<'_> {
             AnswerKind::Retry { after_ms, reason } => {
                 (FailCause::DeliveryAttempts, after_ms, reason)
             }
-            AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => {
-                (FailCause::DeliveryRejected, 0, reason)
-            }
+            AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => (
+                self.cause_of_rejection(number, sequence, reply.as_deref()),
+                0,
+                reason,
+            ),
         };
         if let Some(reply) = reply {
             self.keep_reply(number, sequence, reply_kind(cause), *reply);
@@ -236,10 +252,7 @@ impl InterfaceContext<'_> {
         }
         let is_attempt = refused.is_some() && cause != FailCause::DeliveryLosses;
         let attempts = self.destination(number).attempts + u32::from(is_attempt);
-        let is_final = is_attempt
-            && cause == FailCause::DeliveryRejected
-            && self.is_final_at(number, sequence, None);
-        let trigger = if is_final {
+        let trigger = if cause.is_final_rejection() {
             RejectionTrigger::FinalRejection
         } else {
             RejectionTrigger::Failure
@@ -257,7 +270,7 @@ impl InterfaceContext<'_> {
 /// Returns how the receiver replied to a message that fails with this cause.
 const fn reply_kind(cause: FailCause) -> ReplyKind {
     match cause {
-        FailCause::DeliveryRejected => ReplyKind::Rejected,
+        FailCause::DeliveryRejected | FailCause::FinalDeliveryRejection => ReplyKind::Rejected,
         FailCause::DeliveryLosses => ReplyKind::None,
         _ => ReplyKind::Error,
     }

@@ -6,7 +6,6 @@
 
 use super::{Destination, Excuse, FailCause, Interface, Setback, Slot};
 use crate::breaker::Breakers;
-use crate::config::OnReject;
 use crate::ids::{ClusterTime, DestinationNumber, Incarnation, Sequence};
 use crate::limits::{LOOK_AHEAD_AGAIN_MS, LOOK_AHEAD_MAX, PASSED_AT_ONCE, PROBE_MS};
 use serde::{Deserialize, Serialize};
@@ -196,26 +195,26 @@ impl Interface {
     ) -> Option<Sequence> {
         let config = &self.config.destinations[usize::from(number.0)];
         let destination = &self.destinations[usize::from(number.0)];
-        let in_a_row = destination.extension.failures_in_a_row as usize + refused.len();
-        if refused.len() > LOOK_AHEAD_MAX
-            || (1..=in_a_row).contains(&(config.halt_after_failures as usize))
+        // A final rejection holds no key, and counts toward no limit.
+        let failures = || {
+            refused
+                .iter()
+                .filter(|refused| !refused.cause.is_final_rejection())
+        };
+        let count = failures().count();
+        let in_a_row = destination.extension.failures_in_a_row as usize + count;
+        let reaches_limit = (1..=in_a_row).contains(&(config.halt_after_failures as usize))
             || self.dead_letters_full()
-            || self.dead_letters.len() + refused.len() > self.config.dead_letters_max as usize
-        {
+            || self.dead_letters.capped_len() + count > self.config.dead_letters_max as usize;
+        if refused.len() > LOOK_AHEAD_MAX || count > 0 && reaches_limit {
             return None;
         }
-        let held_key = |refused: &RefusedMessage| {
-            let slot = self.message_for(number, refused.sequence)?;
-            let is_final = refused.cause == FailCause::DeliveryRejected
-                && config.on_reject == OnReject::Final
-                && !slot.is_sent_again();
-            if self.holds_keys_for(number) && !is_final {
-                slot.key()
-            } else {
-                None
-            }
-        };
-        let held: Vec<_> = refused.iter().filter_map(held_key).collect();
+        let mut held = Vec::new();
+        if self.holds_keys_for(number) {
+            held.extend(
+                failures().filter_map(|failed| self.message_for(number, failed.sequence)?.key()),
+            );
+        }
         self.messages_behind(number, refused.last()?.sequence)
             .find(|(_, slot)| slot.key().is_none_or(|key| !held.contains(&key)))
             .map(|(sequence, _)| sequence)

@@ -203,6 +203,26 @@ fn skip_markers_and_held_keys_are_passed_over() {
 }
 
 #[test]
+fn a_final_rejection_leaves_out_no_message_of_its_key_and_counts_toward_no_cap() {
+    play(
+        "
+        raise                   -> done
+        interface lab breaker=5 final keep_payload=24 delivery_on_failure=hold:key dead_letters=1 granted -> version 1
+        ingest new key=k        -> 1
+        refused default 1 own   -> checkpoint 1
+        redrive 1/default       -> as 2
+        ingest bad,change key=k -> 3, 4
+        refused default 2       -> checkpoint 1
+        trying default          -> 3
+        refused default 3       -> checkpoint 1
+        trying default          -> 4
+        ack default 4           -> checkpoint 4
+        dead_letters            -> 2/default FinalDeliveryRejection, 3/default FinalDeliveryRejection
+    ",
+    );
+}
+
+#[test]
 fn it_stops_before_a_halt_and_the_cap_on_dead_letters() {
     for settings in ["delivery_halt_after=3", "dead_letters=2"] {
         assert_eq!(refuse_all(&mut refused(settings, 9), 1), [2, 3]);

@@ -96,9 +96,12 @@ impl InterfaceContext<'_> {
                 *after_ms,
                 reason,
             ),
-            AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => {
-                (Setback::Rejection, FailCause::DeliveryRejected, 0, reason)
-            }
+            AnswerKind::Reject { reason } | AnswerKind::OwnReject { reason } => (
+                Setback::Rejection,
+                self.cause_of_rejection(number, sequence, reply),
+                0,
+                reason,
+            ),
             _ => return Ok(false),
         };
         if !self.is_watched_at(number, sequence) {
@@ -222,7 +225,6 @@ impl InterfaceContext<'_> {
         let dependency = self.dependency_at(number);
         let excuse = self.excuse_last_loss(dependency, is_proven);
         if excuse.is_excused() {
-            self.change_dependency_state(number, |standing| standing.unavailable = None);
             self.begin_epoch(number);
             self.excuse_head(number, excuse, lost.clone());
         }
@@ -243,7 +245,7 @@ impl InterfaceContext<'_> {
         let trouble =
             self.describe_uncounted_failure(earlier.as_ref(), dependency, head, &failed.reason);
         self.change_dependency_state(number, |standing| standing.excused = Some(trouble));
-        self.make_head_wait(number, dependency);
+        self.await_receiver(number);
         if trial.is_next_try_decisive() {
             self.end_wait_at(number);
         } else if excuse == Excuse::NoEvidence && failed.sequence == head {
@@ -251,7 +253,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Makes a destination wait for its dependency again after a look-ahead has gone back to the head.
+    /// Makes a destination wait for its dependency after a failed try that was not `unavailable`.
     pub(in crate::apply) fn await_receiver(&mut self, number: DestinationNumber) {
         let dependency = self.dependency_at(number);
         self.change_dependency_state(number, |standing| standing.unavailable = None);
