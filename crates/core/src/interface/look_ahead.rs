@@ -187,12 +187,16 @@ impl Interface {
     }
 
     /// Returns the first message behind the `refused` ones that would still be delivered if all of them failed. `None`
-    /// if so many failures would reach a limit.
+    /// if one of the failures would hold the destination, or so many would reach a limit.
     fn message_after_refused(
         &self,
         number: DestinationNumber,
         refused: &[RefusedMessage],
     ) -> Option<Sequence> {
+        let is_final = |refused: &RefusedMessage| refused.cause.is_final_rejection();
+        if !self.goes_on_after_failure(number) && !refused.iter().all(is_final) {
+            return None;
+        }
         let config = &self.config.destinations[usize::from(number.0)];
         let destination = &self.destinations[usize::from(number.0)];
         // A final rejection holds no key, and counts toward no limit.

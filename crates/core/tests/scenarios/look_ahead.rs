@@ -230,6 +230,23 @@ fn it_stops_before_a_halt_and_the_cap_on_dead_letters() {
 }
 
 #[test]
+fn under_a_policy_that_holds_it_steps_only_over_final_rejections() {
+    for policy in ["halt", "hold:500"] {
+        let settings = format!("final keep_payload=24 delivery_on_failure={policy}");
+        play_on(
+            &mut refused(&settings, 4),
+            "
+            refused default 2   -> checkpoint 0
+            trying default      -> 3
+            again default 3     -> checkpoint 0
+            trying default      -> the head
+            dead_letters        ->
+        ",
+        );
+    }
+}
+
+#[test]
 fn a_crashing_message_is_stepped_over_unless_the_consumer_crashes_on_several() {
     for (other, expected) in [
         ("", "2"),
