@@ -147,7 +147,8 @@ impl InterfaceContext<'_> {
     }
 
     /// Counts the loss of a consumer with the later message `sequence`, which is then tried again. If the message fails
-    /// at `max_losses`, those in front of it fail too. An `excused` loss only marks a possible repeat.
+    /// at `max_losses`, those in front of it fail first, and `on_failure` applies to it as the new head. An `excused`
+    /// loss only marks a possible repeat.
     pub(super) fn count_look_ahead_loss(
         &mut self,
         number: DestinationNumber,
@@ -166,9 +167,20 @@ impl InterfaceContext<'_> {
             cause: FailCause::DeliveryLosses,
             reason,
         };
-        if !excused && self.is_fatal_loss_at(number, &failed, losses) {
-            self.change_look_ahead(number, |look_ahead| look_ahead.refused.push(failed));
-            self.fail_stepped_over(number, sequence.next(), Decider::AttemptLimit);
+        if excused || !self.is_fatal_loss_at(number, &failed, losses) {
+            return;
+        }
+        self.fail_stepped_over(number, sequence, Decider::AttemptLimit);
+        if self.destination(number).checkpoint < sequence.previous() {
+            self.advance_checkpoint(number, sequence.previous(), Decider::AttemptLimit);
+        }
+        if self.check_message_at_head(number, sequence).is_ok() {
+            self.count_attempt(number, true, ReplyKind::None);
+            self.destination(number)
+                .change_details(|details| details.extension.losses = losses);
+            // At the cap on dead letters, the message stays the head.
+            let _ =
+                self.handle_delivery_failure(number, sequence, (failed.cause, failed.reason), 0);
         }
     }
 

@@ -247,6 +247,27 @@ fn under_a_policy_that_holds_it_steps_only_over_final_rejections() {
 }
 
 #[test]
+fn the_last_loss_of_the_message_being_tried_fails_it_as_the_head() {
+    play_on(
+        &mut refused("delivery_losses=1", 3),
+        "
+        update version=1 breaker=5 delivery_losses=1 draining -> version 2
+        crashed default 2       -> checkpoint 2
+        dead_letters            -> 1/default DeliveryRejected, 2/default DeliveryLosses
+    ",
+    );
+    let halts = "final keep_payload=24 delivery_losses=1 delivery_on_failure=halt";
+    play_on(
+        &mut refused(halts, 3),
+        "
+        crashed default 2       -> checkpoint 1
+        dead_letters            -> 1/default FinalDeliveryRejection
+        counts default          -> delivered 0 skipped 1 attempts 0 until decided
+    ",
+    );
+}
+
+#[test]
 fn a_crashing_message_is_stepped_over_unless_the_consumer_crashes_on_several() {
     for (other, expected) in [
         ("", "2"),
