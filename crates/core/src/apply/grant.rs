@@ -149,6 +149,8 @@ impl CommandContext<'_> {
                     holder.name
                 );
                 context.count_consumer_loss(number, head, reason, command.excused);
+            } else {
+                context.note_departure(number);
             }
         }
         Ok(Reply::Done)

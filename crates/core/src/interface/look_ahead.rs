@@ -39,6 +39,15 @@ pub struct RefusedMessage {
     pub reason: String,
 }
 
+impl LookAhead {
+    /// Returns true if only the head has been stepped over, after a loss, and no consumer that is gone can have the
+    /// message being tried.
+    pub(crate) fn follows_loss(&self) -> bool {
+        self.repeats == 0
+            && matches!(&self.refused[..], [head] if head.cause == FailCause::DeliveryLosses)
+    }
+}
+
 /// The next try of a look-ahead.
 pub(crate) struct LookAheadStep {
     pub(crate) sequence: Sequence,
@@ -107,11 +116,8 @@ impl Interface {
             return false;
         };
         let look_ahead = destination.extension.look_ahead.as_ref();
-        let follows_loss = look_ahead.is_some_and(|look_ahead| {
-            destination.holder.is_none()
-                && look_ahead.repeats == 0
-                && matches!(&look_ahead.refused[..], [head] if head.cause == FailCause::DeliveryLosses)
-        });
+        let follows_loss =
+            destination.holder.is_none() && look_ahead.is_some_and(LookAhead::follows_loss);
         !follows_loss
             && destination.checkpoint < position
             && self.look_ahead_try(number) > Some(position)

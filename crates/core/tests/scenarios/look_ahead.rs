@@ -147,6 +147,23 @@ fn a_position_in_front_of_the_try_counts_only_after_the_loss_of_the_head() {
 }
 
 #[test]
+fn a_position_in_front_of_the_try_does_not_count_once_a_consumer_may_have_that_try() {
+    play(
+        "
+        raise                       -> done
+        interface lab breaker=5 delivery_losses=1 granted -> version 1
+        ingest one,two              -> 1, 2
+        end default lost=1          -> done
+        grant default               -> epoch 4 after 0
+        end default                 -> done
+        grant default position=1    -> epoch 5 after 0
+        ack default 2               -> checkpoint 2
+        dead_letters                -> 1/default DeliveryLosses
+    ",
+    );
+}
+
+#[test]
 fn canceling_the_message_being_tried_fails_those_in_front_of_it() {
     play_on(
         &mut refused("", 3),
