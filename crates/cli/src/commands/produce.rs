@@ -157,7 +157,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         () = signals.recv() => {
             // Ignore errors and the timeout: messages that remain unanswered are reported below.
             run.verdicts.stop_waiting();
-            let _ = timeout(EXPLAIN_WAIT_AFTER, run.await_responses(0)).await;
+            let _ = timeout(EXPLAIN_WAIT_AFTER, run.report_all()).await;
             run.bar.finish_and_clear();
             let stored = run.verdicts.stored.iter().map(|input| input.label.as_str());
             let labels: Vec<_> = stored.chain(run.waiting.iter().map(|input| input.label.as_str())).collect();
@@ -364,6 +364,13 @@ impl ProduceRun {
             }
         }
         self.await_responses(self.unanswered_max).await
+    }
+
+    /// Reports every message that was sent. The stored ones come first, because the others may wait indefinitely for
+    /// room in the interface, and a rejection that is not fetched leaves no trace in the status.
+    async fn report_all(&mut self) -> Result<()> {
+        self.report_stored().await?;
+        self.await_responses(0).await
     }
 
     /// Processes responses, oldest first, until at most `unanswered` messages remain in flight.
