@@ -201,6 +201,9 @@ struct UnansweredInput {
     label: String,
     message_id: Uuid,
     receipt: Receipt,
+    /// The response, while the verdicts of earlier messages are awaited. An interrupt can end that wait, and a receipt
+    /// gives its response only once.
+    refusal: Option<SendError>,
 }
 
 #[derive(Default, Serialize)]
@@ -357,6 +360,7 @@ impl ProduceRun {
                 label,
                 message_id,
                 receipt,
+                refusal: None,
             }),
             Err(error) => {
                 self.progress.handle_refusal(&label);
@@ -378,14 +382,7 @@ impl ProduceRun {
         while self.waiting.len() > unanswered {
             // Keep the message in the queue until the outcome is known, so that an interrupt reports the message as
             // unanswered.
-            let answer =
-                match timeout(EXPLAIN_WAIT_AFTER, self.waiting[0].receipt.with_original()).await {
-                    Ok(answer) => answer,
-                    Err(_) => {
-                        self.explain_wait(&self.waiting[0].label).await;
-                        self.waiting[0].receipt.with_original().await
-                    }
-                };
+            let answer = self.first_answer().await;
             let first = &self.waiting[0];
             let UnansweredInput {
                 number, message_id, ..
@@ -404,8 +401,12 @@ impl ProduceRun {
                     };
                     self.verdicts.stored.push(input);
                 }
-                Err(error) => {
+                Err(error) if !self.verdicts.stored.is_empty() => {
+                    self.waiting[0].refusal = Some(error);
                     self.report_stored().await?;
+                    continue;
+                }
+                Err(error) => {
                     self.progress
                         .handle_send_error(&label, number, message_id, &error);
                     self.record_send_error(&label, Some(message_id), error)?;
@@ -420,6 +421,19 @@ impl ProduceRun {
             self.report_stored().await?;
         }
         Ok(())
+    }
+
+    /// Waits for the response to the oldest message in flight, and explains a long wait.
+    async fn first_answer(&mut self) -> Result<(Accepted, Original), SendError> {
+        let first = &mut self.waiting[0];
+        if let Some(error) = first.refusal.take() {
+            return Err(error);
+        }
+        if let Ok(answer) = timeout(EXPLAIN_WAIT_AFTER, first.receipt.with_original()).await {
+            return answer;
+        }
+        self.explain_wait(&self.waiting[0].label).await;
+        self.waiting[0].receipt.with_original().await
     }
 
     /// Waits for the verdicts of the stored messages, and reports each as accepted or rejected.
