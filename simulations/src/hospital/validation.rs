@@ -179,7 +179,9 @@ pub(super) async fn receive(hospital: Rc<Hospital>) -> turmoil::Result {
                 delivery.reject("no such patient")?;
                 continue;
             }
-            order.times_filed += u32::from(filed.insert(delivery.sequence()));
+            if filed.insert(delivery.sequence()) {
+                order.times_filed += 1;
+            }
         }
         delivery.ack();
     }
