@@ -20,8 +20,8 @@ impl CommandContext<'_> {
     }
 
     /// Deletes the expired deduplication entries, payloads and records of finished messages. Everything that
-    /// deduplication still needs is kept, as is the history of every dead letter that does not expire. A large amount takes several
-    /// commands; see [`State::forgettable`](crate::State::forgettable).
+    /// deduplication still needs is kept, as is the history of every dead letter that does not expire. A large amount
+    /// takes several commands; see [`State::forgettable`](crate::State::forgettable).
     pub(super) fn forget_finished(&mut self, command: &ForgetFinished) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         if context.interface.is_held() {

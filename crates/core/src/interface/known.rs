@@ -102,6 +102,10 @@ impl Interface {
         }
         let mut variants = self.variants.of(sent.message_id);
         let (sequence, same) = variants.find(|(_, variant)| variant.digest == sent.digest)?;
+        // A late copy of an earlier version must not take an accepted correction out of the status.
+        if dead_letter.is_some() && sequence != newest {
+            return None;
+        }
         let rejection = same.rejection?;
         let is_replay = sent.session.is_some_and(|(id, received)| {
             let known = self.sessions.iter().find(|session| session.id == id);

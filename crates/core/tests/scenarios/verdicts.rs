@@ -112,6 +112,21 @@ fn a_repeat_of_an_accepted_message_stays_in_the_status_until_an_operator_decides
 }
 
 #[test]
+fn a_repeat_of_an_earlier_version_leaves_the_dead_letter_of_its_correction() {
+    on_strict_interface(
+        "",
+        "
+        ingest x awaits         -> 1
+        reject 1 check          -> done
+        ingest x payload=mended -> 2
+        reject 2 check          -> done
+        ingest x awaits         -> 1 again
+        dead_letters            -> 2 FinalRejection
+    ",
+    );
+}
+
+#[test]
 fn a_redrive_that_is_rejected_again_blocks_neither_its_key_nor_a_correction() {
     on_strict_interface(
         "",

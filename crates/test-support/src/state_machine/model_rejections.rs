@@ -177,7 +177,7 @@ impl InterfaceModel {
             let known = self.producers.iter().find(|it| it.name == *name);
             *number == known.map_or(1, |it| it.last + 1)
         });
-        let is_open = dead_letter.is_none_or(|at| self.dead_letter(at).is_some());
+        let is_open = dead_letter.is_none_or(|at| same == newest && self.dead_letter(at).is_some());
         (is_open && !is_replay && has_next_number)
             .then_some((newest, rejection.dead_letter.is_none()))
     }
