@@ -98,10 +98,10 @@ async fn says(nodes: &Nodes, place: usize, text: &str) {
     eventually(text, said).await;
 }
 
-/// Uses most features of the previous release, with its own command and gateway.
-async fn populate(nodes: &Nodes, prefix: &str) {
+/// Uses most features of the previous release, with its own command and gateway, on a cluster at this feature level.
+async fn populate(nodes: &Nodes, prefix: &str, level: u32) {
     let mut command = tokio::process::Command::new(POPULATE);
-    let level = Previous.level().to_string();
+    let level = level.to_string();
     command.arg(Previous.program()).args([prefix, &level]);
     command.env("ORDO_CLUSTER", nodes.addresses());
     command.stdin(Stdio::null()).kill_on_drop(true);
@@ -147,7 +147,7 @@ async fn replace(nodes: &mut Nodes, name: &str, step: Step) {
     }
     if let Some(leader) = step.then {
         lead(nodes, leader).await;
-        populate(nodes, &format!("{name}-more")).await;
+        populate(nodes, &format!("{name}-more"), Previous.level()).await;
     }
     traffic.goes_on(50).await;
     traffic.finish().await.unwrap();
@@ -308,7 +308,7 @@ async fn upgrade_and_raise(mut nodes: Nodes) {
     all_run(&mut nodes);
     nodes.agree().await;
 
-    populate(&nodes, "raised").await;
+    populate(&nodes, "raised", Current.level()).await;
 
     // Now the earlier version stops, and leaves the data as it is.
     nodes.nodes[0].stop().await.unwrap();
