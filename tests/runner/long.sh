@@ -16,15 +16,16 @@ section_upgrade() {
     previous_clients
 }
 
-# Runs the conformance suite against today's nodes, with the drivers and SDKs of the previous release.
+# Runs the conformance suite against today's nodes, with the drivers and SDKs of the previous release. Those cannot mark a
+# rejection as the application's own.
 previous_clients() (
     local source=$TMPDIR/previous-clients status=0
     mkdir "$source"
     git archive "${releases[0]}" | tar --extract --touch --directory "$source"
     cd "$source" || exit
     drivers
-    conformance python -- "${python_driver[@]}" || status=$?
-    conformance java -- "${java_driver[@]}" || status=$?
+    conformance python --except own_rejection -- "${python_driver[@]}" || status=$?
+    conformance java --except own_rejection -- "${java_driver[@]}" || status=$?
     return "$status"
 )
 

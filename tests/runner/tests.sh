@@ -114,7 +114,7 @@ section_java() { # [MAVEN-ARGUMENT]...
 }
 
 # A test is named DRIVER:CASE.
-conformance() { # DRIVER [-- COMMAND-LINE]
+conformance() { # DRIVER [OPTION...] [-- COMMAND-LINE]
     local name cases=()
     for name in "${only[@]}"; do
         if [[ $name == "$1":* ]]; then cases+=(--only "${name#*:}"); fi

@@ -29,6 +29,9 @@ enum Command {
         /// Run only this case. Can be repeated.
         #[arg(long, value_name = "CASE", value_parser = case_names())]
         only: Vec<String>,
+        /// Leave out this case. Can be repeated.
+        #[arg(long, value_name = "CASE", value_parser = case_names())]
+        except: Vec<String>,
         /// Also write the results to this file, as JUnit XML.
         #[arg(long, value_name = "FILE")]
         junit: Option<PathBuf>,
@@ -56,13 +59,14 @@ async fn run(command: Command) -> Result<()> {
     match command {
         Command::Run {
             only,
+            except,
             junit,
             mut driver,
         } => {
             if driver.is_empty() {
                 driver = driver::command_line(None)?;
             }
-            suite::run(&only, driver, junit.as_deref()).await
+            suite::run(&only, &except, driver, junit.as_deref()).await
         }
         Command::Driver { broken } => {
             let logs = tracing_subscriber::fmt().with_writer(std::io::stderr);

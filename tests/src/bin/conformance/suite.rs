@@ -30,11 +30,19 @@ struct Job {
     has_passed: Cell<bool>,
 }
 
-/// Runs the cases in `only`, or all if it is empty.
-pub async fn run(only: &[String], command_line: Vec<String>, junit: Option<&Path>) -> Result<()> {
+/// Runs the cases in `only`, or all if it is empty, apart from those in `except`.
+pub async fn run(
+    only: &[String],
+    except: &[String],
+    command_line: Vec<String>,
+    junit: Option<&Path>,
+) -> Result<()> {
     let command_line: Rc<[String]> = command_line.into();
     let driver = Driver::start(&command_line)?;
-    let is_selected = |case: &&Definition| only.is_empty() || only.iter().any(|it| it == case.name);
+    let is_selected = |case: &&Definition| {
+        let is_in = |names: &[String]| names.iter().any(|it| it == case.name);
+        (only.is_empty() || is_in(only)) && !is_in(except)
+    };
     let jobs = cases::ALL.iter().filter(is_selected).map(|case| Job {
         case,
         name: case.name.to_owned(),
