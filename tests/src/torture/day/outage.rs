@@ -66,6 +66,12 @@ impl Outage {
         let is_right = match critical[..] {
             [] => !is_total || !is_noticed && elapsed < NOTICED_WITHIN,
             [problem] => self.is_shown_by(problem),
+            // Between two crashes the stage has no worker, while the messages that crashed it wait for evidence.
+            [first, second] if self == Self::CrashingRelease => {
+                first["kind"] != second["kind"]
+                    && self.is_shown_by(first)
+                    && self.is_shown_by(second)
+            }
             _ => false,
         };
         ensure!(
