@@ -149,8 +149,6 @@ impl CommandContext<'_> {
                     holder.name
                 );
                 context.count_consumer_loss(number, head, reason, command.excused);
-            } else {
-                context.note_departure(number);
             }
         }
         Ok(Reply::Done)

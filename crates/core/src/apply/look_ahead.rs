@@ -184,17 +184,6 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Notes that a grant has ended without a known loss. The consumer may have been sent the message being tried, for
-    /// example by an earlier leader, so a position that it remembers in front of that message must not count.
-    pub(super) fn note_departure(&mut self, number: DestinationNumber) {
-        let look_ahead = self.destination(number).extension.look_ahead.as_ref();
-        if look_ahead.is_some_and(LookAhead::follows_loss)
-            && self.interface.look_ahead_try(number).is_some()
-        {
-            self.change_look_ahead(number, |look_ahead| look_ahead.repeats = 1);
-        }
-    }
-
     /// Fails the messages before `through` that a look-ahead has stepped over, because the receiver has `through`, as
     /// `by` has established. Must be called before the checkpoint moves there.
     #[inline]

@@ -39,15 +39,6 @@ pub struct RefusedMessage {
     pub reason: String,
 }
 
-impl LookAhead {
-    /// Returns true if only the head has been stepped over, after a loss, and no consumer that is gone can have the
-    /// message being tried.
-    pub(crate) fn follows_loss(&self) -> bool {
-        self.repeats == 0
-            && matches!(&self.refused[..], [head] if head.cause == FailCause::DeliveryLosses)
-    }
-}
-
 /// The next try of a look-ahead.
 pub(crate) struct LookAheadStep {
     pub(crate) sequence: Sequence,
@@ -60,11 +51,11 @@ impl Interface {
     #[must_use]
     #[inline]
     pub fn look_ahead_try(&self, number: DestinationNumber) -> Option<Sequence> {
-        let look_ahead = self.destination(number)?.extension.look_ahead.as_ref()?;
-        let mut refused = look_ahead.refused.iter();
-        let is_needed = refused.any(|refused| self.message_for(number, refused.sequence).is_some());
-        let trying = look_ahead.trying?;
-        (is_needed && self.message_for(number, trying).is_some()).then_some(trying)
+        let destination = self.destination(number)?;
+        let trying = destination.extension.look_ahead.as_ref()?.trying?;
+        let is_message = |sequence| self.message_for(number, Sequence(sequence)).is_some();
+        let mut stepped_over = destination.checkpoint.0 + 1..trying.0;
+        (is_message(trying.0) && stepped_over.any(is_message)).then_some(trying)
     }
 
     /// Returns true if delivery has gone back to the head after the try of a later message.
@@ -108,19 +99,8 @@ impl Interface {
 
     /// Returns true if a position that a consumer presents from memory proves nothing. A client whose acknowledgment of
     /// the message being tried is unconfirmed presents the sequence before it, which has only been stepped over.
-    ///
-    /// After the loss of a consumer with the head, the next one has not been sent that message, and may well have the
-    /// head.
     pub(crate) fn is_stepped_over(&self, number: DestinationNumber, position: Sequence) -> bool {
-        let Some(destination) = self.destination(number) else {
-            return false;
-        };
-        let look_ahead = destination.extension.look_ahead.as_ref();
-        let follows_loss =
-            destination.holder.is_none() && look_ahead.is_some_and(LookAhead::follows_loss);
-        !follows_loss
-            && destination.checkpoint < position
-            && self.look_ahead_try(number) > Some(position)
+        self.look_ahead_try(number) > Some(position)
     }
 
     /// Returns the first released message after `after` that is for this destination and no skip marker.
@@ -199,10 +179,6 @@ impl Interface {
         number: DestinationNumber,
         refused: &[RefusedMessage],
     ) -> Option<Sequence> {
-        let is_final = |refused: &RefusedMessage| refused.cause.is_final_rejection();
-        if !self.goes_on_after_failure(number) && !refused.iter().all(is_final) {
-            return None;
-        }
         let config = &self.config.destinations[usize::from(number.0)];
         let destination = &self.destinations[usize::from(number.0)];
         // A final rejection holds no key, and counts toward no limit.
@@ -213,10 +189,11 @@ impl Interface {
         };
         let count = failures().count();
         let in_a_row = destination.extension.failures_in_a_row as usize + count;
-        let reaches_limit = (1..=in_a_row).contains(&(config.halt_after_failures as usize))
+        let stops = !self.goes_on_after_failure(number)
+            || (1..=in_a_row).contains(&(config.halt_after_failures as usize))
             || self.dead_letters_full()
             || self.dead_letters.capped_len() + count > self.config.dead_letters_max as usize;
-        if refused.len() > LOOK_AHEAD_MAX || count > 0 && reaches_limit {
+        if refused.len() > LOOK_AHEAD_MAX || count > 0 && stops {
             return None;
         }
         let mut held = Vec::new();

@@ -127,38 +127,38 @@ fn a_position_beyond_the_head_fails_what_was_stepped_over() {
 }
 
 #[test]
-fn a_position_in_front_of_the_try_counts_only_after_the_loss_of_the_head() {
-    play_on(
-        &mut refused("", 2),
-        "grant default position=1 -> epoch 4 after 0 \n trying default -> 2",
-    );
-    play(
+fn a_remembered_position_in_front_of_the_try_acknowledges_nothing() {
+    for (failure, cause) in [
+        ("refused default 1 -> checkpoint 0", "DeliveryRejected"),
+        ("end default lost=1 -> done", "DeliveryLosses"),
+    ] {
+        play(&format!(
+            "
+            raise                       -> done
+            interface lab breaker=5 delivery_losses=1 granted -> version 1
+            ingest one,two              -> 1, 2
+            {failure}
+            grant default position=1    -> epoch 4 after 0
+            ack default 2               -> checkpoint 2
+            dead_letters                -> 1/default {cause}
         "
-        raise                       -> done
-        interface lab breaker=5 delivery_losses=1 granted -> version 1
-        ingest one,two              -> 1, 2
-        end default lost=1          -> done
-        trying default              -> 2
-        grant default position=1    -> epoch 5 after 1
-        see default                 -> 2
-        dead_letters                ->
-    ",
-    );
+        ));
+    }
 }
 
 #[test]
-fn a_position_in_front_of_the_try_does_not_count_once_a_consumer_may_have_that_try() {
+fn a_message_that_was_left_out_is_not_sent_behind_the_try() {
     play(
         "
-        raise                       -> done
-        interface lab breaker=5 delivery_losses=1 granted -> version 1
-        ingest one,two              -> 1, 2
-        end default lost=1          -> done
-        grant default               -> epoch 4 after 0
-        end default                 -> done
-        grant default position=1    -> epoch 5 after 0
-        ack default 2               -> checkpoint 2
-        dead_letters                -> 1/default DeliveryLosses
+        raise                   -> done
+        interface lab breaker=5 delivery_on_failure=hold:key granted -> version 1
+        ingest new,change key=k -> 1, 2
+        ingest other key=o      -> 3
+        refused default 1       -> checkpoint 0
+        cancel 1/default        -> done
+        trying default          -> 3
+        ack default 3           -> checkpoint 3
+        dead_letters            -> 2/default DeliveryRejected
     ",
     );
 }
