@@ -99,7 +99,12 @@ impl Trial {
         passes: PassIndexes,
     ) -> bool {
         if !self.has_failed() {
-            self.failed_index = index;
+            // Passes that have cleared the breaker earlier in this entry came before the failure.
+            self.failed_index = if passes.began < index {
+                index
+            } else {
+                index + 1
+            };
         }
         let has_passed = passes.began >= self.failed_index;
         let is_proven = self.has_witness || has_passed && passes.reported <= began_index;
@@ -163,5 +168,22 @@ impl Interface {
         later
             .take(OVERTAKERS_EXAMINED)
             .any(|slot| slot.passed_stage_of(failed) >= Some(since_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_before_the_first_failure_is_no_evidence_even_in_the_same_entry() {
+        let passes = PassIndexes {
+            began: 7,
+            reported: 7,
+        };
+        let mut trial = Trial::NONE;
+        for indexes in [(6, 7), (7, 8), (8, 9)] {
+            assert!(!trial.note_failure(Setback::Retry, indexes, passes));
+        }
     }
 }
