@@ -149,13 +149,10 @@ impl SilenceSampler {
             let before = earlier.destinations.get(&key);
             let answers = answers_at(destination);
             let new_answers = answers.abs_diff(before.map_or(0, |before| before.answers));
-            let earlier_ms = if new_answers == 0 {
-                before.and_then(|before| before.sent_ms)
-            } else {
-                None
-            };
+            let earlier_ms = before.and_then(|before| before.sent_ms);
+            let unanswered_ms = if new_answers == 0 { earlier_ms } else { None };
             let messages = messages_with_consumer(interface, number, destination, view);
-            let sent_ms = (messages > 0).then(|| self.advance(earlier_ms));
+            let sent_ms = (messages > 0).then(|| self.advance(unanswered_ms));
             if answers > 0 || messages > 0 {
                 self.sample
                     .destinations
