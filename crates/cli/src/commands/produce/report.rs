@@ -103,9 +103,14 @@ impl ProduceRun {
             self.progress.handle_rejection(label, self.is_numbered);
             self.worst
                 .get_or_insert_with(|| anyhow!("{label}: #{sequence} was rejected"));
-            warn(
-                "which a stage has finally rejected (`ordo message show` says why); correct its contents and send it again",
-            );
+            let how = if self.is_numbered {
+                " under a new --producer name"
+            } else {
+                ""
+            };
+            warn(&format!(
+                "which a stage has finally rejected (`ordo message show` says why); correct its contents and send it again{how}"
+            ));
         } else if original.is_unreadable {
             warn("whose history the node could not read; a stage may have rejected it");
         } else if original.is_discarded {
