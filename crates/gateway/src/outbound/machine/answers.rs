@@ -258,7 +258,15 @@ impl SendMachine {
         let mut pause_max = self.limits.pause_max;
         let meaning = match (reply.verdict(&self.to), self.to.on_ae, self.to.on_ar) {
             (AckVerdict::Reject, _, Some(meaning)) => meaning,
-            (AckVerdict::Reject, ..) if reply.ack.is_outage => OnReply::Unavailable,
+            (AckVerdict::Reject, ..) if reply.ack.is_outage && !job.needs_evidence => {
+                OnReply::Unavailable
+            }
+            (AckVerdict::Reject, ..)
+                if reply.ack.is_outage && self.count_internal_error(id, job, reply) =>
+            {
+                pause_max = SUSPECT_PAUSE_MAX;
+                OnReply::Unavailable
+            }
             (AckVerdict::Reject, ..) => OnReply::Reject,
             (_, None | Some(OnReply::AcceptWarnings), _)
                 if reply.ack.is_outage && self.count_internal_error(id, job, reply) =>

@@ -540,6 +540,19 @@ fn a_look_ahead_during_internal_errors_can_return_to_the_head() {
 }
 
 #[test]
+fn a_rejection_with_an_internal_error_is_left_to_the_cluster_after_five_minutes() {
+    for (needs_evidence, later) in [(true, "reject"), (false, "unavailable")] {
+        let mut script = Script::new("");
+        script.needs_evidence = needs_evidence;
+        for (seconds, expected) in [(0, "unavailable"), (300, later)] {
+            script.wait(seconds);
+            script.deliver(0, 1, "");
+            assert_eq!(script.reply(0, &format!("AR|1{INTERNAL_ERROR}")), expected);
+        }
+    }
+}
+
+#[test]
 fn an_acceptance_by_another_table_for_the_address_shows_that_there_is_no_outage() {
     let mut script = Script::new("");
     let mut other = Script::new("");
