@@ -452,7 +452,12 @@ impl Card for Interface {
             ("retention", self.retention_text()),
             (
                 "originals",
-                if self.keep_original { "kept" } else { "" }.to_owned(),
+                if self.keep_original && self.keep_payload_hours > 0 {
+                    "kept"
+                } else {
+                    ""
+                }
+                .to_owned(),
             ),
             ("kept headers", self.kept_headers.join(", ")),
             ("indexed", self.found_by()),
