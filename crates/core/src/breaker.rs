@@ -118,11 +118,11 @@ impl Breaker {
         self.has_many_failures(now) && !self.is_confined()
     }
 
-    /// Returns true if the dependency [is failing](Self::is_failing), and at most four messages have passed since its
-    /// last failure.
+    /// Returns true if the dependency [is failing](Self::is_failing), and ten of its failures have come after the last
+    /// five messages that passed in a row.
     #[must_use]
     pub fn keeps_failing(&self, now: ClusterTime) -> bool {
-        self.is_failing(now) && !self.failures.have_stopped()
+        self.is_failing(now) && self.failures.are_ongoing()
     }
 
     pub(crate) fn has_many_failures(&self, now: ClusterTime) -> bool {
@@ -184,8 +184,12 @@ impl Breaker {
     }
 
     /// Closes the breaker by dropping the evidence of an outage, after enough messages have passed to show that the
-    /// failures are not an ongoing outage.
-    pub(crate) fn close(&mut self) {
+    /// failures are not an ongoing outage. With a log `index`, that counts as a new pass there: all tries of a batch
+    /// begin before its first failure, but so many passes are no stragglers.
+    pub(crate) fn close(&mut self, index: Option<u64>) {
+        if let Some(index) = index {
+            self.passes.note_pass(index, index);
+        }
         self.evidence = OutageEvidence::default();
         self.review_casualties();
     }

@@ -162,10 +162,15 @@ pub const PROBE_MS: u64 = 15_000;
 pub const LOSS_REST_MS: u64 = 300_000;
 /// The number of messages behind a failed one in a stage that are searched for one that has passed.
 pub const OVERTAKERS_EXAMINED: usize = 1_024;
+/// The number of an interface's messages in a stage that may fail after being overtaken, although they have opened the
+/// circuit breaker.
+pub const BAD_RUN_MAX: usize = 20;
 /// The number of look-ahead tries that a receiver gets however long they take.
 pub const LOOK_AHEAD_MIN: usize = 4;
 /// The number of look-ahead tries that a receiver gets while they take less than [`LOOK_AHEAD_SPENT_MS`] in all.
 pub const LOOK_AHEAD_MAX: usize = 20;
+/// The number of messages that a look-ahead may step over although each has crashed its consumer.
+pub const LOOK_AHEAD_LOST_MAX: usize = 2;
 /// The time after which a receiver gets no look-ahead tries beyond [`LOOK_AHEAD_MIN`], in milliseconds.
 pub const LOOK_AHEAD_SPENT_MS: u64 = 2_000;
 /// The time after which a receiver that has accepted nothing gets look-ahead tries again, in milliseconds.

@@ -23,6 +23,9 @@ struct FailedTry {
     message: DeadLetterKey,
     earlier: EarlierTries,
     overtaking: OvertakeCounts,
+    /// True if the message is one of a few that later messages of their interface have overtaken, and no try has passed
+    /// since. These do not keep the breaker open, because nothing else may come to close it.
+    is_of_short_run: bool,
     max_attempts: u32,
     /// True if the message would fail now, but nothing shows that the dependency works.
     lacks_evidence: bool,
@@ -105,9 +108,14 @@ impl InterfaceContext<'_> {
             );
         }
         let now = self.clock.cluster_time;
+        let clearing_index = self.weighs_evidence().then_some(index);
         let breaker = self.touch_breaker(failed.dependency);
         if !is_first && breaker.extension.doubt.clear_overtaken(rules, now) {
-            breaker.close();
+            breaker.close(clearing_index);
+        }
+        if failed.is_of_short_run {
+            breaker.evidence.dismiss(message.0);
+            is_evidence = false;
         }
         if is_evidence && clears_failures {
             if breaker.evidence.is_empty() {
@@ -306,11 +314,7 @@ impl InterfaceContext<'_> {
         let doubt = &mut breaker.extension.doubt;
         let has_failures = doubt.has_failures();
         if clears_failures && doubt.count_passes(rules, messages, began_index, now) {
-            breaker.close();
-            // All tries of a batch begin before its first failure, but so many passes are no stragglers.
-            if weighs_evidence && has_failures {
-                breaker.passes.note_pass(index, index);
-            }
+            breaker.close((weighs_evidence && has_failures).then_some(index));
         }
         breaker
             .unavailable_index

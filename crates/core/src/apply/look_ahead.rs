@@ -7,14 +7,15 @@
 //! 2. The receiver refuses 8 too, which makes 9 the message to try.
 //! 3. If it accepts 9, then 7 and 8 become dead letters. If it refuses 9, delivery goes back to 7.
 //!
-//! Without a refusal, the receiver may have 9, and must not get 7 afterward. So 9 is tried until it has an answer.
+//! Without a refusal, the receiver may have 9, and must not get 7 afterward. So 9 is tried until it has an answer,
+//! or has crashed its consumer three times, which counts as a refusal.
 
 use super::InterfaceContext;
 use super::give_up::RejectionTrigger;
 use crate::command::{AnswerKind, ReceiverReply};
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
 use crate::interface::{Decider, FailCause, LookAhead, RefusedMessage, ReplyKind, TryKind};
-use crate::limits::HOLD_MS;
+use crate::limits::{HOLD_MS, LOSSES_DEFAULT, PAUSE_MS_DEFAULT};
 
 /// The reason in the dead letter of a message that a look-ahead left out for a key hold that then did not begin.
 const NOT_TRIED: &str = "it was not tried because an earlier message of its key was refused";
@@ -44,8 +45,16 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Notes a refusal of the head for which evidence is lacking, and tries a later message if the bounds allow that.
+    /// Tries a later message after an excused refusal of the head, if the bounds allow that.
     pub(super) fn begin_look_ahead(&mut self, number: DestinationNumber, head: RefusedMessage) {
+        let now = self.clock.cluster_time;
+        if self.destination(number).extension.look_ahead.is_none()
+            && !self
+                .interface
+                .may_begin_look_ahead(number, self.breakers, now)
+        {
+            return;
+        }
         self.change_look_ahead(number, |look_ahead| {
             look_ahead.trying = None;
             match look_ahead.refused.first_mut() {
@@ -62,9 +71,10 @@ impl InterfaceContext<'_> {
         let Some(step) = self.interface.next_look_ahead(number, self.breakers, now) else {
             return false;
         };
+        let mut repeated = 0;
         self.change_look_ahead(number, |look_ahead| {
             if step.starts_again {
-                look_ahead.refused.truncate(1);
+                repeated = look_ahead.refused.split_off(1).len() as u32;
             }
             *look_ahead = LookAhead {
                 refused: std::mem::take(&mut look_ahead.refused),
@@ -74,7 +84,9 @@ impl InterfaceContext<'_> {
             };
         });
         let dependency = self.destination(number).dependency;
-        self.touch_breaker(dependency).passes.count_try(now);
+        let passes = &mut self.touch_breaker(dependency).passes;
+        passes.refund_tries(repeated);
+        passes.count_try(now);
         self.deliver_again(number);
         true
     }
@@ -129,6 +141,11 @@ impl InterfaceContext<'_> {
             cause,
             reason,
         };
+        self.step_on(number, refused, after_ms);
+    }
+
+    /// Steps over the message that was being tried, or else goes back to the head after a pause of `after_ms`.
+    fn step_on(&mut self, number: DestinationNumber, refused: RefusedMessage, after_ms: u64) {
         let now = self.clock.cluster_time;
         let mut spent_ms = 0;
         self.change_look_ahead(number, |look_ahead| {
@@ -167,7 +184,18 @@ impl InterfaceContext<'_> {
             cause: FailCause::DeliveryLosses,
             reason,
         };
-        if excused || !self.is_fatal_loss_at(number, &failed, losses) {
+        if excused {
+            return;
+        }
+        if !self.is_fatal_loss_at(number, &failed, losses) {
+            // A consumer that had accepted the message would hardly go on crashing with it.
+            let destination = self.destination(number);
+            if losses >= LOSSES_DEFAULT
+                && destination.extension.standing.waiter.is_some()
+                && destination.extension.trial.excuse.is_excused()
+            {
+                self.step_on(number, failed, PAUSE_MS_DEFAULT);
+            }
             return;
         }
         self.fail_stepped_over(number, sequence, Decider::AttemptLimit);

@@ -322,6 +322,11 @@ impl InterfaceContext<'_> {
             return false;
         }
         let holds_key = self.interface.config.hold_key && slot.key().is_some();
+        let reason = if slot.current_waiter().is_some() && slot.trial().has_failed() {
+            "an operator skipped it after it had failed; its history has the reason"
+        } else {
+            "an operator skipped it after it was reported unavailable"
+        };
         self.clear_suspect(assigned);
         self.end_probe(assigned);
         self.end_pause(assigned.stage);
@@ -337,7 +342,7 @@ impl InterfaceContext<'_> {
         }
         let failure = MessageFailure {
             cause: FailCause::Rejected,
-            reason: "an operator skipped it after it was reported unavailable".to_owned(),
+            reason: reason.to_owned(),
         };
         self.fail_message(sequence, failure);
         true

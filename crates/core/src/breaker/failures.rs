@@ -97,6 +97,17 @@ impl PermanentFailures {
         self.passed_since_failure() > DENSE_DISTANCE_MAX
     }
 
+    /// Returns true if enough failures for an alarm have come since failures [last stopped](Self::have_stopped). One
+    /// invalid message after an incident therefore does not bring its alarm back.
+    pub(super) fn are_ongoing(&self) -> bool {
+        let outcomes = self.last.iter().rev().map(|(_, outcome)| *outcome);
+        let later = std::iter::once(self.outcomes + 1).chain(outcomes.clone());
+        let dense = outcomes
+            .zip(later)
+            .take_while(|(outcome, later)| later - outcome - 1 <= DENSE_DISTANCE_MAX);
+        dense.count() as u64 >= ALARM_FAILURES_MIN
+    }
+
     /// Counts a failure toward the failure rate only. Called directly for a failure that leaves no dead letter, and so
     /// cannot become a casualty of an outage.
     pub(crate) fn count_in_rate(&mut self, message: TriedMessage, now: ClusterTime) {

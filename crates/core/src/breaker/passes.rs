@@ -5,13 +5,17 @@
 
 use super::TriedMessage;
 use crate::ids::ClusterTime;
-use crate::limits::{LOOK_AHEAD_AGAIN_MS, LOOK_AHEAD_MAX, LOOK_AHEAD_MIN, LOOK_AHEAD_SPENT_MS};
+use crate::limits::{
+    LOOK_AHEAD_AGAIN_MS, LOOK_AHEAD_MAX, LOOK_AHEAD_MIN, LOOK_AHEAD_SPENT_MS, PROBE_MS,
+};
 use serde::{Deserialize, Serialize};
 
 /// The last pass at a dependency, and what has happened since. Since feature level 10.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinceLastPass {
     pub(crate) last: PassIndexes,
+    /// When a destination's head first failed after the last pass.
+    failing_since: Option<ClusterTime>,
     lost: LostMessages,
     /// The log index of the first loss in `lost`. A pass whose try began earlier says nothing about the crashes.
     lost_index: u64,
@@ -61,6 +65,16 @@ impl SinceLastPass {
         };
     }
 
+    pub(crate) fn note_failure(&mut self, now: ClusterTime) {
+        self.failing_since.get_or_insert(now);
+    }
+
+    /// Returns true if heads have been failing for `PROBE_MS` without a pass, which rules out a partial outage.
+    pub(crate) fn is_at_standstill(&self, now: ClusterTime) -> bool {
+        self.failing_since
+            .is_some_and(|since| now >= since.after_ms(PROBE_MS))
+    }
+
     pub(crate) fn note_loss(&mut self, message: TriedMessage, index: u64) {
         if !self.has_losses() {
             self.lost_index = index;
@@ -85,12 +99,17 @@ impl SinceLastPass {
     }
 
     pub(crate) fn count_try(&mut self, now: ClusterTime) {
-        if self.tries == 0 || self.has_expired(now) {
+        if self.tries == 0 && self.spent_ms == 0 || self.has_expired(now) {
             self.tries_since = now;
             self.tries = 0;
             self.spent_ms = 0;
         }
         self.tries += 1;
+    }
+
+    /// Takes back the tries of messages that a look-ahead is about to try again, so that each message counts once.
+    pub(crate) const fn refund_tries(&mut self, tries: u32) {
+        self.tries = self.tries.saturating_sub(tries);
     }
 
     pub(crate) const fn count_time(&mut self, spent_ms: u64) {

@@ -7,7 +7,9 @@
 use super::{Destination, Excuse, FailCause, Interface, Setback, Slot};
 use crate::breaker::Breakers;
 use crate::ids::{ClusterTime, DestinationNumber, Incarnation, Sequence};
-use crate::limits::{LOOK_AHEAD_AGAIN_MS, LOOK_AHEAD_MAX, PASSED_AT_ONCE, PROBE_MS};
+use crate::limits::{
+    LOOK_AHEAD_AGAIN_MS, LOOK_AHEAD_LOST_MAX, LOOK_AHEAD_MAX, PASSED_AT_ONCE, PROBE_MS,
+};
 use serde::{Deserialize, Serialize};
 
 /// The messages that a destination has stepped over, and the one that it tries. The list outlives the return to the
@@ -77,9 +79,52 @@ impl Interface {
         breakers: &Breakers,
         now: ClusterTime,
     ) -> bool {
+        let has_state = self
+            .destination(number)
+            .is_some_and(|destination| destination.extension.look_ahead.is_some());
         self.excused_at(number).is_some()
             && self.look_ahead_try(number).is_none()
-            && self.next_look_ahead(number, breakers, now).is_some()
+            && if has_state {
+                self.next_look_ahead(number, breakers, now).is_some()
+            } else {
+                self.may_begin_look_ahead(number, breakers, now)
+            }
+    }
+
+    /// Returns true if the head's last failure and the receiver's bound allow a look-ahead, and a message waits behind
+    /// the head.
+    pub(crate) fn may_begin_look_ahead(
+        &self,
+        number: DestinationNumber,
+        breakers: &Breakers,
+        now: ClusterTime,
+    ) -> bool {
+        let head = self.destinations[usize::from(number.0)].checkpoint.next();
+        self.allows_look_ahead(number, breakers, now)
+            && self.next_message_for(number, head).is_some()
+    }
+
+    /// Returns true if the head's last failure and the receiver's bound allow one more try of a later message. An open
+    /// breaker does so only once nothing has passed for a while, since five bad heads would otherwise stop it for good.
+    fn allows_look_ahead(
+        &self,
+        number: DestinationNumber,
+        breakers: &Breakers,
+        now: ClusterTime,
+    ) -> bool {
+        let destination = &self.destinations[usize::from(number.0)];
+        let trial = destination.extension.trial;
+        breakers.get(destination.dependency).is_some_and(|breaker| {
+            let is_due = match trial.excuse {
+                Excuse::None => false,
+                Excuse::OpenBreaker => breaker.passes.is_at_standstill(now),
+                Excuse::NoEvidence => true,
+            };
+            is_due
+                && breaker
+                    .passes
+                    .allows_look_ahead(trial.last == Setback::Loss, now)
+        })
     }
 
     /// Returns true if a receiver's stored position shows that it has accepted a message during a look-ahead, whatever
@@ -143,13 +188,8 @@ impl Interface {
         breakers: &Breakers,
         now: ClusterTime,
     ) -> Option<LookAheadStep> {
-        let destination = self.destination(number)?;
-        let trial = destination.extension.trial;
-        let look_ahead = destination.extension.look_ahead.as_ref()?;
-        let allowance = &breakers.get(destination.dependency)?.passes;
-        if trial.excuse != Excuse::NoEvidence
-            || !allowance.allows_look_ahead(trial.last == Setback::Loss, now)
-        {
+        let look_ahead = self.destination(number)?.extension.look_ahead.as_ref()?;
+        if !self.allows_look_ahead(number, breakers, now) {
             return None;
         }
         let untried = self.message_after_refused(number, &look_ahead.refused);
@@ -193,7 +233,13 @@ impl Interface {
             || (1..=in_a_row).contains(&(config.halt_after_failures as usize))
             || self.dead_letters_full()
             || self.dead_letters.capped_len() + count > self.config.dead_letters_max as usize;
-        if refused.len() > LOOK_AHEAD_MAX || count > 0 && stops {
+        let lost = refused
+            .iter()
+            .filter(|refused| refused.cause == FailCause::DeliveryLosses);
+        if refused.len() > LOOK_AHEAD_MAX
+            || lost.count() > LOOK_AHEAD_LOST_MAX
+            || count > 0 && stops
+        {
             return None;
         }
         let mut held = Vec::new();

@@ -8,11 +8,11 @@
 //! index 120. The failure of 7 at index 130 proves nothing, because that try began during the outage. Its next failure
 //! does.
 
-use super::{Destination, Interface, Slot};
+use super::{Destination, Interface, Slot, Status};
 use crate::breaker::PassIndexes;
 use crate::config::{OnFailure, OnReject};
 use crate::ids::{DestinationNumber, Sequence, WallTime};
-use crate::limits::{LOOK_AHEAD_MAX, OVERTAKERS_EXAMINED};
+use crate::limits::{BAD_RUN_MAX, LOOK_AHEAD_MAX, OVERTAKERS_EXAMINED};
 use serde::{Deserialize, Serialize};
 
 /// What is known about the failures of a message in its stage, or of a destination's head. Since feature level 10.
@@ -156,6 +156,25 @@ impl Interface {
             .0
             .saturating_sub(destination.checkpoint.next().0);
         self.config.draining && behind <= LOOK_AHEAD_MAX as u64
+    }
+
+    /// Returns true if a failed message was overtaken without a pass since, and is one of at most `BAD_RUN_MAX` messages
+    /// of the interface in its stage. An outage in the middle of a large batch leaves more.
+    pub(crate) fn is_of_short_run(&self, sequence: Sequence) -> bool {
+        let Some(failed) = self.slot(sequence) else {
+            return false;
+        };
+        let trial = failed.trial();
+        let unreleased =
+            (self.watermark.0 + 1..).map_while(|sequence| self.slot(Sequence(sequence)));
+        let in_stage = unreleased
+            .take(OVERTAKERS_EXAMINED)
+            .filter(|slot| slot.status == Status::Pending && slot.stage == failed.stage);
+        trial.has_failed()
+            && !trial.has_witness
+            && self.needs_evidence_in_stage(failed)
+            && in_stage.take(BAD_RUN_MAX + 1).count() <= BAD_RUN_MAX
+            && self.is_overtaken(sequence, failed)
     }
 
     /// Returns true if a later message has passed the stage that the message `sequence` is in, after that message's

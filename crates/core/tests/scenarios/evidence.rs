@@ -126,6 +126,26 @@ fn a_later_message_is_evidence_unless_it_passed_before_a_deferral() {
 }
 
 #[test]
+fn a_short_run_of_overtaken_messages_fails_although_it_has_opened_the_breaker() {
+    for (bad, released) in [(5, 6), (21, 0)] {
+        let mut site = play(
+            "raise -> done \n interface a stages=check breaker=5 granted -> version 1 \n time +10",
+        );
+        for sequence in 1..=bad + 1 {
+            play_on(&mut site, &format!("ingest {sequence} -> {sequence}"));
+        }
+        play_on(&mut site, &format!("complete {} check -> done", bad + 1));
+        for sequence in (1..=bad).cycle().take(5 * bad as usize) {
+            let slot = site.interface().slot(ordo_core::Sequence(sequence));
+            if slot.is_some_and(|slot| !slot.status.is_final()) {
+                play_on(&mut site, &format!("retry {sequence} check -> done"));
+            }
+        }
+        play_on(&mut site, &format!("watermark -> {released}"));
+    }
+}
+
+#[test]
 fn a_deferral_is_no_pass_and_forgets_earlier_ones() {
     let mut site = stage("");
     play_on(&mut site, "retry 1 check -> done");

@@ -100,10 +100,7 @@ fn a_try_without_a_refusal_is_repeated() {
         crashed default 2               -> checkpoint 0
         end default lost=1              -> done
         grant default                   -> epoch 6 after 0
-        crashed default 2               -> checkpoint 0
-        crashed default 2               -> checkpoint 0
         trying default                  -> 2
-        waiting                         -> lab1
         ack default 2                   -> checkpoint 2
         dead_letters                    -> 1/default DeliveryRejected
     ",
@@ -310,6 +307,79 @@ fn a_crashing_message_is_stepped_over_unless_the_consumer_crashes_on_several() {
         "
         ));
     }
+}
+
+#[test]
+fn two_messages_that_crash_the_consumer_are_stepped_over_and_a_third_leads_back_to_the_head() {
+    for is_outage in [false, true] {
+        let mut lab = play(
+            "
+            raise                       -> done
+            interface lab breaker=5 delivery_losses=3 granted -> version 1
+            ingest a,b,c,d              -> 1, 2, 3, 4
+        ",
+        );
+        for sequence in 1..=if is_outage { 3 } else { 2 } {
+            for _ in 0..3 {
+                play_on(
+                    &mut lab,
+                    &format!("crashed default {sequence} -> checkpoint 0"),
+                );
+            }
+        }
+        play_on(
+            &mut lab,
+            if is_outage {
+                "trying default -> the head \n waiting -> lab1 \n ack default 1 -> checkpoint 1 \n dead_letters ->"
+            } else {
+                "ack default 3 -> checkpoint 3 \n dead_letters -> 1/default DeliveryLosses, 2/default DeliveryLosses"
+            },
+        );
+    }
+}
+
+#[test]
+fn bad_messages_that_arrive_slowly_count_once_each_toward_the_bound() {
+    let mut lab = refused("", 1);
+    for last in 2..=5 {
+        play_on(
+            &mut lab,
+            &format!("time +20000 \n ingest {last} -> {last} \n refused default 1 -> checkpoint 0"),
+        );
+        assert_eq!(refuse_all(&mut lab, 600), (2..=last).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn bad_heads_that_have_opened_the_breaker_are_stepped_over_once_nothing_has_passed_for_a_while() {
+    let mut lab = play("raise -> done");
+    for name in ["a", "b"] {
+        play_on(
+            &mut lab,
+            &format!(
+                "
+                interface {name} breaker=2      -> version 1
+                grant default receiver=lab      -> epoch 1 after 0
+                ingest bad                      -> 1
+                refused default 1               -> checkpoint 0
+            "
+            ),
+        );
+    }
+    play_on(
+        &mut lab,
+        "
+        ingest valid            -> 2
+        time +14999
+        refused default 1       -> checkpoint 0
+        trying default          -> the head
+        time +1
+        refused default 1       -> checkpoint 0
+        ack default 2           -> checkpoint 2
+        use a
+        refused default 1       -> checkpoint 1
+    ",
+    );
 }
 
 #[test]

@@ -128,6 +128,7 @@ impl InterfaceContext<'_> {
             },
             earlier: earlier_tries(attempts, self.head_excused_at(number)),
             overtaking: OvertakeCounts::default(),
+            is_of_short_run: false,
             max_attempts,
             lacks_evidence: is_proven == Some(false),
         };
@@ -187,7 +188,9 @@ impl InterfaceContext<'_> {
         let message = (self.interface.id, key);
         let dependency = self.dependency_at(number);
         let index = self.index;
+        let now = self.clock.cluster_time;
         let passes = &mut self.touch_breaker(dependency).passes;
+        passes.note_failure(now);
         if setback == Setback::Loss {
             passes.note_loss(message, index);
         }
@@ -231,8 +234,7 @@ impl InterfaceContext<'_> {
         !excuse.is_excused()
     }
 
-    /// Makes a destination wait for its dependency after an excused failure, and looks ahead if only evidence is
-    /// lacking.
+    /// Makes a destination wait for its dependency after an excused failure, and looks ahead if it may.
     fn excuse_head(&mut self, number: DestinationNumber, excuse: Excuse, failed: RefusedMessage) {
         let dependency = self.dependency_at(number);
         let destination = self.destination(number);
@@ -248,7 +250,7 @@ impl InterfaceContext<'_> {
         self.await_receiver(number);
         if trial.is_next_try_decisive() {
             self.end_wait_at(number);
-        } else if excuse == Excuse::NoEvidence && failed.sequence == head {
+        } else if trial.has_failed() && failed.sequence == head {
             self.begin_look_ahead(number, failed);
         }
     }

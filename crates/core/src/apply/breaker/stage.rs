@@ -87,7 +87,10 @@ impl InterfaceContext<'_> {
             (Setback::Loss, None) => Excuse::None,
             (Setback::Loss, Some(is_proven)) => self.excuse_last_loss(dependency, is_proven),
             _ => {
+                let is_of_short_run =
+                    last_waiter.is_some() && self.interface.is_of_short_run(sequence);
                 let failed = FailedTry {
+                    is_of_short_run,
                     dependency,
                     message: DeadLetterKey::of(sequence),
                     earlier: earlier_tries(attempts, last_waiter.map(|waiter| waiter.tried_at)),

@@ -217,6 +217,10 @@ fn told_rejections_raise_the_alarm_until_messages_pass_and_leave_nothing_to_send
         assert_eq!(alarm.unwrap().interfaces, 12);
         if passes {
             (0..5).for_each(|_| process(&mut cluster, "ward0", None));
+            assert_eq!(counted_kinds(&cluster), []);
+            // An ordinary invalid order does not bring the alarm back.
+            process_as(&mut cluster, "ward0", Some("no patient"), true);
+            cluster.now_ms += 60_000;
         } else {
             cluster.now_ms += ordo_core::limits::REJECTION_ALARM_MS;
         }
