@@ -10,6 +10,7 @@ use super::plan::{
 };
 use super::record::{COMMIT_MS, SiteMessage, SiteMessageKind, SiteRecord, Try};
 use crate::run::Notes;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::Range;
 
@@ -291,18 +292,20 @@ impl Judge<'_> {
         );
     }
 
-    /// Returns true if `message` failed while the outage's failed first tries outnumbered the successful ones by fewer
-    /// than five. Traffic is random, so in the first seconds of a partial outage far more than the usual 30% of
+    /// Returns true if `message` failed while the interfaces with failed first tries in the outage outnumbered the
+    /// successful first tries by fewer than five. Traffic is random, so in the first seconds of a partial outage far more than the usual 30% of
     /// messages can pass, and then neither of the breaker's rules has to trigger.
     fn has_failed_early(&self, message: &SiteMessage, outage: &Range<u64>) -> bool {
         let until_ms = message.tries.last().map_or(0, |last| last.at_ms);
         let first_tries = self
             .affected()
             .filter(|other| other.kind != SiteMessageKind::Unwanted)
-            .filter_map(|other| other.tries.first());
-        let (failing, passing): (Vec<&Try>, Vec<&Try>) = first_tries
-            .filter(|first| (outage.start..until_ms).contains(&first.at_ms))
-            .partition(|first| first.symptom.is_some());
+            .filter_map(|other| Some((other.interface, other.tries.first()?)))
+            .filter(|(_, first)| (outage.start..until_ms).contains(&first.at_ms));
+        let (failing, passing): (Vec<_>, Vec<_>) =
+            first_tries.partition(|(_, first)| first.symptom.is_some());
+        // One pass strikes out all failures of an interface.
+        let failing: BTreeSet<usize> = failing.iter().map(|(interface, _)| *interface).collect();
         failing.len() < passing.len() + FAILURES
     }
 
@@ -580,8 +583,13 @@ impl Judge<'_> {
             _ => true,
         };
         let next = self.record.later(message).iter().find(|it| it.is_valid());
-        let is_prompt =
-            next.is_none_or(|next| done_ms(message) <= next.sent_ms + ATTEMPTS_MS + PROMPT_MS);
+        let passing_ms = match self.plan.incident {
+            Incident::Batch(batch) => batch.work_ms.1,
+            _ => 0,
+        };
+        let is_prompt = next.is_none_or(|next| {
+            done_ms(message) <= next.sent_ms + passing_ms + ATTEMPTS_MS + PROMPT_MS
+        });
         self.check("a_lone_bad_message_fails", is_usual && is_prompt, message);
         if self.plan.dependency.is_stage() {
             let has_moved = message
