@@ -281,8 +281,12 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn is_acceptance(&self, failed_index: u64, began_index: u64) -> bool {
-        has(Bug::StaleAcceptanceCounts) || Production.is_acceptance(failed_index, began_index)
+    fn index_of_pass(&self, began_index: u64, reported_index: u64) -> u64 {
+        if has(Bug::StaleAcceptanceCounts) {
+            reported_index
+        } else {
+            Production.index_of_pass(began_index, reported_index)
+        }
     }
 
     fn has_too_few_passes(&self, listed: usize, breaker_failures: usize) -> bool {

@@ -140,11 +140,12 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         probe == Some(given)
     }
 
-    /// Returns true if a successful try cancels out an earlier failure for the circuit breaker, which requires that the
-    /// try began after the failure was applied (guarantee 8). Both arguments are log indexes.
+    /// Returns the log index at which a successful try shows that its stage or receiver worked. That is the try's
+    /// beginning, since an outage may have begun before its report (guarantee 8).
     #[must_use]
-    fn is_acceptance(&self, failed_index: u64, began_index: u64) -> bool {
-        failed_index <= began_index
+    fn index_of_pass(&self, began_index: u64, reported_index: u64) -> u64 {
+        let _ = reported_index;
+        began_index
     }
 
     /// Returns true if a breaker is open because too few messages pass: the number of messages' first failures that

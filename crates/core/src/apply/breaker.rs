@@ -299,6 +299,7 @@ impl InterfaceContext<'_> {
         let rules = self.rules;
         let weighs_evidence = self.weighs_evidence();
         let index = self.index;
+        let began_index = rules.index_of_pass(began_index, index);
         let Some(breaker) = self.count_successes(dependency, messages, began_index) else {
             return;
         };
@@ -310,7 +311,7 @@ impl InterfaceContext<'_> {
         {
             breaker.confirm_outage(!weighs_evidence);
         }
-        breaker.evidence.accept(rules, messages, began_index);
+        breaker.evidence.accept(messages, began_index);
         let doubt = &mut breaker.extension.doubt;
         let has_failures = doubt.has_failures();
         if clears_failures && doubt.count_passes(rules, messages, began_index, now) {
@@ -318,7 +319,7 @@ impl InterfaceContext<'_> {
         }
         breaker
             .unavailable_index
-            .take_if(|index| rules.is_acceptance(*index, began_index));
+            .take_if(|index| *index <= began_index);
         if breaker.has_had_waiters {
             self.wake_waiters(dependency);
         }

@@ -164,7 +164,7 @@ impl FailureDiagnosis {
     ) -> bool {
         let tally = &mut self.tally;
         tally.passed += messages;
-        if rules.is_acceptance(tally.first_index, began_index) {
+        if tally.first_index <= began_index {
             tally.streak += messages;
         }
         let needed = PASSES_MIN.max(PASSES_PER_FAILURE * tally.failed);

@@ -65,8 +65,8 @@ impl OutageEvidence {
     /// Each passed message removes all `listed` entries of the oldest listed interface. One success therefore cancels a
     /// burst of bad messages from one sender, while an outage that fails 70% of the messages of many interfaces adds
     /// entries faster than they are removed.
-    pub(crate) fn accept(&mut self, rules: &dyn Rules, messages: u64, began_index: u64) {
-        let disproves = |(_, index): &(TriedMessage, u64)| rules.is_acceptance(*index, began_index);
+    pub(crate) fn accept(&mut self, messages: u64, began_index: u64) {
+        let disproves = |(_, index): &(TriedMessage, u64)| *index <= began_index;
         if self.since_acceptance.first().is_some_and(disproves) {
             self.since_acceptance.clear();
         }

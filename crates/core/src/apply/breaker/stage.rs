@@ -262,13 +262,12 @@ impl InterfaceContext<'_> {
         }
         let began_index = assigned.source.began_index;
         let weighs_evidence = self.weighs_evidence();
-        let rules = self.rules;
         let breaker = self.count_successes(self.dependency_of(assigned), 1, began_index);
         if !weighs_evidence {
             return;
         }
         if let Some(breaker) = breaker {
-            breaker.evidence.accept(rules, 1, began_index);
+            breaker.evidence.accept(1, began_index);
         }
         let trial = Trial::deferred(self.clock.wall_time);
         if let Some(slot) = self.interface.slot_mut(assigned.sequence) {
