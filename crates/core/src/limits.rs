@@ -165,6 +165,8 @@ pub const OVERTAKERS_EXAMINED: usize = 1_024;
 /// The number of an interface's messages in a stage that may fail after being overtaken, although they have opened the
 /// circuit breaker.
 pub const BAD_RUN_MAX: usize = 20;
+/// The number of failures in an open circuit breaker's evidence up to which a destination still looks ahead.
+pub const BAD_HEADS_MAX: usize = 10;
 /// The number of look-ahead tries that a receiver gets however long they take.
 pub const LOOK_AHEAD_MIN: usize = 4;
 /// The number of look-ahead tries that a receiver gets while they take less than [`LOOK_AHEAD_SPENT_MS`] in all.

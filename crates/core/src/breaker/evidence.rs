@@ -7,7 +7,7 @@
 
 use super::TriedMessage;
 use crate::ids::InterfaceId;
-use crate::limits::BREAKER_FAILURES_MAX;
+use crate::limits::{BAD_HEADS_MAX, BREAKER_FAILURES_MAX};
 use crate::rules::Rules;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,11 @@ impl OutageEvidence {
     pub(crate) fn is_open(&self, rules: &dyn Rules, failures: usize) -> bool {
         self.since_acceptance.len() >= failures
             || rules.has_too_few_passes(self.listed.len(), failures)
+    }
+
+    /// Returns true if so few messages have failed that all of them may be bad.
+    pub(crate) fn has_few_failures(&self) -> bool {
+        self.since_acceptance.len().max(self.listed.len()) <= BAD_HEADS_MAX
     }
 
     pub(crate) const fn is_empty(&self) -> bool {

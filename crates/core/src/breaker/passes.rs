@@ -69,7 +69,7 @@ impl SinceLastPass {
         self.failing_since.get_or_insert(now);
     }
 
-    /// Returns true if heads have been failing for `PROBE_MS` without a pass, which rules out a partial outage.
+    /// Returns true if heads have been failing for `PROBE_MS` without a pass.
     pub(crate) fn is_at_standstill(&self, now: ClusterTime) -> bool {
         self.failing_since
             .is_some_and(|since| now >= since.after_ms(PROBE_MS))

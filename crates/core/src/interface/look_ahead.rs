@@ -105,7 +105,7 @@ impl Interface {
     }
 
     /// Returns true if the head's last failure and the receiver's bound allow one more try of a later message. An open
-    /// breaker does so only once nothing has passed for a while, since five bad heads would otherwise stop it for good.
+    /// breaker does so only after a few failures and a standstill, since five bad heads would otherwise stop it for good.
     fn allows_look_ahead(
         &self,
         number: DestinationNumber,
@@ -117,7 +117,9 @@ impl Interface {
         breakers.get(destination.dependency).is_some_and(|breaker| {
             let is_due = match trial.excuse {
                 Excuse::None => false,
-                Excuse::OpenBreaker => breaker.passes.is_at_standstill(now),
+                Excuse::OpenBreaker => {
+                    breaker.evidence.has_few_failures() && breaker.passes.is_at_standstill(now)
+                }
                 Excuse::NoEvidence => true,
             };
             is_due

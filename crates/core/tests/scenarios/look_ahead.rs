@@ -350,15 +350,15 @@ fn bad_messages_that_arrive_slowly_count_once_each_toward_the_bound() {
     }
 }
 
-#[test]
-fn bad_heads_that_have_opened_the_breaker_are_stepped_over_once_nothing_has_passed_for_a_while() {
+/// Returns a site at which one receiver has refused the only message of each interface, named i1, i2 and so on.
+fn refused_heads(count: usize) -> Scenario {
     let mut lab = play("raise -> done");
-    for name in ["a", "b"] {
+    for name in 1..=count {
         play_on(
             &mut lab,
             &format!(
                 "
-                interface {name} breaker=2      -> version 1
+                interface i{name} breaker=2     -> version 1
                 grant default receiver=lab      -> epoch 1 after 0
                 ingest bad                      -> 1
                 refused default 1               -> checkpoint 0
@@ -366,6 +366,29 @@ fn bad_heads_that_have_opened_the_breaker_are_stepped_over_once_nothing_has_pass
             ),
         );
     }
+    lab
+}
+
+#[test]
+fn many_refused_heads_are_an_outage_and_begin_no_look_ahead() {
+    for (count, tried) in [(10, "2"), (11, "the head")] {
+        play_on(
+            &mut refused_heads(count),
+            &format!(
+                "
+                ingest valid            -> 2
+                time +15000
+                refused default 1       -> checkpoint 0
+                trying default          -> {tried}
+            "
+            ),
+        );
+    }
+}
+
+#[test]
+fn bad_heads_that_have_opened_the_breaker_are_stepped_over_once_nothing_has_passed_for_a_while() {
+    let mut lab = refused_heads(2);
     play_on(
         &mut lab,
         "
@@ -376,7 +399,7 @@ fn bad_heads_that_have_opened_the_breaker_are_stepped_over_once_nothing_has_pass
         time +1
         refused default 1       -> checkpoint 0
         ack default 2           -> checkpoint 2
-        use a
+        use i1
         refused default 1       -> checkpoint 1
     ",
     );
