@@ -29,6 +29,7 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
         let mut filed = hospital.lab.filed.borrow()[ward].clone();
         let mut arrived = hospital.lab.arrived.borrow()[ward].clone();
         let mut latest_start = None;
+        let mut results = Vec::new();
         for sequence in 1..=interfaces[ward].last_sequence {
             let copy = copies.next().await.ok_or("the subscription has ended")??;
             let order = order_in(copy.payload()).ok_or("a stored message is no order")?;
@@ -73,7 +74,15 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
             } else {
                 states[ward].overdue_replies > 0
             };
-            judge_order(hospital, order, &result, is_reported);
+            results.push((order, result, is_reported));
+        }
+        for (at, (order, result, is_reported)) in results.iter().enumerate() {
+            // A look-ahead fails what it has stepped over in the entry that accepts a later order.
+            let was_stepped_over = results[at + 1..].iter().any(|(_, later, _)| {
+                later.state() == DeliveryState::Delivered
+                    && later.decided_at_ms == result.decided_at_ms
+            });
+            judge_order(hospital, *order, result, *is_reported, was_stepped_over);
         }
         hospital.check(
             "orders_are_stored_in_order",
@@ -113,7 +122,13 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
 
 /// Checks the cluster's `result` for one lab order against the laboratory's record. `is_reported` is true if the status
 /// shows a problem that could account for a lost reply to this order.
-fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_reported: bool) {
+fn judge_order(
+    hospital: &Hospital,
+    order: Order,
+    result: &DeliveryResult,
+    is_reported: bool,
+    was_stepped_over: bool,
+) {
     let (ward, number) = order;
     let lab = &hospital.lab;
     let check = |name, holds| hospital.check(name, holds, (order, result));
@@ -147,6 +162,7 @@ fn judge_order(hospital: &Hospital, order: Order, result: &DeliveryResult, is_re
             lab.filed.borrow()[ward].contains(&number),
         );
     } else {
-        check("an_outage_fails_no_order", false);
+        // Guarantee 8 excepts a recovery during a look-ahead.
+        check("an_outage_fails_no_order", was_stepped_over);
     }
 }

@@ -211,6 +211,11 @@ async fn serve(
             lab.write(link, reply(&hospital, order, "CA", ""));
         } else if hospital.notes.now_us() / 1_000 < lab.down_until_ms.get() {
             hospital.notes.count(OUTAGES);
+            // The laboratory does not take this copy, which a look-ahead may have sent out of turn.
+            let arrived = &mut lab.arrived.borrow_mut()[order.0];
+            if let Some(copy) = arrived.iter().rposition(|number| *number == order.1) {
+                arrived.remove(copy);
+            }
             lab.write(
                 link,
                 reply(&hospital, order, if commits { "CE" } else { "AE" }, "") + "\rERR|||207|E",
