@@ -430,7 +430,8 @@ impl SendMachine {
         let free = self.free.first().copied();
         let is_suspect =
             interface.tries.is_suspect && !interface.failures.is_multiple_of(SUSPECT_TRIES);
-        let needs_new = is_suspect || interface.tries.timed_out_at.is_some();
+        let has_timed_out = interface.tries.timed_out_at.is_some();
+        let needs_new = is_suspect || has_timed_out;
         let is_repeat = interface.job.as_ref().is_some_and(|job| job.repeats > 0);
         let is_attractive = free.is_some_and(|(rank, _, free)| {
             let connection = &self.connections[&free];
@@ -449,6 +450,15 @@ impl SendMachine {
             // A trial connection, which tests whether the receiver accepts more connections, is opened without
             // assigning a message to it, so a failed trial delays no message.
             self.dial(id);
+        }
+        // A receiver that serves few connections reads the new one only after an idle one has ended.
+        if prefers_new
+            && has_timed_out
+            && let Some((.., idle)) = free
+            && self.is_pool()
+            && self.may_be_dead(&self.connections[&idle])
+        {
+            self.drain(idle);
         }
         let has_better = !self.healthy.is_empty() || !self.dialing.is_empty();
         let chosen = match free {
