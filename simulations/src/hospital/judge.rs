@@ -148,9 +148,11 @@ fn judge_order(
     // this as a case that no sender can prevent.
     let is_confusable = lab.confusable.borrow().contains(&number);
     if lab.rejected.borrow().contains(&order) {
+        // The last reply to an order that has failed may be that of an outage.
+        let has_failed = result.state() == DeliveryState::Failed;
         check(
             "no_reply_is_lost",
-            shows_rejected || is_reported || is_confusable,
+            shows_rejected || has_failed || is_reported || is_confusable,
         );
         if shows_rejected && result.state() == DeliveryState::Delivered {
             hospital.notes.count(LATE_REJECTIONS);
