@@ -167,7 +167,8 @@ impl InterfaceContext<'_> {
         set: fn(&mut MessageDetails) -> &mut DestinationSet,
     ) {
         // The receiver may have a message that a look-ahead tries, so it must not get those in front of it any more.
-        if self.interface.look_ahead_try(number) == Some(sequence) {
+        let tried = self.interface.look_ahead_try(number);
+        if tried == Some(sequence) {
             self.fail_stepped_over(number, sequence, Decider::Operator);
         }
         if sequence == self.destination(number).checkpoint.next() {
@@ -184,6 +185,10 @@ impl InterfaceContext<'_> {
             set(slot.details_mut()).insert(number);
         }
         self.interface.touch_slot(sequence);
+        // With nothing left to step over, the message being tried is sent again in its turn.
+        if tried > Some(sequence) && self.interface.look_ahead_try(number).is_none() {
+            self.count_look_ahead_repeat(number);
+        }
         self.begin_epoch(number);
     }
 }

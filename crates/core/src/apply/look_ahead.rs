@@ -31,6 +31,13 @@ impl InterfaceContext<'_> {
         self.destination_changed(number);
     }
 
+    /// Records that the message being tried may have reached the receiver without an answer.
+    pub(super) fn count_look_ahead_repeat(&mut self, number: DestinationNumber) {
+        self.change_look_ahead(number, |look_ahead| {
+            look_ahead.repeats = look_ahead.repeats.saturating_add(1);
+        });
+    }
+
     /// Returns the cause with which a rejected message fails if the receiver accepts a later one.
     pub(super) fn cause_of_rejection(
         &self,
@@ -112,9 +119,9 @@ impl InterfaceContext<'_> {
                 sent,
                 reason,
             } => {
-                self.change_look_ahead(number, |look_ahead| {
-                    look_ahead.repeats = look_ahead.repeats.saturating_add(sent.into());
-                });
+                if sent {
+                    self.count_look_ahead_repeat(number);
+                }
                 // The head is what an operator can decide about, so the outage is recorded under its sequence.
                 let head = self.destination(number).checkpoint.next();
                 self.suspend_destination(number, after_ms, TryKind::Unavailable, reason);
@@ -174,8 +181,8 @@ impl InterfaceContext<'_> {
         excused: bool,
     ) {
         let mut losses = 0;
+        self.count_look_ahead_repeat(number);
         self.change_look_ahead(number, |look_ahead| {
-            look_ahead.repeats = look_ahead.repeats.saturating_add(1);
             look_ahead.losses = look_ahead.losses.saturating_add((!excused).into());
             losses = look_ahead.losses;
         });
@@ -254,10 +261,13 @@ impl InterfaceContext<'_> {
         look_ahead
             .refused
             .retain(|refused| refused.sequence > through);
-        if !look_ahead.refused.is_empty() && (is_under_way || by != Decider::Receiver) {
+        if look_ahead.trying > Some(through)
+            || !look_ahead.refused.is_empty() && by != Decider::Receiver
+        {
             self.change_look_ahead(number, |kept| *kept = look_ahead);
         }
         if is_under_way {
+            self.count_look_ahead_repeat(number);
             self.begin_epoch(number);
         }
     }

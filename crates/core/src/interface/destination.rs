@@ -402,13 +402,20 @@ impl Destination {
         self.reason = String::new();
         if self.details.is_some() {
             let checkpoint = self.checkpoint;
+            let head = Some(checkpoint.next());
+            // The new head may be the message that a look-ahead was trying when an operator removed those in front of it.
+            if let Some(look_ahead) = &self.extension.look_ahead
+                && look_ahead.trying == head
+            {
+                self.repeats = look_ahead.repeats;
+            }
             self.change_details(|details| {
                 details.extension.replies.head = None;
                 details.extension.look_ahead.take_if(|look_ahead| {
                     look_ahead
                         .refused
                         .retain(|refused| refused.sequence > checkpoint);
-                    look_ahead.refused.is_empty()
+                    look_ahead.refused.is_empty() && look_ahead.trying <= head
                 });
                 *details = DestinationDetails {
                     since: details.since,

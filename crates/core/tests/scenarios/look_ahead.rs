@@ -161,6 +161,20 @@ fn a_message_that_was_left_out_is_not_sent_behind_the_try() {
 }
 
 #[test]
+fn a_try_is_a_repeat_after_an_operator_has_removed_the_head() {
+    for removal in [
+        "cancel 1/default -> done \n ack default 1 -> checkpoint 1",
+        "received default 1 -> checkpoint 1",
+    ] {
+        let mut lab = refused("", 2);
+        play_on(&mut lab, removal);
+        let destination = &lab.interface().destinations[0];
+        assert_eq!(destination.repeats, 1, "{removal}");
+        assert_eq!(destination.extension.look_ahead, None, "{removal}");
+    }
+}
+
+#[test]
 fn canceling_the_message_being_tried_fails_those_in_front_of_it() {
     play_on(
         &mut refused("", 3),
