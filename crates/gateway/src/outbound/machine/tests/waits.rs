@@ -164,8 +164,8 @@ fn after_a_timeout_no_connection_is_used_that_was_idle_then() {
     script.wait(600);
     script.deliver(0, 2, "");
     assert_eq!(script.wait(300), "repeat");
-    assert_eq!(script.deliver(0, 2, ""), "close dial write");
-    assert_eq!(script.deliver(1, 2, ""), "close close dial write");
+    assert_eq!(script.deliver(0, 2, ""), "close dial close write");
+    assert_eq!(script.deliver(1, 2, ""), "close dial write");
 }
 
 #[test]
