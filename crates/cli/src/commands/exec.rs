@@ -100,12 +100,9 @@ impl Exec {
         *self.stopping.borrow()
     }
 
-    /// Sets the exit status that filters a message out. `None` keeps the current setting.
-    pub fn with_filter_status(self, filter: Option<FilterStatus>) -> Self {
-        Self {
-            filter: filter.unwrap_or(self.filter),
-            ..self
-        }
+    /// Sets the exit status that filters a message out, in place of 77.
+    pub fn with_filter_status(self, filter: FilterStatus) -> Self {
+        Self { filter, ..self }
     }
 
     /// Runs the program for one message, with `headers` and `variables` added to the environment. Dropping the future

@@ -1,6 +1,6 @@
 //! `ordo work`: runs a worker whose stages are an `--exec` program or the built-in examples.
 
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -26,10 +26,9 @@ const INITIAL_SUSPENSION: Duration = Duration::from_secs(1);
                           65        Reject: the message fails without a retry\n  \
                           69        A dependency is unavailable: suspend the interface's stage, count no attempt\n  \
                           75        Retry later and count an attempt\n  \
-                          77        Filter: the message is skipped (see --filter-status)\n  \
                           126, 127  The shell could not run the program: same as 69\n\n\
-                          Any other status, or a crash, is treated as 75. The last line on standard error is recorded \
-                          as the reason. While the worker is stopping, a program that fails or is killed counts no \
+                          Any other status, or a crash, is treated as 75, unless --filter-status names it. The last \
+                          line on standard error is recorded as the reason. While the worker is stopping, a program that fails or is killed counts no \
                           attempt.\n\n\
                           To defer a message without counting an attempt, print a line such as `defer 15m` first \
                           on standard output and exit with 75. The message is assigned again after that time, and \
@@ -55,10 +54,10 @@ pub struct Args {
     /// command and its child processes are killed and the attempt counts as failed.
     #[arg(long, value_name = "TIME", default_value = exec::TIMEOUT, value_parser = args::seconds, requires = "exec")]
     exec_timeout: Duration,
-    /// The exit status by which the --exec command filters a message, or `none`. Default: 77, with which some programs
-    /// also report errors, such as curl without its CA file.
-    #[arg(long, value_name = "STATUS", requires = "exec")]
-    filter_status: Option<FilterStatus>,
+    /// The exit status by which the --exec command filters a message, which is then skipped without a dead letter, or
+    /// `none`.
+    #[arg(long, value_name = "STATUS", default_value = "none", requires = "exec")]
+    filter_status: FilterStatus,
     /// Process only interfaces whose names start with this prefix.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     interface_prefix: String,
@@ -87,12 +86,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .interface_prefix(args.interface_prefix)
         .concurrency(concurrency);
     worker = match &exec {
-        Some(exec) => with_exec(
-            worker,
-            &args.stages,
-            exec.clone(),
-            args.filter_status.is_none(),
-        ),
+        Some(exec) => with_exec(worker, &args.stages, exec.clone()),
         None => with_demo_stages(worker, &args.stages)?,
     };
     let mut worker = worker.start()?;
@@ -130,12 +124,7 @@ fn with_demo_stages(mut worker: WorkerBuilder, stages: &[String]) -> Result<Work
     Ok(worker)
 }
 
-fn with_exec(
-    mut worker: WorkerBuilder,
-    stages: &[String],
-    exec: Exec,
-    warns_of_filter: bool,
-) -> WorkerBuilder {
+fn with_exec(mut worker: WorkerBuilder, stages: &[String], exec: Exec) -> WorkerBuilder {
     let exec = Arc::new(exec);
     // Extend leases indefinitely, because `--exec-timeout` already limits the program's run time.
     worker = worker.extend_max(Duration::MAX);
@@ -143,23 +132,10 @@ fn with_exec(
         let exec = Arc::clone(&exec);
         worker = worker.stage_spawned(name, move |assignment: Assignment| {
             let exec = Arc::clone(&exec);
-            async move {
-                let verdict = run_program(&exec, &assignment).await;
-                if warns_of_filter && matches!(verdict, ExecVerdict::Filter(_)) {
-                    warn_of_filter(&assignment);
-                }
-                report_of(verdict)
-            }
+            async move { report_of(run_program(&exec, &assignment).await) }
         });
     }
     worker
-}
-
-fn warn_of_filter(assignment: &Assignment) {
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| output::note(&format!(
-"warning: exit status 77 has dropped {} #{} without a dead letter. Programs such as curl also exit with 77 on \
-             an error; give --filter-status none, or --filter-status 77 if this is meant", assignment.interface(), assignment.sequence())));
 }
 
 async fn run_program(exec: &Exec, assignment: &Assignment) -> ExecVerdict {

@@ -168,15 +168,14 @@ async fn a_defer_line_is_understood_or_reported_and_a_deferred_message_can_be_ru
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_that_fails_is_taken_neither_for_a_filter_nor_for_a_success() {
     let shell = crate::support::shell::Shell::new().await;
-    for name in ["careful", "careless"] {
-        shell.ok(&format!("ordo interface create {name} --stage {name},max_attempts=1 && seq 1 | ordo produce {name}")).await;
-    }
-    let _careful = shell.start("ordo work --stage careful --filter-status none --exec 'exit 77'");
-    let _careless = shell.start("ordo work --stage careless --exec 'exit 77' 2>warning");
     shell
-        .until("ordo dlq list careful | grep 'exit status 77'")
+        .ok("ordo interface create orders --stage book && seq 2 | ordo produce orders")
         .await;
-    shell.until("grep 'has dropped careless #1' warning").await;
+    let _worker = shell.start("ordo work --stage book --exec 'grep 2 || exit 77'");
+    assert_eq!(shell.ok("ordo consume orders --count 2").await, "2\n");
+    shell
+        .says("ordo dlq show orders 1", 0, "--filter-status 77")
+        .await;
     shell
         .says(
             "ordo work --stage a --filter-status 75 --exec true",

@@ -12,7 +12,8 @@ use crate::values;
 const RETRY: i32 = 75;
 /// `EX_DATAERR` from `sysexits.h`: reject the message permanently.
 const REJECT: i32 = 65;
-/// `EX_NOPERM` from `sysexits.h`: filter the message out, so that it is not delivered.
+/// `EX_NOPERM` from `sysexits.h`: a consumer's bare refusal. A worker filters with it only on request, because curl
+/// exits with 77 if its CA file is missing.
 const FILTER: i32 = 77;
 /// `EX_UNAVAILABLE` from `sysexits.h`: the receiver, or another dependency of the program, is unreachable.
 const UNAVAILABLE: i32 = 69;
@@ -69,7 +70,7 @@ pub enum ExecVerdict {
     InvalidDefer(String),
     /// Exit status 65, or the program's output exceeded the maximum payload size.
     Reject(String),
-    /// The exit status is the [`FilterStatus`], by default 77.
+    /// The exit status is the [`FilterStatus`].
     Filter(String),
     /// Exit status 69, or the program could not be run.
     Unavailable(String),
@@ -181,6 +182,10 @@ pub(super) fn verdict_of(
         (Some(code), _) if KILLED.contains(&code) => {
             ExecVerdict::Killed(format!("the program was killed (exit status {code})"))
         }
+        (Some(FILTER), _) if filter.0.is_none() => ExecVerdict::Retry(format!(
+            "exit status 77, which filters only with --filter-status 77: {}",
+            reason("no reason given")
+        )),
         (Some(code), _) => {
             ExecVerdict::Retry(format!("exit status {code}: {}", reason("no reason given")))
         }
