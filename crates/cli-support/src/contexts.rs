@@ -1,9 +1,9 @@
 //! Contexts: named sets of cluster addresses and credentials, stored in one TOML file per user.
 
 use std::collections::BTreeMap;
-use std::fs::{DirBuilder, File};
+use std::fs::File;
 use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
@@ -220,10 +220,7 @@ impl ContextFile {
         let path = std::fs::canonicalize(&self.path).or_else(|_| std::path::absolute(&self.path));
         let path = path.with_context(failed)?;
         let directory = path.parent().with_context(failed)?;
-        let created = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory);
+        let created = crate::files::create_private_directory(directory);
         // Lock the directory, because otherwise one of two concurrent changes would be lost.
         let lock = created
             .and_then(|()| File::open(directory))

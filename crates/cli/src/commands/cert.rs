@@ -3,12 +3,11 @@
 mod names;
 
 use std::collections::BTreeSet;
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
+use ordo_cli_support::files::create_private_directory;
 use ordo_format::Card;
 use ordo_tls::Certificate;
 use ordo_tls::issue::{self, Authority, IssueError, IssuedCertificate};
@@ -234,10 +233,7 @@ fn write(directory: &Path, files: IssuedCertificates, force: bool) -> Result<Vec
             }
         }
     }
-    let created = DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(directory);
+    let created = create_private_directory(directory);
     created.map_err(|error| UsageError(format!("--dir {directory:?}: {error}")))?;
     let written = files.into_iter().map(|(stem, issued)| {
         let [file, key] = paths(directory, &stem);

@@ -1,6 +1,7 @@
 //! `ordo consume`: receives a destination's messages in order, and prints them, writes them to files or passes them to
 //! a program.
 
+mod pipe;
 mod tally;
 mod wait;
 
@@ -10,10 +11,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use ordo_cli_support::files::create_private_directory;
 use ordo_client::proto::DeliveredMessage;
 use ordo_client::{Answer, AnswerBasis, Delivery, GrantState, SubscribeTo, Subscription};
 use serde::Serialize;
 
+use self::pipe::OutputPipe;
 use self::tally::FailureTally;
 use self::wait::DeliveryWaiter;
 use super::EXPLAIN_WAIT_AFTER;
@@ -31,7 +34,7 @@ const REDELIVERY_DELAY: Duration = Duration::from_secs(1);
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = format!("Each message is acknowledged after it has been printed, written to a file or handled by \
-                          the --exec program.\n\n\
+                          the --exec program. In a pipe, a message counts as printed once the reader has taken it.\n\n\
                           The program receives the payload on standard input and reports the result with its exit \
                           status:\n  \
                           0         Acknowledge the message\n  \
@@ -57,7 +60,8 @@ pub struct Args {
     /// The destination to consume from. If omitted, the destination named `default`.
     #[arg(long, value_name = "NAME", default_value = "")]
     destination: String,
-    /// Write each payload to a file in this directory, named after its sequence, instead of printing it.
+    /// Write each payload to a file in this directory, named after its sequence, instead of printing it. A missing
+    /// directory is created for this user only.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "exec")]
     dir: Option<PathBuf>,
     /// Run this command (with sh -c) for each message instead of printing it.
@@ -86,7 +90,7 @@ pub struct Args {
 
 /// Where `ordo consume` sends each message: to standard output, to a file in a directory, or to an `--exec` program.
 enum MessageSink {
-    Print(Output),
+    Print(Output, Option<OutputPipe>),
     Directory(PathBuf, Output),
     Program(Exec, Output),
 }
@@ -96,14 +100,14 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let output = Output::new(global.output);
     let receiver = match (args.dir, args.exec) {
         (Some(directory), _) => {
-            std::fs::create_dir_all(&directory)
+            create_private_directory(&directory)
                 .with_context(|| format!("{}", directory.display()))?;
             MessageSink::Directory(directory, output)
         }
         (None, Some(command)) => {
             MessageSink::Program(Exec::new(command, args.exec_timeout), output)
         }
-        (None, None) => MessageSink::Print(output),
+        (None, None) => MessageSink::Print(output, OutputPipe::open()?),
     };
     let cluster = global.connect()?;
     let consumer = cluster.consumer().name(args.name).start()?;
@@ -175,8 +179,12 @@ async fn consume(
                 exec.begin_stopping();
             }
             signals.wait_for_debounce().await;
-            output::note("stopping after the message in flight; a second signal kills its program");
-            signals.recv().await;
+            if matches!(receiver, MessageSink::Program(..)) {
+                output::note(
+                    "stopping after the message in flight; a second signal kills its program",
+                );
+                signals.recv().await;
+            }
             is_killed = true;
         };
         let aborted = |reason| {
@@ -190,7 +198,10 @@ async fn consume(
             answer = receiver.receive(&delivery) => answer?,
             // The grant is revoked: abort the handler now, before another consumer can start on the same message.
             () = delivery.revoked() => aborted("the grant may have passed to another consumer"),
-            () = second_signal => aborted("the program was killed: its consumer was interrupted"),
+            () = second_signal => aborted(match receiver {
+                MessageSink::Program(..) => "the program was killed: its consumer was interrupted",
+                _ => "the consumer was interrupted before its pipe was read",
+            }),
         };
         let sequence = delivery.sequence();
         let is_done = answer == Answer::Ack;
@@ -285,10 +296,16 @@ impl<'a> Received<'a> {
 impl MessageSink {
     async fn receive(&self, delivery: &Delivery) -> Result<(Answer, AnswerBasis)> {
         match self {
-            Self::Print(output) if output.is_json() => {
-                output.json_line(&Received::new(delivery, true))?
+            Self::Print(output, pipe) => {
+                if output.is_json() {
+                    output.json_line(&Received::new(delivery, true))?;
+                } else {
+                    print(delivery)?;
+                }
+                if let Some(pipe) = pipe {
+                    pipe.drained().await?;
+                }
             }
-            Self::Print(_) => print(delivery)?,
             Self::Directory(directory, _) => write(directory, delivery)?,
             Self::Program(exec, _) => return Ok(run_program(exec, delivery).await),
         }
@@ -298,7 +315,7 @@ impl MessageSink {
     /// Prints the outcome of a delivery. The caller sends the answer even if printing fails.
     fn report(&self, delivery: &Delivery, answer: &Answer) -> Result<()> {
         let (what, reason) = match (answer, self) {
-            (Answer::Ack, Self::Print(_)) => return Ok(()),
+            (Answer::Ack, Self::Print(..)) => return Ok(()),
             (Answer::Ack, Self::Directory(_, output) | Self::Program(_, output)) => {
                 // Flatten the I/O error to text, so that a closed pipe counts as a failure. A closed pipe is a request
                 // to stop only when the payloads themselves are printed.

@@ -1,6 +1,7 @@
 //! `ordo produce`: sends lines, files or HL7 messages to an interface.
 
 mod encoding;
+mod file_ids;
 pub(super) mod hl7_file;
 mod hl7_labels;
 mod id_retention;
@@ -48,6 +49,8 @@ const NUMBERED_ID_NAMESPACE: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Without --file, --whole or --hl7-dir, each line of standard input is sent as a message.\n\n\
+                  Running a command with --file or --whole again stores nothing twice within the interface's \
+                  --keep-ids, unless the file has changed. To send a file twice, `touch` it.\n\n\
                   Line input and HL7 files may start with a byte order mark and use LF, CRLF or CR line endings. \
                   UTF-16 with a byte order mark is converted to UTF-8, and blank lines are skipped. HL7 batch files \
                   are refused.\n\n\
@@ -65,7 +68,7 @@ pub struct Args {
     /// Send each of these files as a message, byte for byte.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "hl7_dir")]
     whole: Vec<PathBuf>,
-    /// Send the HL7 messages in this directory's .hl7 files, sorted by name as text (10 before 2). Segment endings are
+    /// Send the HL7 messages in this directory's .hl7 files, sorted by name (9 before 10). Segment endings are
     /// converted to CR. Message ids are derived from the MSH segment, so a rerun is deduplicated, but only within the
     /// interface's --keep-ids; see --producer.
     #[arg(long, value_name = "DIRECTORY")]
@@ -114,7 +117,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     } else {
         OnRefusal::Retry
     };
-    let has_random_ids = args.producer.is_empty() && args.hl7_dir.is_none();
+    let has_random_ids = args.producer.is_empty() && !source.has_own_ids();
     let producer = cluster
         .producer()
         .random_ids(has_random_ids)
@@ -135,15 +138,19 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         },
         waiting: VecDeque::new(),
         verdicts: Verdicts::new(cluster.clone(), &args.interface),
-        progress: ProduceProgress::new(cluster.admin().timeout(global.call_timeout()), &args),
+        progress: ProduceProgress::new(
+            cluster.admin().timeout(global.call_timeout()),
+            &args,
+            has_random_ids,
+        ),
         is_numbered: !args.producer.is_empty(),
         takes_patient_as_key: args.takes_patient_as_key(),
         summary: Summary::default(),
         worst: None,
     };
-    let relies_on_ids = args.hl7_dir.is_some() && !run.is_numbered;
+    let relies_on_ids = !has_random_ids && !run.is_numbered;
     let sending = async {
-        if relies_on_ids {
+        if relies_on_ids && args.hl7_dir.is_some() {
             id_retention::warn_of_old_files(&run.admin, &args.interface, source.files()).await;
         }
         run.progress.load_producer_state(&args).await?;

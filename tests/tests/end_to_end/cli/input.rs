@@ -21,15 +21,14 @@ async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
         let got = shell.ok(&format!("ordo consume I --count {count}")).await;
         assert_eq!(got, "\u{feff}a\r\n\r\nb\r\n");
     }
-    shell.write("a10", "{\n  \"item\": 1\n}\n");
+    shell.write("a10", "{}\n{\n  \"item\": 1\n}\n");
     shell.write("a2", "{}");
-    for (options, warning) in [
-        ("--file a10", "line 1 is only the beginning of a JSON"),
-        ("--whole a10 a2", r#""a10" is sent before "a2""#),
-    ] {
-        let line = format!("ordo produce I {options}");
-        shell.says(&line, 0, warning).await;
-    }
+    let pieces = "0 accepted messages: a10: line 2 is only the beginning of a JSON";
+    shell.says("ordo produce I --file a10", 1, pieces).await;
+    let misordered = r#""a10" is sent before "a2""#;
+    shell
+        .says("ordo produce I --whole a10 a2", 0, misordered)
+        .await;
     let truncated = r"printf '\377\376a\0\n\0b' | ordo produce I";
     shell
         .says(
@@ -40,6 +39,47 @@ async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
         .await;
     let closed = "seq 100000 | { ordo produce I -o json; echo status $? >&2; } | head -1";
     shell.says(closed, 0, "status 1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unchanged_file_is_stored_once_and_other_input_again() {
+    let shell = Shell::new().await;
+    shell.write("lines", "a\na\n");
+    shell.write("whole", "b");
+    let twice = |command: &str| format!("{command} && {command}");
+    for line in [
+        "ordo interface create I".to_owned(),
+        twice("ordo produce I --file lines"),
+        twice("ordo produce I --whole whole"),
+        twice("ordo produce I --whole whole --key other"),
+        twice("echo c | ordo produce I --file /dev/stdin"),
+        "touch -t 202001010000 lines && ordo produce I --file lines".to_owned(),
+        "echo end | ordo produce I".to_owned(),
+    ] {
+        shell.ok(&line).await;
+    }
+    let received = shell.ok("ordo consume I --count 9 | xargs").await;
+    assert_eq!(received, "a a b b c c a a end\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_reader_of_a_pipe_has_not_taken_goes_to_the_next_consumer() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create I && seq 7 | ordo produce I")
+        .await;
+    for _ in 0..4 {
+        shell.ok("ordo consume I | sleep 0.2").await;
+    }
+    for order in 1..=5 {
+        let taken = shell
+            .ok("ordo consume I | { read -r first; echo $first; }")
+            .await;
+        assert_eq!(taken, format!("{order}\n"));
+    }
+    let rest =
+        "umask 022 && ordo consume I --count 2 --dir new >log && stat -c %a new && cat new/*";
+    assert_eq!(shell.ok(rest).await, "700\n67");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,8 +108,16 @@ async fn several_hl7_messages_in_a_file_are_split_or_refused() {
         .ok(&format!(r"{HL7}; hl7 1 '\r'; echo; hl7 2 '\r'; echo"))
         .await;
     assert_eq!(shell.ok("ordo consume I --count 2").await, clean);
-    let numbered = "cp in/a.hl7 in/a9.hl7 && cp in/a.hl7 in/a10.hl7 && ordo produce I --hl7-dir in";
-    shell.says(numbered, 0, r#"a10.hl7" is sent before"#).await;
+    let numbered = format!(r"{HL7}; hl7 9 '\r' >in/9.hl7; hl7 10 '\r' >in/10.hl7");
+    shell
+        .ok(&format!(
+            "rm in/a.hl7; {numbered}; ordo produce I --hl7-dir in"
+        ))
+        .await;
+    let ids = shell
+        .ok("ordo consume I --count 2 | cut -d '|' -f 10")
+        .await;
+    assert_eq!(ids, "9\n10\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use ordo_cli_support::files::create_private_directory;
 use ordo_client::proto::OrderItem;
 use serde_json::json;
 
@@ -61,7 +62,7 @@ fn items_of(payload: &[u8]) -> Result<Vec<OrderItem>> {
 /// Writes each item to a new file in `directory`. The files are numbered and not named by item key, because a key may
 /// be any text, including a path.
 fn write(output: Output, directory: &Path, items: &[OrderItem]) -> Result<()> {
-    std::fs::create_dir_all(directory).with_context(|| directory.display().to_string())?;
+    create_private_directory(directory).with_context(|| directory.display().to_string())?;
     let name = |index: usize| format!("{:05}", index + 1);
     for (index, item) in items.iter().enumerate() {
         let path = directory.join(name(index));

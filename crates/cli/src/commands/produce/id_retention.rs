@@ -1,4 +1,4 @@
-//! Warns if a rerun of `ordo produce --hl7-dir` might deliver duplicates, because the interface may have forgotten the
+//! Warns if a rerun of `ordo produce` with files might deliver duplicates, because the interface may have forgotten the
 //! message ids.
 
 use std::path::PathBuf;

@@ -8,15 +8,14 @@ use serde::de::IgnoredAny;
 use super::item::InputItem;
 use super::{encoding, hl7_file};
 use crate::input::PAYLOAD_BYTES_MAX;
-use crate::output;
 
 /// Passes each line to `give`, until `give` returns false. With `raw`, a message is exactly the bytes between two line
-/// feeds.
+/// feeds. Returns the number of blank lines that were skipped.
 pub fn read(
     input: Box<dyn BufRead + Send>,
     raw: bool,
     mut give: impl FnMut(InputItem) -> bool,
-) -> Result<()> {
+) -> Result<u64> {
     let (mut input, is_utf16): (Box<dyn BufRead>, _) = if raw {
         (input, false)
     } else {
@@ -24,7 +23,6 @@ pub fn read(
     };
     let mut number = 0_u64;
     let mut blank = 0_u64;
-    let mut warns_of_json = !raw;
     // A line with only an HL7 header is held back until the next line shows whether further segments follow, which is
     // an error.
     let mut header: Option<InputItem> = None;
@@ -48,14 +46,11 @@ pub fn read(
             if is_utf16 {
                 encoding::check_converted(line).with_context(|| format!("line {number}"))?;
             }
-            if warns_of_json && is_unfinished_json(line) {
-                warns_of_json = false;
-                output::note(&format!(
-                    "warning: line {number} is only the beginning of a JSON document, and each line is sent as a \
-                     message of its own; send a file as one message with --whole, or put each document on one line, \
-                     as `jq -c .` does"
-                ));
-            }
+            ensure!(
+                raw || !is_unfinished_json(line),
+                "line {number} is only the beginning of a JSON document; send a file as one message with --whole, put \
+                 each document on one line as `jq -c .` does, or send every line as it is with --raw"
+            );
             let is_hl7 = !raw && hl7_file::is_hl7(line);
             if let Some(header) = header.take() {
                 if hl7_file::segment_name(line).is_some() && !is_hl7 {
@@ -65,7 +60,7 @@ pub fn read(
                     );
                 }
                 if !give(header) {
-                    return Ok(());
+                    return Ok(blank);
                 }
             }
             let item = InputItem {
@@ -76,15 +71,12 @@ pub fn read(
             if is_hl7 && !line.contains(&b'\r') {
                 header = Some(item);
             } else if !give(item) {
-                return Ok(());
+                return Ok(blank);
             }
         }
     }
     header.map(give);
-    if blank > 0 {
-        output::note(&format!("blank lines skipped: {blank} (--raw sends them)"));
-    }
-    Ok(())
+    Ok(blank)
 }
 
 /// Reads one line without its line feed. The flag is true if a line feed ended the line. Returns `None` at the end of

@@ -16,9 +16,11 @@ const LOOKUP_BATCH_SIZE: usize = 1_000;
 pub struct ProduceProgress {
     admin: Admin,
     stops_on_refusal: bool,
-    /// True if message ids are deterministic (`--producer` or `--hl7-dir`), so that the same command can safely be run
-    /// again.
+    /// True if a repaired input keeps its message ids (`--producer` or `--hl7-dir`), so that the same command can
+    /// safely be run again.
     is_repeatable: bool,
+    /// True if even a rerun with unchanged input would store its messages again.
+    has_random_ids: bool,
     /// The highest message number that earlier runs of the command used under this producer name, or 0 if none.
     last_used_number: u64,
     /// The interface's payload size limit. Set only if messages carry producer sequences and `--stop-on-refusal` is
@@ -36,11 +38,12 @@ pub struct ProduceProgress {
 }
 
 impl ProduceProgress {
-    pub fn new(admin: Admin, args: &Args) -> Self {
+    pub fn new(admin: Admin, args: &Args, has_random_ids: bool) -> Self {
         Self {
             admin,
             stops_on_refusal: args.stop_on_refusal,
             is_repeatable: !args.producer.is_empty() || args.hl7_dir.is_some(),
+            has_random_ids,
             last_used_number: 0,
             payload_bytes_max: None,
             last_sent: String::new(),
@@ -237,10 +240,10 @@ impl ProduceProgress {
                 ),
             ),
         };
-        if self.is_repeatable {
-            format!("{state}; to continue, run the same command again")
-        } else {
+        if self.has_random_ids {
             format!("{state}; to continue, {next}")
+        } else {
+            format!("{state}; to continue, run the same command again")
         }
     }
 }

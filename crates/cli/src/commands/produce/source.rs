@@ -1,15 +1,17 @@
 //! The input sources of `ordo produce`: lines, whole files, or a directory of HL7 files.
 
 use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader, IsTerminal};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Seek};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use ordo_cli_support::files::list_hl7_files;
+use ordo_cli_support::files::{list_hl7_files, numeric_order};
 use ordo_client::Uuid;
 use ordo_hl7::msh::Msh;
 use tokio::sync::mpsc;
 
+use super::file_ids::FileIds;
 use super::item::InputItem;
 use super::{Args, encoding, hl7_file, lines};
 use crate::{input, output};
@@ -19,42 +21,49 @@ const HL7_FILE_BYTES_MAX: usize = 256 << 20;
 
 /// The input of `ordo produce`.
 pub enum InputSource {
-    /// A stream with one message per line, and the stream's name for error messages.
-    Lines(Box<dyn BufRead + Send>, String),
-    Files(Vec<PathBuf>),
+    /// A file with one message per line (`None` for standard input), its name for error messages, and its ids unless
+    /// they are random.
+    Lines(Option<File>, String, Option<FileIds>),
+    Files(Vec<PathBuf>, Option<FileIds>),
     Hl7(VecDeque<PathBuf>),
 }
 
 impl InputSource {
     pub fn open(args: &Args) -> Result<Self> {
         if let Some(directory) = &args.hl7_dir {
-            let mut files = list_hl7_files(directory)?;
-            warn_of_numeric_order(files.make_contiguous());
-            return Ok(Self::Hl7(files));
+            return Ok(Self::Hl7(list_hl7_files(directory)?));
         }
+        let ids = FileIds::of_command(args);
         if !args.whole.is_empty() {
             warn_of_numeric_order(&args.whole);
-            return Ok(Self::Files(args.whole.clone()));
+            return Ok(Self::Files(args.whole.clone(), ids));
         }
         if let Some(path) = &args.file {
             let name = path.display().to_string();
-            let file = std::fs::File::open(path).context(name.clone())?;
-            return Ok(Self::Lines(Box::new(BufReader::new(file)), name));
+            let file = File::open(path).context(name.clone())?;
+            let ids = ids.and_then(|ids| ids.for_file(path));
+            return Ok(Self::Lines(Some(file), name, ids));
         }
         if io::stdin().is_terminal() {
             output::note("reading one message per line from the terminal; Ctrl-D ends the input");
         }
-        Ok(Self::Lines(
-            Box::new(BufReader::new(io::stdin())),
-            "standard input".to_owned(),
-        ))
+        Ok(Self::Lines(None, "standard input".to_owned(), None))
+    }
+
+    /// Returns true if the ids come from the input, so that a rerun repeats them.
+    pub fn has_own_ids(&self) -> bool {
+        match self {
+            Self::Lines(.., ids) => ids.is_some(),
+            Self::Files(files, ids) => ids.is_some() && files.iter().all(|file| file.is_file()),
+            Self::Hl7(_) => true,
+        }
     }
 
     /// Returns the number of messages, if it is known before reading.
     pub fn count(&self) -> Option<u64> {
         match self {
             Self::Lines(..) | Self::Hl7(_) => None,
-            Self::Files(files) => Some(files.len() as u64),
+            Self::Files(files, _) => Some(files.len() as u64),
         }
     }
 
@@ -62,7 +71,7 @@ impl InputSource {
     pub fn files(&self) -> Vec<PathBuf> {
         match self {
             Self::Hl7(files) => files.clone().into(),
-            Self::Lines(..) | Self::Files(_) => Vec::new(),
+            Self::Lines(..) | Self::Files(..) => Vec::new(),
         }
     }
 
@@ -82,10 +91,26 @@ impl InputSource {
     /// Passes each input item to `give`, until `give` returns false.
     fn each(self, raw: bool, mut give: impl FnMut(InputItem) -> bool) -> Result<()> {
         match self {
-            Self::Lines(input, name) => lines::read(input, raw, give).context(name)?,
-            Self::Files(files) => {
+            Self::Lines(file, name, mut ids) => {
+                let give = |mut item| {
+                    if let Some(ids) = &mut ids {
+                        ids.assign(&mut item);
+                    }
+                    give(item)
+                };
+                let read = check_lines(file, raw).and_then(|input| lines::read(input, raw, give));
+                let blank = read.context(name)?;
+                if blank > 0 {
+                    output::note(&format!("blank lines skipped: {blank} (--raw sends them)"));
+                }
+            }
+            Self::Files(files, ids) => {
                 for path in files {
-                    if !give(whole(&path, raw)?) {
+                    let mut item = whole(&path, raw)?;
+                    if let Some(mut ids) = ids.and_then(|ids| ids.for_file(&path)) {
+                        ids.assign(&mut item);
+                    }
+                    if !give(item) {
                         break;
                     }
                 }
@@ -102,6 +127,20 @@ impl InputSource {
     }
 }
 
+/// Returns a reader of `file`, or else of standard input. A regular file is read through first, so that nothing is stored
+/// from one that is not in lines: once corrected, it would be stored again from its beginning.
+fn check_lines(file: Option<File>, raw: bool) -> Result<Box<dyn BufRead + Send>> {
+    let Some(mut file) = file else {
+        return Ok(Box::new(BufReader::new(io::stdin())));
+    };
+    if file.metadata()?.is_file() {
+        let start = file.stream_position()?;
+        lines::read(Box::new(BufReader::new(file.try_clone()?)), raw, |_| true)?;
+        file.seek(io::SeekFrom::Start(start))?;
+    }
+    Ok(Box::new(BufReader::new(file)))
+}
+
 fn warn_of_numeric_order(files: &[PathBuf]) {
     let mut pairs = files.iter().zip(files.iter().skip(1));
     if let Some((first, second)) = pairs.find(|(first, second)| is_misordered(first, second)) {
@@ -115,21 +154,7 @@ fn warn_of_numeric_order(files: &[PathBuf]) {
 /// Returns true if `first` sorts before `second` as text, but has the higher number where the names first differ, as
 /// with `a10` and `a2`.
 fn is_misordered(first: &Path, second: &Path) -> bool {
-    fn runs(path: &Path) -> impl Iterator<Item = &[u8]> {
-        let name = path.as_os_str().as_encoded_bytes();
-        name.chunk_by(|left, right| left.is_ascii_digit() == right.is_ascii_digit())
-    }
-    // Returns the digit count and the digits, without leading zeros. Comparing these pairs orders numbers of any
-    // length.
-    fn number(run: &[u8]) -> Option<(usize, &[u8])> {
-        let digits = &run[run.iter().take_while(|byte| **byte == b'0').count()..];
-        run[0].is_ascii_digit().then_some((digits.len(), digits))
-    }
-    let difference = runs(first)
-        .zip(runs(second))
-        .find(|(left, right)| left != right);
-    let numbers = difference.and_then(|(left, right)| number(left).zip(number(right)));
-    first < second && numbers.is_some_and(|(left, right)| left > right)
+    first < second && numeric_order(first) > numeric_order(second)
 }
 
 fn label_of(path: &Path) -> String {
@@ -251,6 +276,28 @@ mod tests {
         ] {
             let found = is_misordered(Path::new(first), Path::new(second));
             assert_eq!(found, expected, "{first} {second}");
+        }
+    }
+
+    #[test]
+    fn files_are_taken_by_their_numbers_unless_those_look_hexadecimal() {
+        for (names, is_clear) in [
+            (["9", "10", "11"], true),
+            (["a-2", "a-10", "b-1"], true),
+            (["0a", "0b", "10"], true),
+            (["9", "a", "10"], false),
+            (["1_09", "1_0a", "2_0b"], false),
+            (["20260101115959", "202601011200", "202601011201"], false),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let files = names.map(|name| directory.path().join(format!("{name}.hl7")));
+            files
+                .iter()
+                .for_each(|file| std::fs::write(file, "").unwrap());
+            match list_hl7_files(directory.path()) {
+                Ok(listed) => assert!(is_clear && listed == files, "{listed:?}"),
+                Err(error) => assert!(!is_clear && error.to_string().contains("hexadecimal")),
+            }
         }
     }
 
