@@ -5,7 +5,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::command::{about, option};
-use crate::resume::KEEP_OPERATOR_HOLD;
 
 /// The range in which a receiver lacks the messages that it was sent.
 #[derive(Clone, Copy, Debug, Serialize, ToSchema)]
@@ -43,7 +42,7 @@ impl Behind {
                 "delivery resume",
                 interface,
                 "",
-                &format!("{place} --turn {turn}{KEEP_OPERATOR_HOLD}"),
+                &format!("{place} --turn {turn} --behind"),
             ),
         ]
     }

@@ -474,7 +474,7 @@ mod tests {
         assert_eq!(
             row.cells()[6],
             "ordo delivery received rad --destination pacs --through 53  or  \
-             ordo delivery resume rad --destination pacs --keep-operator-hold"
+             ordo delivery resume rad --destination pacs --ahead"
         );
     }
 }

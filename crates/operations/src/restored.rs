@@ -8,7 +8,6 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::held::destination_option;
-use super::resume::KEEP_OPERATOR_HOLD;
 
 /// Maximum number of receivers that the table of `ordo held` lists as ahead of the cluster.
 const AHEAD_SHOWN_MAX: usize = 10;
@@ -168,7 +167,7 @@ impl Ahead {
         if self.unrelated {
             return format!(
                 "{at}, which was another restore, or was reverted or cloned: after a revert or clone, use only `ordo \
-                 delivery resume`; otherwise check at the receiver which messages it has"
+                 delivery resume --ahead`; otherwise check at the receiver which messages it has"
             );
         }
         let kept = match self.kept {
@@ -193,7 +192,7 @@ impl Ahead {
             format!(
                 "ordo delivery received {interface}{destination} --through {through}{instance}"
             ),
-            format!("ordo delivery resume {interface}{destination}{instance}{KEEP_OPERATOR_HOLD}"),
+            format!("ordo delivery resume {interface}{destination}{instance} --ahead"),
         ]
     }
 }

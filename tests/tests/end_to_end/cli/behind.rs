@@ -207,6 +207,9 @@ async fn only_a_decision_about_the_missing_messages_ends_the_hold() {
 
         table.lose(1);
         assert!(send("8 8").await);
+        let advice = "ordo resend I --missing";
+        shell.says("ordo delivery resume I", 4, advice).await;
+        assert!(is_behind(&shell).await);
         run_from_status(&shell, "ordo delivery resume I").await;
         assert!(!is_behind(&shell).await);
         table.lose(1);

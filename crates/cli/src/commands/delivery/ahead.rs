@@ -149,7 +149,7 @@ impl Counts {
             self.unrelated == 0,
             ConflictError(format!(
                 "still held: {} whose position is from another restore, a revert or a clone, so the cluster cannot tell \
-                 which messages it has; send everything after the checkpoint with `ordo delivery resume`. Only after \
+                 which messages it has; send everything after the checkpoint with `ordo delivery resume --ahead`. Only after \
                  another restore may you instead check at the receiver, and give the sequence with --through",
                 counted(self.unrelated, "receiver")
             ))

@@ -6,6 +6,7 @@ use ordo_client::Admin;
 use ordo_client::proto::DestinationState;
 use ordo_format::escape::one_line;
 use ordo_operations::behind::Behind;
+use ordo_operations::command::option;
 use ordo_operations::controls::{Control, ControlSelection, with_reason};
 use ordo_operations::destination::Destination;
 use ordo_operations::resume::{self, ResumeSelection};
@@ -20,14 +21,16 @@ use crate::commands::names::NamesFrom;
 use crate::commands::repair;
 use crate::exit::ConflictError;
 use crate::output::{self, Output};
+use crate::values::shell_word;
 use crate::views::Interface;
 
 #[derive(Debug, clap::Args)]
 #[command(
     group(ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "names_from", "all", "problem"])),
     after_help = "With several interfaces, the command resumes each suspended or held destination only if it \
-                  is still at the turn that was read, and by default leaves operator holds and receivers that are \
-                  ahead or behind alone. If one fails, the others are still resumed."
+                  is still at the turn that was read, and by default leaves operator holds alone. If one fails, the \
+                  others are still resumed.\n\n\
+                  A receiver that is ahead or behind stays held without --ahead or --behind."
 )]
 pub struct Args {
     /// The interface's name.
@@ -62,13 +65,13 @@ pub struct Args {
     /// With one interface: leave its operator hold, and end only another hold or a suspension.
     #[arg(long, conflicts_with_all = ["operator_holds", "reason"])]
     keep_operator_hold: bool,
-    /// With several interfaces: end the position holds after a restore, and nothing else. Their receivers get everything
-    /// after the checkpoint, including what they already have.
-    #[arg(long, conflicts_with_all = ["interface", "problem", "operator_holds", "reason"])]
+    /// End the position holds after a restore, and nothing else. Their receivers get everything after the checkpoint,
+    /// including what they already have.
+    #[arg(long, conflicts_with_all = ["problem", "operator_holds", "reason"])]
     ahead: bool,
-    /// With several interfaces: end the holds of receivers that are behind, and nothing else. They do not get the
-    /// messages that they have lost; `ordo resend --missing` sends those.
-    #[arg(long, conflicts_with_all = ["interface", "problem", "operator_holds", "reason", "ahead"])]
+    /// End the holds of receivers that are behind, and nothing else. They do not get the messages that they have lost;
+    /// `ordo resend --missing` sends those.
+    #[arg(long, conflicts_with_all = ["problem", "operator_holds", "reason", "ahead"])]
     behind: bool,
     /// With several interfaces: list what would be resumed, without changing anything.
     #[arg(long)]
@@ -189,26 +192,37 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
         meant.any(|state| state.operator_hold.is_some())
     };
     let meant = if is_for_all { "" } else { destination };
+    let keeps_operator_hold = args.keep_operator_hold || args.ahead || args.behind;
     let has_both = |state: &&DestinationState| {
         (is_for_all || state.name == destination) && state.held && state.operator_hold.is_some()
     };
     if let Some(state) = states.iter().find(has_both)
         && !args.operator_holds
-        && !args.keep_operator_hold
+        && !keeps_operator_hold
     {
         bail!(ConflictError(format!(
             "nothing was changed: {} has an operator hold and another hold; end the first with --operator-holds, or \
-             the second with --keep-operator-hold",
+             the second with --keep-operator-hold, or --behind or --ahead for such a receiver",
             state.name
         )));
     }
-    if args.operator_holds || (is_held(meant) && !args.keep_operator_hold) {
+    if args.operator_holds || (is_held(meant) && !keeps_operator_hold) {
         return end_holds(admin, output, interface, meant, args).await;
     }
-    let turn = admin
-        .resume_delivery(interface, destination, args.turn)
-        .await?;
     let state = states.iter().find(|state| state.name == destination);
+    if let Some(state) = state {
+        check_position(interface, state, args)?;
+    }
+    let turn = if args.ahead || args.behind {
+        admin
+            .resume_delivery(interface, destination, args.turn)
+            .await?
+    } else {
+        // The node refuses such a hold too, in case it has begun since the state was read.
+        admin
+            .resume_delivery_unless_ahead(interface, destination, args.turn.unwrap_or(0))
+            .await?
+    };
     if let Some(behind) = state.and_then(|state| state.behind) {
         output::note(&format!(
             "warning: {}, and they are not sent again",
@@ -226,6 +240,30 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
         &sentence,
         &json!({ "interface": interface, "destination": destination, "turn": turn }),
     )
+}
+
+/// Fails unless `--behind` and `--ahead` agree with the receiver's position, because ending those holds gives messages up
+/// or repeats them.
+fn check_position(interface: &str, state: &DestinationState, args: &Args) -> Result<()> {
+    let word = shell_word(interface);
+    let problem = match (state.behind, &state.ahead) {
+        (Some(behind), _) if !args.behind => format!(
+            "{}; send them with `ordo resend {word} --missing{}`, or give them up with --behind",
+            Behind::from(behind).sentence(),
+            option("destination", &state.name)
+        ),
+        (None, Some(_)) if !args.ahead => format!(
+            "the receiver is ahead after a restore; see `ordo held {word}`, or send it everything after the \
+             checkpoint with --ahead"
+        ),
+        (None, _) if args.behind => "the receiver is not behind".to_owned(),
+        (_, None) if args.ahead => "the receiver is not ahead".to_owned(),
+        _ => return Ok(()),
+    };
+    bail!(ConflictError(format!(
+        "nothing was changed at {}: {problem}",
+        state.name
+    )))
 }
 
 /// Ends the operator holds on `destination`, or on all destinations if it is empty, and prints whatever else still

@@ -235,7 +235,7 @@ pub(crate) fn ahead_text(destination: &Destination) -> Option<String> {
     };
     Some(format!(
         "its receiver is ahead, at sequence {} of incarnation {} ({seen}); an operator decides with `ordo delivery \
-         received` or `ordo delivery resume`",
+         received` or `ordo delivery resume --ahead`",
         ahead.sequence, ahead.incarnation
     ))
 }

@@ -78,7 +78,11 @@ pub(super) async fn resume(
                 "{} --turn {turn}{}{}",
                 option("destination", &destination),
                 instance::option(&instance),
-                resume::KEEP_OPERATOR_HOLD
+                match (&blocked.behind, &blocked.ahead) {
+                    (Some(_), _) => " --behind",
+                    (_, Some(_)) => " --ahead",
+                    _ => resume::KEEP_OPERATOR_HOLD,
+                }
             ),
         ),
         back: link("/interface", &[("name", &name)]),

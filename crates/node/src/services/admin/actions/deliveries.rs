@@ -111,7 +111,7 @@ impl OperatorActions {
         if self.reader.read_interface(name, true, may_skip).await? {
             let text = format!(
                 "{name:?} was restored after a revert or clone, so a receiver that has sequence {through} may lack \
-                 earlier ones; send it everything after the checkpoint, with `ordo delivery resume` and `ordo \
+                 earlier ones; send it everything after the checkpoint, with `ordo delivery resume --ahead` and `ordo \
                  interface release --delivery`"
             );
             return Err(Failure::new(Reason::Held, text));
