@@ -1,4 +1,4 @@
-"""A handler that calls sys.exit()."""
+"""Programs that end: by sys.exit() in a handler, or with messages still queued."""
 
 import subprocess
 import sys
@@ -39,6 +39,33 @@ async def test_it_ends_the_program_and_counts_an_attempt(
     assert (ended.returncode, ended.stdout) == (7, "called 1\n")
     assert "Traceback" not in ended.stderr
     assert "the handler raised SystemExit" in (await dead_letter(client, "a")).reason
+
+
+QUEUING = """
+import atexit, ordo.blocking
+
+ordo.blocking._FLUSH_AT_EXIT = {seconds}
+client = ordo.blocking.Client()
+producer = client.producer()
+client.admin.pause_interface("a")
+for number in range(20):
+    producer.enqueue("a", str(number))
+atexit.register(client.admin.{last_call}, "a")
+"""
+
+
+@pytest.mark.parametrize(
+    ("last_call", "seconds", "status", "accepted"), [("resume_interface", 600, 0, 20), ("get_interface", 0.1, 1, 0)]
+)
+async def test_queued_messages_are_sent_at_the_exit_or_fail_it(
+    ordo_server: DevServer, client: ordo.Client, last_call: str, seconds: float, status: int, accepted: int
+) -> None:
+    await client.admin.create_interface("a")
+    command = [sys.executable, "-c", QUEUING.format(seconds=seconds, last_call=last_call)]
+    ended = subprocess.run(command, env=ordo_server.environment(), capture_output=True, text=True, timeout=PATIENCE)
+    assert ended.returncode == status, ended.stderr
+    assert ("20 queued messages" in ended.stderr) == bool(status)
+    assert (await client.admin.get_interface("a")).last_sequence == accepted
 
 
 async def test_closing_the_client_raises_it_once(client: ordo.Client) -> None:

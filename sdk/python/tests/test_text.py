@@ -19,9 +19,9 @@ def message(msh_18: str, name: str, facility: str = "WARD") -> str:
 async def test_an_order_in_latin_1_passes_a_stage_with_only_the_intended_change(client: ordo.Client) -> None:
     text = message("8859/1", "Müller 5 µg")
     await client.admin.create_interface("a", stages="route")
-    await send(client, "a", [text.encode("latin-1")])
+    await send(client, "a", [text])
     worker = client.worker()
-    worker.stage("route")(lambda work: ordo.encode_hl7(work.hl7_text().replace("|LAB|", "|NEW|")))
+    worker.stage("route")(lambda work: work.hl7_text().replace("|LAB|", "|NEW|"))
     async with worker:
         (delivery,) = await receive(client, "a", 1)
     expected = text.replace("|LAB|", "|NEW|")

@@ -39,8 +39,8 @@ class Assignment:
     def hl7_text(self, *, default: str | None = None) -> str:
         """The payload, decoded in the character set that MSH-18 names. Raises ValueError if it is not valid in it.
 
-        `default` is the set to use if MSH-18 names no known one. Without it, UTF-8 is assumed. Encode a result with
-        `ordo.encode_hl7`: a `str` is sent as UTF-8.
+        `default` is the set to use if MSH-18 names no known one. Without it, UTF-8 is assumed. Pass the same set
+        to `ordo.encode_hl7` for a result.
         """
         return _text.decode_hl7(self.payload, default)
 
@@ -193,7 +193,7 @@ class Outcome:
             # In the protocol, an empty list keeps the routing, which by default is to every destination.
             raise ValueError("destinations: give at least one, or None to keep them; Outcome.filter() delivers to none")
         wire = pb.WorkComplete(
-            payload=None if payload is None else values.to_bytes("payload", payload),
+            payload=None if payload is None else _text.to_payload("payload", payload),
             headers=values.to_headers(headers),
             key=values.to_bytes("key", key),
             destinations=names,

@@ -219,8 +219,8 @@ class Delivery(_Received):
     def hl7_text(self, *, default: str | None = None) -> str:
         """The payload, decoded in the character set that MSH-18 names. Raises ValueError if it is not valid in it.
 
-        `default` is the set to use if MSH-18 names no known one. Without it, UTF-8 is assumed. Encode a result with
-        `ordo.encode_hl7`: a `str` is sent as UTF-8.
+        `default` is the set to use if MSH-18 names no known one. Without it, UTF-8 is assumed. Pass the same set
+        to `ordo.encode_hl7` for a result.
         """
         return _text.decode_hl7(self.payload, default)
 

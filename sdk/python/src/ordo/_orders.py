@@ -9,6 +9,7 @@ from . import _pb as pb
 from . import _values as values
 from ._cluster import Cluster, Kind
 from ._model import OpenOrder, OrderState, from_wire
+from ._text import to_payload
 from ._values import Data, Duration, to_id, to_name
 
 
@@ -44,7 +45,7 @@ class Orders:
             raise TypeError(f"items: expected a mapping of keys to payloads, got {type(items).__name__}")
         request = pb.AddItemsRequest(interface=to_name("interface", interface), order_id=to_id("order_id", order_id))
         for key, payload in items.items():
-            request.items.add(key=to_name("item key", key), payload=values.to_bytes("item payload", payload))
+            request.items.add(key=to_name("item key", key), payload=to_payload("item payload", payload))
         if request.ByteSize() > values.BODY_BYTES_MAX:
             raise ValueError(f"items: have {request.ByteSize()} bytes; a request allows {values.BODY_BYTES_MAX}")
         added = await self._call(Kind.IDEMPOTENT, "AddItems", request, pb.AddItemsResponse)

@@ -15,6 +15,7 @@ from ._errors import CREDENTIALS, ClosedError, Failure, OrdoError, OutcomeUnknow
 from ._send_queues import Accepted, Entry, SendQueues, in_flight_limit
 from ._session import Session
 from ._tasks import Signal, cancel
+from ._text import to_payload
 from ._values import Data, Duration
 
 # Counted for each message in addition to its contents.
@@ -199,7 +200,7 @@ class Producer(Session[pb.IngestResponse]):
         message = pb.IngestMessage(
             message_id=values.to_id("message_id", message_id),
             random_id=random_id,
-            payload=values.to_bytes("payload", payload),
+            payload=to_payload("payload", payload),
             key=values.to_key(key),
             headers=values.to_headers(headers),
         )

@@ -10,6 +10,7 @@ from . import _values as values
 from ._assignment import Assignment
 from ._delivery import Delivery, Grant
 from ._lease import Lease
+from ._text import to_payload
 from ._values import Data
 
 
@@ -29,7 +30,7 @@ def assignment(
     """Returns the argument for a stage's handler. Its idempotency key follows from interface, stage and sequence."""
     interface_id = uuid5(NAMESPACE_URL, interface)
     wire = pb.WorkAssignment(
-        payload=values.to_bytes("payload", payload),
+        payload=to_payload("payload", payload),
         headers=values.to_headers(headers),
         key=values.to_key(key),
         message_id=values.to_id("message_id", message_id or uuid4()),
@@ -61,7 +62,7 @@ def delivery(
 ) -> Delivery:
     """Returns the argument for a consumer's handler. It is never revoked."""
     message = pb.DeliveredMessage(
-        payload=values.to_bytes("payload", payload),
+        payload=to_payload("payload", payload),
         headers=values.to_headers(headers),
         key=values.to_key(key),
         message_id=values.to_id("message_id", message_id or uuid4()),

@@ -66,6 +66,13 @@ def encode_hl7(text: str, *, default: str | None = None) -> bytes:
     return payload
 
 
+def to_payload(field: str, value: values.Data) -> bytes:
+    """Text that is HL7 is encoded by its MSH-18, and other text as UTF-8."""
+    if isinstance(value, str) and not value.isascii() and _HEADER_IN_TEXT.match(value):
+        return encode_hl7(value)
+    return values.to_bytes(field, value)
+
+
 def _msh_18(header: str) -> list[str]:
     fields = header[4:].split(header[3], 17)
     repetition = fields[0][1] if len(fields[0]) > 1 and fields[0][1].isascii() else "~"

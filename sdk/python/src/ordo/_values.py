@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 from . import _pb as pb
 
 Data = bytes | bytearray | memoryview | str
-"""Bytes, or text that is sent as UTF-8."""
+"""Bytes, or text that is sent as UTF-8. A payload that is HL7 text is encoded by its MSH-18."""
 
 Duration = float | timedelta
 """Seconds, or a timedelta."""

@@ -8,11 +8,14 @@ something else.
 from __future__ import annotations
 
 import asyncio
+import atexit
 import concurrent.futures
 import contextlib
 import functools
 import inspect
+import logging
 import os
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any, Concatenate, Self
@@ -35,6 +38,8 @@ __all__ = ["Admin", "Client", "Consumer", "Orders", "Producer", "Subscription", 
 
 # Python runs signal handlers only in the main thread, and a signal that another thread receives does not wake it.
 _SIGNAL_POLL = 0.2
+# How long the exit of a program waits for the messages of a client that is still open.
+_FLUSH_AT_EXIT = 30.0
 
 
 def _log_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -52,7 +57,10 @@ class _Loop:
         self._cluster = cluster
         self._lock = threading.Lock()
         self._closed = False
+        self.open_receipts = 0
+        self.failed_receipts = 0
         self._start()
+        _open_loops.add(self)
 
     def _start(self) -> None:
         self._process = os.getpid()
@@ -94,6 +102,17 @@ class _Loop:
         result: T = _result(self.submit(function, awaits=True))
         return result
 
+    def flush(self, timeout: float) -> int:
+        """Closes the client if messages are queued, and returns the number of those that are not accepted in time."""
+
+        async def close() -> int:
+            before = self.failed_receipts
+            with contextlib.suppress(ordo.OrdoError):
+                await self._cluster.close(timeout)
+            return self.failed_receipts - before
+
+        return 0 if self.closed or not self.open_receipts else self.wait(close)
+
     def close(self) -> None:
         async def cancel_rest() -> None:
             await cancel(*asyncio.all_tasks() - {asyncio.current_task()})
@@ -102,10 +121,29 @@ class _Loop:
             if self.closed:
                 return
             self._closed = True
+        _open_loops.discard(self)
         asyncio.run_coroutine_threadsafe(cancel_rest(), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
+
+
+_open_loops: set[_Loop] = set()
+
+
+# Registered at the import, so that the application's own exit handlers run first.
+@atexit.register
+def _flush_at_exit() -> None:
+    """Waits for the queued messages of open clients, and ends the process with status 1 unless all are accepted."""
+    timeout = FLUSH_AFTER_ERROR if hasattr(sys, "last_exc") else _FLUSH_AT_EXIT
+    if failed := sum(loop.flush(timeout) for loop in list(_open_loops)):
+        # An exit handler cannot change the status in any other way.
+        try:
+            print(f"ordo: {failed} queued messages were not confirmed when the program ended", file=sys.stderr)
+            logging.shutdown()
+            sys.stdout.flush()
+        finally:
+            os._exit(1)
 
 
 def _result[T](future: concurrent.futures.Future[T]) -> T:
@@ -173,14 +211,17 @@ def _with_receipt[**P](
         result.set_running_or_notify_cancel()
 
         def copy(receipt: asyncio.Future[ordo.Accepted]) -> None:
+            self._loop.open_receipts -= 1
             if receipt.exception() is None:
                 result.set_result(receipt.result())
             else:
+                self._loop.failed_receipts += 1
                 result.set_exception(receipt.exception())
 
         async def enqueue() -> None:
             queued: Any = method(self._inner, *args, **kwargs)
             (await queued if inspect.iscoroutine(queued) else queued).add_done_callback(copy)
+            self._loop.open_receipts += 1
 
         self._loop.wait(enqueue)
         return result
@@ -399,7 +440,7 @@ class Admin(_Wrapper[ordo.Admin]):
 
 
 class Client(_Wrapper[ordo.Client]):
-    """See `ordo.Client`. Close it, or use `with`: messages that are still queued when the process exits are lost."""
+    """See `ordo.Client`. If it is left open, the program's exit waits up to 30 s for its queued messages."""
 
     def __init__(
         self,
