@@ -63,6 +63,9 @@ async fn http_endpoints_are_receivers_and_stages() {
             &world
         )),
         Box::pin(deliveries::by_default_only_the_applications_own_rejection_fails_at_once(&world)),
+        Box::pin(
+            deliveries::by_default_a_page_or_a_missing_route_delays_and_an_error_fails(&world)
+        ),
         Box::pin(stages::by_default_a_bare_status_is_a_failed_attempt(&world)),
         Box::pin(security::secrets_rotate_without_a_restart(&world)),
         Box::pin(security::https_needs_a_trusted_endpoint_and_a_client_certificate(&world)),

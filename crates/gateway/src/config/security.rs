@@ -108,8 +108,8 @@ impl GatewayConfig {
         all.chain(self.http.map(http)).collect()
     }
 
-    /// Returns warnings about non-loopback addresses on which messages may travel in plaintext, questionable TLS files,
-    /// webhooks without `require_outcome`, and stages that post HL7 as JSON.
+    /// Returns warnings about non-loopback addresses on which messages may travel in plaintext, and about
+    /// questionable TLS files.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         // The `http` address serves only health checks and metrics, and no messages.
@@ -126,11 +126,7 @@ impl GatewayConfig {
         let exposed = self.endpoints().into_iter().filter(is_exposed);
         let tls = GatewayTls::load(self, &Metrics::new());
         let of_files = tls.map(|tls| tls.files.warnings()).unwrap_or_default();
-        let of_tls = exposed.map(warning).chain(of_files);
-        of_tls
-            .chain(self.outcome_warnings())
-            .chain(self.content_type_warnings())
-            .collect()
+        exposed.map(warning).chain(of_files).collect()
     }
 
     /// Returns the TLS settings for the connections to the cluster; `None` if they use plaintext.

@@ -15,6 +15,7 @@ use super::check::{check_name, is_loopback};
 use super::read::{optional_table, set_time};
 use super::{GatewayConfig, InvalidSetting, SendTls, security};
 
+const HL7: &str = "hl7";
 const URL_ALLOWED: &str = "an http or https URL without a user, a password or a fragment";
 const PLAINTEXT_ALLOWED: &str =
     "https, a loopback address, or allow_plaintext = true on a trusted network";
@@ -57,8 +58,8 @@ pub struct WebhookConfig {
     /// File with the value of the `Authorization` header.
     pub authorization_file: Option<PathBuf>,
     /// Content type for messages that have no `content-type` header. The special value `"hl7"` means `text/plain` in
-    /// the character set that MSH-18 names.
-    pub content_type: String,
+    /// the character set that MSH-18 names. If unset, it is that for an HL7 message, and otherwise JSON.
+    pub content_type: Option<String>,
     /// Time limit for writing a request and reading its response.
     pub timeout: Duration,
     /// Maximum number of requests in flight, across all interfaces.
@@ -71,8 +72,9 @@ pub struct WebhookConfig {
     /// Overrides of how each HTTP status is treated.
     pub status: StatusRules,
     /// Whether a 2xx response is accepted only if it has the header `ordo-outcome`, and a response body only if its
-    /// length is known.
-    pub require_outcome: bool,
+    /// length is known. If unset, a stage needs the header except with 204, and a receiver only for a web page or once it
+    /// has acknowledged with the header.
+    pub require_outcome: Option<bool>,
     /// Whether multipart orders are posted as JSON instead of protobuf.
     pub orders_as_json: bool,
 }
@@ -84,7 +86,7 @@ pub struct StageConfig {
     pub name: String,
     /// Only interfaces whose names begin with this are served.
     pub interface_prefix: String,
-    /// Whether every non-empty response body replaces the payload, even a placeholder such as `null`.
+    /// Whether a placeholder such as `null` replaces the payload, instead of being an error.
     pub literal_bodies: bool,
     /// The settings of the HTTP endpoint.
     pub webhook: WebhookConfig,
@@ -130,13 +132,13 @@ impl WebhookConfig {
             url,
             secret_file: secret_file.into(),
             authorization_file: None,
-            content_type: "application/json".to_owned(),
+            content_type: None,
             timeout: Duration::from_secs(30),
             concurrency: 16,
             retry_after_max: Duration::from_secs(60 * 60),
             rejects_max: None,
             status: StatusRules::default(),
-            require_outcome: false,
+            require_outcome: None,
             orders_as_json: false,
         }
     }
@@ -148,8 +150,11 @@ impl WebhookConfig {
         self.rejects_max.unwrap_or(default)
     }
 
-    pub(crate) fn posts_hl7(&self) -> bool {
-        self.content_type == "hl7"
+    /// Returns true if a payload is posted as text in the character set of its MSH-18.
+    pub(crate) fn posts_as_hl7(&self, payload: &[u8]) -> bool {
+        self.content_type
+            .as_ref()
+            .map_or_else(|| crate::webhook::is_hl7(payload), |name| name == HL7)
     }
 }
 
@@ -226,15 +231,17 @@ impl fmt::Debug for WebhookUrl {
 
 impl StatusRules {
     /// Returns how a status is treated: by the rule for that status, else by the rule for its class, else by the
-    /// default.
+    /// default. Where a failure `needs_evidence`, 500 counts an attempt, because an outage then fails no message.
     #[must_use]
-    pub fn meaning_of(&self, status: u16) -> OnStatus {
+    pub fn meaning_of(&self, status: u16, needs_evidence: bool) -> OnStatus {
         let own = self.0.get(&status.to_string());
         let rule = own.or_else(|| self.0.get(&format!("{}xx", status / 100)));
         rule.copied().unwrap_or(match status {
             200..=299 => OnStatus::Ack,
-            300..=399 | 401 | 403 | 404 | 405 | 407 | 410 => OnStatus::Hold,
-            408 | 425 | 429 => OnStatus::Unavailable,
+            // Web frameworks redirect with 302 or 303 after processing a request, so a probe would repeat it.
+            302 | 303 | 410 => OnStatus::Hold,
+            401 | 403 | 404 | 405 | 407 | 408 | 425 | 429 => OnStatus::Unavailable,
+            500 if needs_evidence => OnStatus::Retry,
             400..=499 => OnStatus::Reject,
             _ => OnStatus::Unavailable,
         })
@@ -304,11 +311,7 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     let mut webhook = WebhookConfig::new(url, secret_file.unwrap_or_default());
     let allowed = "a file with the value of the Authorization header";
     webhook.authorization_file = secret_path(table, "authorization_file", allowed);
-    table.set(
-        "content_type",
-        &mut webhook.content_type,
-        "a media type, or \"hl7\"",
-    );
+    webhook.content_type = table.get("content_type", "a media type, or \"hl7\"");
     set_time(table, "timeout_ms", &mut webhook.timeout);
     let allowed = "a number from 1 to 1000";
     table.set("concurrency", &mut webhook.concurrency, allowed);
@@ -317,11 +320,7 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     webhook.rejects_max = table.get("rejects_max", allowed);
     let status = table.get_if("status", STATUS_ALLOWED, StatusRules::is_valid);
     webhook.status = status.unwrap_or_default();
-    table.set(
-        "require_outcome",
-        &mut webhook.require_outcome,
-        "true or false",
-    );
+    webhook.require_outcome = table.get("require_outcome", "true or false");
     table.set(
         "orders_as_json",
         &mut webhook.orders_as_json,
@@ -347,53 +346,6 @@ fn secret_path(table: &mut Table<'_>, name: &'static str, allowed: &str) -> Opti
 }
 
 impl GatewayConfig {
-    /// Returns a warning for each webhook without `require_outcome`, which would mistake any 2xx response, such as a
-    /// proxy's maintenance page, for the endpoint's answer.
-    pub(super) fn outcome_warnings(&self) -> impl Iterator<Item = String> {
-        let send = self.send.iter().enumerate().filter_map(|(i, send)| {
-            Some((
-                format!("send[{i}]"),
-                send.webhook.as_ref()?,
-                "counts as a delivery",
-            ))
-        });
-        let stage = self.stage.iter().enumerate().map(|(i, stage)| {
-            (
-                format!("stage[{i}]"),
-                &stage.webhook,
-                "replaces the payload",
-            )
-        });
-        send.chain(stage)
-            .filter(|(_, webhook, _)| !webhook.require_outcome)
-            .map(|(key, _, effect)| {
-                format!(
-                    "{key}: without require_outcome, a proxy's maintenance page with status 200 {effect}; have the \
-                     endpoint send the header ordo-outcome, then set require_outcome = true"
-                )
-            })
-    }
-
-    /// Returns a warning for each stage that posts the HL7 messages of an MLLP listener with a JSON content type.
-    pub(super) fn content_type_warnings(&self) -> impl Iterator<Item = String> {
-        let gets_hl7 = |stage: &StageConfig| {
-            let prefix = stage.interface_prefix.as_str();
-            self.listen.iter().any(|listen| {
-                let mut named = listen.names.values().chain([&listen.interface]);
-                named.any(|name| name.starts_with(prefix)) || listen.may_feed(prefix)
-            })
-        };
-        let stages = self.stage.iter().enumerate();
-        stages
-            .filter(move |(_, stage)| stage.webhook.content_type.to_ascii_lowercase().contains("json") && gets_hl7(stage))
-            .map(|(i, _)| {
-                format!(
-                    "stage[{i}]: HL7 messages are posted as JSON, so the endpoint may decode them as UTF-8 and garble names \
-                     in other character sets; set content_type = \"hl7\""
-                )
-            })
-    }
-
     pub(super) fn check_stages(&self, problems: &mut Vec<InvalidSetting>) {
         for (i, stage) in self.stage.iter().enumerate() {
             let key = |name: &str| format!("stage[{i}].{name}");
@@ -439,9 +391,9 @@ impl GatewayConfig {
                 PLAINTEXT_ALLOWED,
             ));
         }
-        let content_type = &webhook.content_type;
-        if !(content_type.contains('/') || webhook.posts_hl7())
-            || HeaderValue::from_bytes(content_type.as_bytes()).is_err()
+        if let Some(content_type) = &webhook.content_type
+            && (!(content_type.contains('/') || content_type == HL7)
+                || HeaderValue::from_bytes(content_type.as_bytes()).is_err())
         {
             let found = format!("{content_type:?}");
             let allowed = "a media type, such as \"application/json\", or \"hl7\"";

@@ -1,11 +1,11 @@
 //! Signs requests and posts them to one URL.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, HOST};
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::Full;
 use ordo_client::Uuid;
@@ -28,6 +28,11 @@ use crate::tls::TlsClient;
 /// Maximum size of a response body that is kept. No interface allows a larger payload.
 pub(super) const BODY_BYTES_MAX: usize = ordo_wire::limits::PAYLOAD_BYTES_MAX as usize;
 
+/// Tags that show a body to be a web page.
+const PAGE_TAGS: [&str; 5] = ["<!doctype html", "<html", "<title>", "<body>", "<h1"];
+/// The length in bytes below which a body that was not read is not taken for a web page.
+const PAGE_BYTES_MIN: u64 = 64;
+
 /// The secrets and TLS settings of an endpoint, which are loaded from files.
 #[derive(Clone)]
 pub(crate) struct EndpointFiles {
@@ -44,6 +49,8 @@ pub(crate) struct WebhookEndpoint {
     pub(super) listeners: Vec<ListenConfig>,
     /// The number of deliveries that the endpoint has accepted or refused.
     pub(super) answers: AtomicU64,
+    /// True once the endpoint has acknowledged a delivery with the header `ordo-outcome`.
+    has_named_ack: AtomicBool,
     files: EndpointFiles,
     tcp: ReceiverDialer,
     /// One permit for each request in flight, which also bounds the number of connections.
@@ -59,7 +66,7 @@ pub(super) struct WebhookRequest {
     pub(super) interface: String,
     pub(super) headers: HeaderMap,
     pub(super) payload: Bytes,
-    /// Whether the body of a response with status 200 is needed.
+    /// Whether the body of a response with status 200 is needed, as for a stage.
     pub(super) wants_body: bool,
 }
 
@@ -73,6 +80,9 @@ pub(super) struct WebhookResponse {
     pub(super) is_body_discarded: bool,
     /// The response body, if the caller did not ask for it and it was short and arrived promptly; otherwise empty.
     pub(super) unwanted_body: Bytes,
+    /// True for a 2xx response without the header `ordo-outcome`, if that is required. Such a response may come from a
+    /// proxy in front of the endpoint, for example as a maintenance page.
+    pub(super) lacks_outcome: bool,
 }
 
 impl WebhookResponse {
@@ -80,6 +90,23 @@ impl WebhookResponse {
     pub(super) fn own_reason(&self) -> Option<&str> {
         let text = self.headers.get("ordo-reason")?.to_str().ok();
         text.filter(|text| !text.is_empty())
+    }
+
+    /// Returns true if the discarded body is an HTML document. Frameworks also label plain text such as `OK` as HTML.
+    fn is_web_page(&self) -> bool {
+        let label = self.headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
+        if !label.is_some_and(|label| label.to_ascii_lowercase().starts_with(b"text/html")) {
+            return false;
+        }
+        let text = String::from_utf8_lossy(&self.unwanted_body).to_ascii_lowercase();
+        let length = self
+            .headers
+            .get(CONTENT_LENGTH)
+            .and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+        // A body that was too long or too slow to be read counts as a page, unless it is too short for one.
+        let is_unread = self.is_body_discarded && text.is_empty();
+        is_unread && length.is_none_or(|length| length >= PAGE_BYTES_MIN)
+            || PAGE_TAGS.iter().any(|tag| text.contains(tag))
     }
 
     /// Returns true if the application itself has rejected the message. A status alone may come from a proxy.
@@ -122,6 +149,7 @@ impl WebhookEndpoint {
             slots: Semaphore::new(config.concurrency as usize),
             idle: Mutex::default(),
             answers: AtomicU64::new(0),
+            has_named_ack: AtomicBool::new(false),
             listeners: gateway.listen.clone(),
             config,
             files,
@@ -144,19 +172,26 @@ impl WebhookEndpoint {
         }
     }
 
-    pub(super) fn meaning(&self, response: &WebhookResponse) -> OnStatus {
-        if self.lacks_outcome(response) {
+    pub(super) fn meaning(&self, response: &WebhookResponse, needs_evidence: bool) -> OnStatus {
+        if response.lacks_outcome {
             return OnStatus::Unavailable;
         }
-        self.config.status.meaning_of(response.status.as_u16())
+        self.config
+            .status
+            .meaning_of(response.status.as_u16(), needs_evidence)
     }
 
-    /// Like [`Self::meaning`], but for a delivery instead of a stage. With `require_outcome`, the header `ordo-outcome`
-    /// decides how a 2xx response is treated, and an unknown value holds the destination. Without that setting, only
-    /// the value `reject` counts.
-    pub(super) fn answer(&self, response: &WebhookResponse) -> OnStatus {
-        let meaning = self.meaning(response);
-        if meaning != OnStatus::Ack || !(self.config.require_outcome || response.says_reject()) {
+    /// Like [`Self::meaning`], but for a delivery instead of a stage. The header `ordo-outcome` decides how a 2xx
+    /// response is treated, and an unknown value holds the destination. With `require_outcome = false`, only `reject`
+    /// counts.
+    pub(super) fn answer(&self, response: &WebhookResponse, needs_evidence: bool) -> OnStatus {
+        let meaning = self.meaning(response, needs_evidence);
+        let has_outcome = if self.config.require_outcome == Some(false) {
+            response.says_reject()
+        } else {
+            response.headers.contains_key("ordo-outcome")
+        };
+        if meaning != OnStatus::Ack || !has_outcome {
             return meaning;
         }
         let mut outcomes = response
@@ -165,19 +200,26 @@ impl WebhookEndpoint {
             .iter()
             .map(|value| value.as_bytes());
         match outcomes.find(|outcome| !matches!(*outcome, b"ack" | b"complete")) {
-            None => OnStatus::Ack,
+            None => {
+                self.has_named_ack.store(true, Ordering::Relaxed);
+                OnStatus::Ack
+            }
             Some(b"retry") => OnStatus::Retry,
             Some(b"reject") => OnStatus::Reject,
             Some(_) => OnStatus::Hold,
         }
     }
 
-    /// Returns true for a 2xx response without the required header `ordo-outcome`. Such a response may come from a
-    /// proxy in front of the endpoint, for example as a maintenance page.
-    fn lacks_outcome(&self, response: &WebhookResponse) -> bool {
-        self.config.require_outcome
-            && response.status.is_success()
-            && !response.headers.contains_key("ordo-outcome")
+    /// Returns true if a 2xx response counts only with the header `ordo-outcome`. By default a receiver may omit it,
+    /// because each refused response makes it file the message again.
+    fn requires_outcome(&self, response: &WebhookResponse, is_stage: bool) -> bool {
+        self.config.require_outcome.unwrap_or_else(|| {
+            if is_stage {
+                response.status != StatusCode::NO_CONTENT
+            } else {
+                response.is_web_page() || self.has_named_ack.load(Ordering::Relaxed)
+            }
+        })
     }
 
     /// Returns the pause before the next try: the response's `Retry-After`, capped at `retry_after_max`, but at least
@@ -196,7 +238,7 @@ impl WebhookEndpoint {
         let reason = format!("{address}: {ENDPOINT_RESPONDED}{} {name}", status.as_str());
         match response.own_reason() {
             Some(text) => format!("{reason}: {text}"),
-            None if self.lacks_outcome(response) => {
+            None if response.lacks_outcome => {
                 format!("{reason}, without the header ordo-outcome")
             }
             None => reason,
@@ -230,7 +272,7 @@ impl WebhookEndpoint {
         );
         set(&mut map, "accept-encoding", "identity");
         if !map.contains_key(CONTENT_TYPE) {
-            if self.config.posts_hl7() {
+            if self.config.posts_as_hl7(&post.payload) {
                 let charset = hl7::listener_charset(&self.listeners, &post.interface);
                 set(
                     &mut map,
@@ -238,7 +280,8 @@ impl WebhookEndpoint {
                     hl7::content_type(&post.payload, charset),
                 );
             } else {
-                set(&mut map, "content-type", &self.config.content_type);
+                let name = self.config.content_type.as_deref();
+                set(&mut map, "content-type", name.unwrap_or("application/json"));
             }
         }
         let body = body::of_payload(post.payload, &mut map, self.config.orders_as_json);
@@ -343,12 +386,17 @@ impl RequestSlot<'_> {
         if is_reusable && connection.is_usable() {
             endpoint.idle().push(connection);
         }
-        Ok(WebhookResponse {
+        let mut response = WebhookResponse {
             status: head.status,
             headers: head.headers,
             body,
             is_body_discarded,
             unwanted_body,
-        })
+            lacks_outcome: false,
+        };
+        response.lacks_outcome = response.status.is_success()
+            && !response.headers.contains_key("ordo-outcome")
+            && endpoint.requires_outcome(&response, wants_body);
+        Ok(response)
     }
 }

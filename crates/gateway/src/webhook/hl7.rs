@@ -17,6 +17,12 @@ pub(super) fn listener_charset(listeners: &[ListenConfig], interface: &str) -> O
     feeding.max_by_key(fixed_bytes)?.messages.charset
 }
 
+/// Returns true if a payload begins with an MSH segment, apart from a byte order mark or white space.
+pub(crate) fn is_hl7(payload: &[u8]) -> bool {
+    let text = super::body::text_of(payload);
+    matches!(text, [b'M', b'S', b'H', separator, ..] if separator.is_ascii_punctuation())
+}
+
 fn declared_in(payload: &[u8], default: Option<Charset>) -> Charset {
     Msh::scan_in(payload, default).map_or(Charset::ASCII, |msh| msh.charset())
 }
@@ -29,7 +35,7 @@ pub(super) fn content_type(payload: &[u8], default: Option<Charset>) -> String {
 }
 
 /// Converts a response's body from the character set that its content type names to the set that the receiver expects.
-/// That is the request's character set, unless the endpoint has changed MSH-18.
+/// That is the request's character set, unless the endpoint has changed MSH-18. A body that is not HL7 stays as it is.
 pub(super) fn transcode(
     request: &[u8],
     default: Option<Charset>,
@@ -50,6 +56,9 @@ pub(super) fn transcode(
         _ => MediaCharset::of_message(before, request),
     };
     let converted = source.convert(&body, target);
+    if !is_hl7(converted.as_deref().unwrap_or(&body)) {
+        return Ok(body);
+    }
     converted.map(Bytes::from).ok_or_else(|| {
         format!(
             "its body has a character that {} lacks; change MSH-18 in the response",
@@ -80,5 +89,11 @@ mod tests {
         let east = listener_charset(&listeners, "in/east");
         let recoded = transcode(order, east, &response, "MSH|^~\\&|Ł".into());
         assert_eq!(recoded.unwrap(), &b"MSH|^~\\&|\xa3"[..]);
+        for json in [r#"["Ł"]"#, r#"["李"]"#] {
+            assert_eq!(
+                transcode(order, east, &response, json.into()).unwrap(),
+                json
+            );
+        }
     }
 }

@@ -295,7 +295,7 @@ impl WebhookSender {
         let endpoint = &to.endpoint;
         let address = endpoint.address();
         let status = response.status.as_u16();
-        let meaning = endpoint.answer(response);
+        let meaning = endpoint.answer(response, delivery.needs_evidence());
         if meaning != OnStatus::Unavailable {
             endpoint.answers.fetch_add(1, Ordering::Relaxed);
             self.answers_before = None;
@@ -349,7 +349,7 @@ impl WebhookSender {
                 let after = endpoint.pause(response, self.next_pause(delivery, false));
                 Answer::unavailable_sent(after, endpoint.reason(response))
             }
-            OnStatus::Hold if endpoint.meaning(response) == OnStatus::Ack => hold(
+            OnStatus::Hold if endpoint.meaning(response, false) == OnStatus::Ack => hold(
                 delivery,
                 format!("{address}: ordo-outcome must be ack, retry or reject"),
             ),

@@ -159,7 +159,7 @@ impl WebhookStage {
 
     fn outcome_for_response(&self, assignment: &Assignment, response: WebhookResponse) -> Outcome {
         let endpoint = &self.endpoint;
-        let meaning = endpoint.meaning(&response);
+        let meaning = endpoint.meaning(&response, assignment.needs_evidence());
         let reason = endpoint.reason(&response);
         let address = endpoint.address();
         let status = response.status.as_u16();
@@ -183,10 +183,11 @@ impl WebhookStage {
         let rejects_max = endpoint.config.rejects_max_for(assignment.needs_evidence());
         let earlier = self.count_rejections(assignment, meaning, rejects_max);
         let pause = endpoint.pause(&response, self.pause_min);
+        let is_strict = endpoint.config.require_outcome != Some(false);
         match meaning {
-            OnStatus::Ack => check_not_truncated(&response, endpoint.config.require_outcome)
-                .map(|()| self.without_placeholder(assignment, response))
-                .and_then(|response| self.transcode_body(assignment, response))
+            OnStatus::Ack => check_not_truncated(&response, is_strict)
+                .and_then(|()| self.check_not_placeholder(&response))
+                .and_then(|()| self.transcode_body(assignment, response))
                 .and_then(|response| outcome_of(response, reason, self.pause_min))
                 .unwrap_or_else(|error| {
                     tracing::warn!(
@@ -211,30 +212,15 @@ impl WebhookStage {
         }
     }
 
-    /// Empties a response body that is probably a web framework's placeholder, such as `null`, so that the payload
-    /// stays unchanged.
-    fn without_placeholder(
-        &self,
-        assignment: &Assignment,
-        mut response: WebhookResponse,
-    ) -> WebhookResponse {
-        if self.literal_bodies || !completes(&response) {
-            return response;
+    /// Fails if a response body is probably a web framework's placeholder, such as `null`. The endpoint may mean to keep
+    /// the payload, or to erase it.
+    fn check_not_placeholder(&self, response: &WebhookResponse) -> Result<(), String> {
+        let body = response.body.as_deref().unwrap_or_default();
+        if self.literal_bodies || !completes(response) || body.is_empty() || !is_placeholder(body) {
+            return Ok(());
         }
-        if let Some(body) = &mut response.body
-            && !body.is_empty()
-            && is_placeholder(body)
-        {
-            body.clear();
-            if self.may_warn() {
-                tracing::warn!(
-                    ?assignment,
-                    address = self.endpoint.address(),
-                    "ignoring a placeholder body such as null or OK, so the payload stays as it is; set literal_bodies = true to replace it, or respond with 204 to keep it (logged once a minute)"
-                );
-            }
-        }
-        response
+        Err("its body is a placeholder such as null or OK; respond with 204 to keep the payload, or set \
+             literal_bodies = true to replace it".to_owned())
     }
 
     fn transcode_body(
@@ -242,7 +228,7 @@ impl WebhookStage {
         assignment: &Assignment,
         mut response: WebhookResponse,
     ) -> Result<WebhookResponse, String> {
-        if self.endpoint.config.posts_hl7() && completes(&response) {
+        if self.endpoint.config.posts_as_hl7(assignment.payload()) && completes(&response) {
             let charset = hl7::listener_charset(&self.endpoint.listeners, assignment.interface());
             let recode =
                 |body| hl7::transcode(assignment.payload(), charset, &response.headers, body);
@@ -322,7 +308,7 @@ fn completes(response: &WebhookResponse) -> bool {
 }
 
 /// Fails if the response body may be truncated, so that an incomplete body never becomes the payload. `is_strict` is
-/// the setting `require_outcome`.
+/// false with `require_outcome = false`.
 fn check_not_truncated(response: &WebhookResponse, is_strict: bool) -> Result<(), String> {
     if response.status != StatusCode::OK || !completes(response) {
         return Ok(());
@@ -458,6 +444,7 @@ mod tests {
                     body,
                     is_body_discarded: false,
                     unwanted_body: Default::default(),
+                    lacks_outcome: false,
                 },
                 String::new(),
                 Duration::ZERO,
@@ -517,6 +504,7 @@ mod tests {
                 body: body.map(Into::into),
                 is_body_discarded: false,
                 unwanted_body: Default::default(),
+                lacks_outcome: false,
             };
             let error = outcome_of(response, String::new(), Duration::ZERO).expect_err(expected);
             assert!(

@@ -61,13 +61,8 @@ async fn orders_pass_a_sender_a_stage_and_a_receiver_that_behave_as_mirth_does()
     tokio::spawn(axum::serve(http, routes).into_future());
 
     let cluster = format!("cluster = ['{}']\n", shell.nodes.addresses());
-    for (content_type, warnings) in [("hl7", 0), ("application/json", 1)] {
-        let tables = settings.replace("\"hl7\"", &format!("{content_type:?}"));
-        shell.write("gateway.toml", &format!("{cluster}{tables}"));
-        let checked = shell.json("ordo gateway check -c gateway.toml").await;
-        let text = checked["warnings"].to_string();
-        assert_eq!(text.matches("posted as JSON").count(), warnings, "{text}");
-    }
+    shell.write("gateway.toml", &format!("{cluster}{settings}"));
+    shell.ok("ordo gateway check -c gateway.toml").await;
 
     let order = |kind: &str, id: &str, mode: &str, rest: &str| {
         let header =

@@ -26,17 +26,14 @@ pub async fn a_request_describes_its_message_and_keeps_its_id_until_an_edit_or_r
         { "status": 503, "headers": { "retry-after": "86400" }, "body": CANARY },
         "close",
         { "status": 409 },
-        { "status": 307, "headers": { "location": "/elsewhere" }, "body": CANARY },
+        { "status": 303, "headers": { "location": "/elsewhere" }, "body": CANARY },
     ]);
     let message = Message::new(script.to_string())
         .with_key(format!("{CANARY} 1"))
         .with_header("MSH-10", "a&b");
     world.producer.send(NAME, message).await.unwrap();
     let held = world.destination(NAME, "a hold", |it| it.held).await;
-    let reason = format!(
-        "{}: the endpoint responded 307 Temporary Redirect",
-        world.http
-    );
+    let reason = format!("{}: the endpoint responded 303 See Other", world.http);
     assert_eq!((held.reason, held.attempts, held.repeats), (reason, 1, 2));
 
     let edit = proto::ResolveMessageRequest {
@@ -149,6 +146,32 @@ pub async fn by_default_only_the_applications_own_rejection_fails_at_once(world:
     world.delivered(NAME, 7).await;
     let (sequences, _): (Vec<_>, Vec<_>) = world.dead_letters(NAME).await.into_iter().unzip();
     assert_eq!(sequences, [1, 2, 3, 4, 5, 6]);
+    gateway.stop().await;
+}
+
+pub async fn by_default_a_page_or_a_missing_route_delays_and_an_error_fails(world: &World) {
+    const NAME: &str = "proxied";
+    let config = proto::InterfaceConfig::default();
+    world.admin.create_interface(NAME, config).await.unwrap();
+    let html =
+        |body| json!({ "status": 200, "body": body, "headers": { "content-type": "text/html" } });
+    let ack = json!({ "status": 200, "headers": { "ordo-outcome": "ack" } });
+    for script in [
+        json!([html("<!DOCTYPE html>"), { "status": 404 }, html("<ack>AA</ack>")]),
+        json!([{ "status": 500 }]),
+        json!([ack]),
+        json!([{ "status": 200 }, ack]),
+    ] {
+        world.send(NAME, script).await;
+    }
+    let gateway = world.gateway(&world.send_table(NAME));
+    world.delivered(NAME, 4).await;
+    let requests = world.requests(NAME);
+    let mut sequences = column(&requests, "ordo-sequence");
+    sequences.retain(|sequence| *sequence != "2");
+    assert_eq!(sequences, ["1", "1", "1", "3", "4", "4"]);
+    let (sequences, _): (Vec<_>, Vec<_>) = world.dead_letters(NAME).await.into_iter().unzip();
+    assert_eq!(sequences, [2]);
     gateway.stop().await;
 }
 

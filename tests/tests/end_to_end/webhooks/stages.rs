@@ -20,24 +20,24 @@ pub async fn a_response_replaces_routes_filters_defers_or_rejects(world: &World)
     world.admin.create_interface(NAME, config).await.unwrap();
     let ok = |headers: Value| json!({ "status": 200, "headers": headers });
     let replaced = json!([{ "status": 204 }]).to_string();
-    let changes = json!({ "ordo-key": "k%201", "ordo-headers": "Content-Type=text%2Fplain" });
+    let changes = json!({ "ordo-outcome": "complete", "ordo-key": "k%201", "ordo-headers": "Content-Type=text%2Fplain" });
     for script in [
         json!([{ "status": 200, "body": replaced, "headers": changes }, { "status": 400 }]),
-        json!([ok(json!({ "ordo-destinations": "archive" }))]),
+        json!([{ "status": 204, "headers": { "ordo-destinations": "archive" } }]),
         json!([ok(json!({ "ordo-outcome": "filter" }))]),
         json!([
             ok(json!({ "ordo-outcome": "defer", "retry-after": "0", "ordo-state": "job%201" })),
             { "status": 503 },
-            { "status": 202, "body": "not a payload" },
+            { "status": 202, "body": "not a payload", "headers": { "ordo-outcome": "complete" } },
         ]),
         json!([{ "status": 422, "body": CANARY, "headers": { "ordo-reason": "no patient" } }]),
         json!([ok(json!({ "ordo-outcome": CANARY }))]),
-        json!([ok(json!({ "ordo-destinations": "nowhere" }))]),
+        json!([{ "status": 204, "headers": { "ordo-destinations": "nowhere" } }]),
     ] {
         world.send(NAME, script).await;
     }
     let stage = format!("[[stage]]\nname = 'enrich'\n{}", world.endpoint());
-    let gateway = world.gateway(&(stage + &world.send_table(NAME)));
+    let gateway = world.gateway(&(stage + &world.send_table(NAME) + "require_outcome = false"));
     world.delivered(NAME, 7).await;
 
     let is_work = |request: &Value| request["ordo-stage"] == "enrich";
@@ -129,27 +129,33 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
         json!({ "status": 200, "body": "MSH|", "no_length": true, "headers": complete });
     let short = json!({ "status": 200, "body": "[{", "headers": complete });
     let page = json!({ "status": 200, "body": "<html>Maintenance" });
-    for (name, is_strict, script, attempts, deliveries) in [
+    let unnamed = json!({ "status": 200, "body": r#"{"ok":true}"# });
+    let kept = json!({ "status": 204 });
+    let named = json!({ "status": 204, "headers": complete });
+    for (name, setting, script, attempts) in [
         (
             "lenient",
-            false,
-            json!([cut, default_body]),
+            "require_outcome = false\n",
+            json!([cut, { "status": 200 }]),
             &["0", "1"][..],
-            1,
         ),
         (
             "strict",
-            true,
-            json!([page, unmeasured, short, default_body]),
+            "require_outcome = true\n",
+            json!([kept, unmeasured, short, named]),
             &["0", "0", "1", "2"],
-            2,
+        ),
+        (
+            "usual",
+            "",
+            json!([page, unnamed, default_body, kept]),
+            &["0", "0", "0", "1"],
         ),
     ] {
         world.create(name, &[name]).await;
         world.send(name, script.clone()).await;
-        let setting = format!("require_outcome = {is_strict}\n");
         let stage = format!("[[stage]]\nname = '{name}'\n{}{setting}", world.endpoint());
-        let gateway = world.gateway(&(stage + &world.send_table(name) + &setting));
+        let gateway = world.gateway(&(stage + &world.send_table(name)));
         world.delivered(name, 1).await;
         let (work, delivered): (Vec<_>, Vec<_>) = world
             .requests(name)
@@ -158,16 +164,13 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
         assert_eq!(column(&work, "ordo-attempts"), attempts);
         assert_eq!(
             column(&delivered, "content-length"),
-            vec![script.to_string().len().to_string(); deliveries]
+            [script.to_string().len().to_string()]
         );
-        let log = std::fs::read_to_string(&gateway.log).unwrap();
-        assert!(log.contains("ignoring a placeholder body"), "{log}");
-        assert_eq!(log.contains("without require_outcome"), !is_strict, "{log}");
         gateway.stop().await;
     }
 
     world.create("literal", &["literal"]).await;
-    let redacted = json!([{ "status": 200, "body": "null" }]);
+    let redacted = json!([{ "status": 200, "body": "null", "headers": complete }]);
     world.send("literal", redacted).await;
     let stage = "[[stage]]\nname = 'literal'\nliteral_bodies = true\n";
     let gateway = world.gateway(&format!("{stage}{}", world.endpoint()));

@@ -31,35 +31,22 @@ fn allowed_plaintext_is_a_warning() {
 }
 
 #[test]
-fn a_webhook_without_require_outcome_is_a_warning() {
-    let warnings = |setting: &str| {
-        let text = format!("{CLUSTER}{SEND}url = 'http://[::1]:81'\n{setting}{STAGE}{setting}");
-        GatewayConfig::parse(&text).unwrap().warnings()
-    };
-    let lenient = warnings("");
-    assert_eq!(lenient.len(), 2, "{lenient:?}");
-    assert!(lenient[0].starts_with("send[0]: without require_outcome"));
-    assert!(lenient[1].starts_with("stage[0]: without require_outcome"));
-    assert!(warnings("require_outcome = true\n").is_empty());
-}
-
-#[test]
 fn statuses_have_defaults_that_a_class_and_then_a_status_override() {
     for (meaning, statuses) in [
         (OnStatus::Ack, &[200, 202, 204, 299][..]),
         (
             OnStatus::Unavailable,
-            &[101, 408, 425, 429, 500, 501, 503, 599, 600],
+            &[
+                101, 301, 308, 401, 403, 404, 405, 407, 408, 425, 429, 501, 503, 599, 600,
+            ],
         ),
-        (
-            OnStatus::Hold,
-            &[301, 304, 308, 401, 403, 404, 405, 407, 410],
-        ),
+        (OnStatus::Hold, &[302, 303, 410]),
+        (OnStatus::Retry, &[500]),
         (OnStatus::Reject, &[400, 402, 409, 413, 422, 499]),
     ] {
         for status in statuses {
             assert_eq!(
-                StatusRules::default().meaning_of(*status),
+                StatusRules::default().meaning_of(*status, true),
                 meaning,
                 "{status}"
             );
@@ -69,7 +56,7 @@ fn statuses_have_defaults_that_a_class_and_then_a_status_override() {
     let rules = &GatewayConfig::parse(&text).unwrap().stage[0].webhook.status;
     let expected = [OnStatus::Ack, OnStatus::Retry, OnStatus::Unavailable];
     assert_eq!(
-        [409, 404, 500].map(|status| rules.meaning_of(status)),
+        [409, 404, 500].map(|status| rules.meaning_of(status, false)),
         expected
     );
 }
