@@ -33,6 +33,7 @@ x-settings: &settings
   ORDO_PEER: 0.0.0.0:7401
   ORDO_HTTP: 0.0.0.0:7402
   ORDO_ALLOW_PLAINTEXT: "true"
+  ORDO_ACCESS__MODE: "off"
   # Node 1 leads whenever it runs, because a client on the host cannot follow a redirect to the name of another node.
   ORDO_RAFT__AVOID_LEADERSHIP: "true"
   ORDO_PEERS: >-

@@ -62,6 +62,9 @@ impl Namespaces {
             for (before, now) in &instead {
                 text = text.replace(before, now);
             }
+            if !text.contains("[access]") {
+                text.insert_str(0, "access.mode = 'off'\n");
+            }
             fs::write(&node.config, format!("allow_plaintext = true\n{text}"))?;
         }
         Ok(made)

@@ -65,8 +65,9 @@
 {{- else }}
 {{- fail (printf "access.mode is %q, but the first admin's certificate needs TLS; set tls.enabled=true or access.mode=off" .Values.access.mode) }}
 {{- end }}
+{{- $_ := set $settings "access" (dict "mode" .Values.access.mode) }}
 {{- if ne .Values.access.mode "off" }}
-{{- $_ := set $settings "access" (dict "mode" .Values.access.mode "admin_certificate_name" .Values.access.adminCertificateName) }}
+{{- $_ := set $settings.access "admin_certificate_name" .Values.access.adminCertificateName }}
 {{- end }}
 {{- with include "ordo.oidc" .Values.access | fromJson }}
 {{- $_ := set $settings.access "oidc" . }}

@@ -60,7 +60,8 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<InvalidSetting>) {
     let http_tls = root.table("http_tls");
     root.finish();
     config.credentials = credentials.map(security::read_credentials);
-    config.http_tls = security::read_listener(http_tls, &[TlsKey::Mode, TlsKey::ClientCertificate]);
+    config.http_tls =
+        security::read_listener(http_tls, &[TlsKey::Mode, TlsKey::ClientCertificate], false);
     config.listen = listen.map(|(i, table)| read_listen(i, table)).collect();
     config.send = send.map(|(i, table)| read_send(i, table)).collect();
     config.stage = stage
@@ -102,7 +103,11 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
         TlsKey::DeniedSerials,
         TlsKey::ClientCertificate,
     ];
-    listen.tls = security::read_listener(table.table("tls"), &keys);
+    listen.tls = security::read_listener(
+        table.table("tls"),
+        &keys,
+        !listen.address.ip().is_loopback(),
+    );
     table.finish();
     listen
 }

@@ -189,10 +189,27 @@ impl fmt::Display for EndpointSecurity {
     }
 }
 
-/// Reads `[http_tls]` or `[listen.tls]`. `keys` lists the optional TLS keys that the table accepts.
-pub(super) fn read_listener(mut table: Table<'_>, keys: &[TlsKey]) -> Settings {
+/// Reads `[http_tls]` or `[listen.tls]`. `keys` lists the optional TLS keys that the table accepts. A listener that
+/// `takes_remote_messages` accepts unknown senders only if the table says so.
+pub(super) fn read_listener(
+    mut table: Table<'_>,
+    keys: &[TlsKey],
+    takes_remote_messages: bool,
+) -> Settings {
     let read = TlsTable::read(&mut table, keys);
     let settings = read.listener(&table, &TlsTable::default(), Mode::Required);
+    let names_senders = ["ca", "fingerprints", "client_certificate"]
+        .iter()
+        .any(|key| table.has(key));
+    if takes_remote_messages && settings.mode == Mode::Required && !names_senders {
+        let allowed = "the CA of the senders' certificates, or fingerprints, or client_certificate = \"off\" if whoever \
+                       can connect may send messages";
+        table.invalid(
+            "ca",
+            "missing, although the address is not loopback",
+            allowed,
+        );
+    }
     table.finish();
     settings
 }
@@ -329,17 +346,22 @@ mod tests {
 
     #[test]
     fn invalid_settings_are_reported_under_their_keys() {
-        let listen = format!("{LISTEN}[listen.tls]\n{FILES}");
+        let unverified = format!("{LISTEN}[listen.tls]\n{FILES}");
+        let listen = format!("{unverified}client_certificate = 'off'\n");
         let token = ordo_client::Secret::from_random([7; 32]);
         let token = token.expose();
         for (text, key) in [
-            (format!("{listen}mode = 'optional'"), "listen[0].address"),
+            (unverified.clone(), "listen[0].tls.ca"),
             (
-                format!("{listen}client_certificate = 'required'"),
+                format!("{unverified}mode = 'optional'"),
+                "listen[0].address",
+            ),
+            (
+                format!("{unverified}client_certificate = 'required'"),
                 "listen[0].tls.ca",
             ),
             (
-                format!("{listen}fingerprints = ['ab']"),
+                format!("{unverified}fingerprints = ['ab']"),
                 "listen[0].tls.fingerprints[0]",
             ),
             (format!("{SEND}[send.tls]"), "send[0].tls.ca"),

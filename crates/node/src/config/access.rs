@@ -70,7 +70,8 @@ impl Default for AccessConfig {
 }
 
 impl AccessConfig {
-    pub(super) fn read(mut table: Table<'_>) -> Self {
+    /// Reads `[access]`. A node that `is_exposed` to unknown clients serves all of them only if its file says so.
+    pub(super) fn read(mut table: Table<'_>, is_exposed: bool) -> Self {
         let mode = table.get("mode", "\"off\", \"log\" or \"required\"");
         let hide_reasons = table.get("hide_reasons", "true or false");
         let admin_token_file = table.path("admin_token_file", TOKEN_FILE);
@@ -83,13 +84,28 @@ impl AccessConfig {
             });
         let connections = table.number("connections_per_identity", 1..=1_000_000);
         let streams = table.number("streams_per_identity", 1..=2_000_000);
+        let has_admin = table.has("admin_token_file") || table.has("admin_certificate_name");
+        if is_exposed && !has_admin && !table.has("mode") {
+            let allowed = "\"required\" with a first admin, or \"off\" if whoever can connect may read and change all \
+                           messages";
+            table.invalid(
+                "mode",
+                "missing, although the public port is not on loopback",
+                allowed,
+            );
+        }
+        let default_mode = if has_admin {
+            AccessMode::Required
+        } else {
+            AccessMode::Off
+        };
         let has_oidc = table.has("oidc");
         let oidc = table.table("oidc");
         table.finish();
         let narrow = |number: u64| u32::try_from(number).expect("at most 2,000,000");
         let default = Self::default();
         Self {
-            mode: mode.unwrap_or_default(),
+            mode: mode.unwrap_or(default_mode),
             hide_reasons: hide_reasons.unwrap_or(false),
             admin_token_file,
             admin_certificate_name,

@@ -446,11 +446,9 @@ impl Config {
                 "{key} is {path:?}, a temporary directory that the system empties; choose one outside /tmp and /var/tmp"
             )));
         }
-        if !self.public.ip().is_loopback() && self.access.mode != AccessMode::Required {
+        if !self.public.ip().is_loopback() && self.access.mode == AccessMode::Log {
             warnings.push(format!(
-                "access.mode is {:?}: whoever can connect to the public port {} can read and change all messages; set \
-                 access.mode = \"required\"",
-                self.access.mode.as_str(),
+                "access.mode is \"log\": whoever can connect to the public port {} can read and change all messages",
                 self.public
             ));
         }

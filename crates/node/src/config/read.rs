@@ -5,6 +5,7 @@ use super::{
     StatusConfig, StorageConfig, TlsConfig, dead_letters_for,
 };
 use ordo_server::config::{Table, render};
+use ordo_tls::Mode;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -24,7 +25,10 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &NodeLimits) -> Option
     let storage = storage(root.table("storage"));
     let status = status(root.table("status"));
     let tls = TlsConfig::read(root.table("tls"), certificate_names);
-    let access = AccessConfig::read(root.table("access"));
+    let verifies_clients =
+        tls.public.mode == Mode::Required && tls.public.client_certificate == Mode::Required;
+    let is_exposed = !public.ip().is_loopback() && !verifies_clients;
+    let access = AccessConfig::read(root.table("access"), is_exposed);
     let backup = BackupConfig::read(&mut root);
     root.finish();
     Some(Config {

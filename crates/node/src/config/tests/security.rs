@@ -117,18 +117,30 @@ fn a_wrong_value_or_combination_names_its_key() {
 }
 
 #[test]
-fn a_port_beyond_loopback_needs_tls_required_or_is_warned_about() {
+fn a_port_beyond_loopback_needs_tls_and_roles_unless_the_file_does_without() {
     let mut env = vec![("ORDO_PUBLIC", "0.0.0.0:7400")];
-    let warnings = with(TLS, &env).unwrap().warnings();
-    assert!(
-        matches!(&warnings[..], [only] if only.starts_with("access.mode is \"off\"")),
-        "{warnings:?}"
-    );
+    let error = with(TLS, &env).unwrap_err();
+    assert!(error.contains("access.mode is missing"), "{error}");
+    for (name, value, mode) in [
+        ("ORDO_ACCESS__MODE", "off", AccessMode::Off),
+        (
+            "ORDO_TLS__PUBLIC__CLIENT_CERTIFICATE",
+            "required",
+            AccessMode::Off,
+        ),
+        (
+            "ORDO_ACCESS__ADMIN_CERTIFICATE_NAME",
+            "admin",
+            AccessMode::Required,
+        ),
+    ] {
+        assert_eq!(
+            with(TLS, &[env[0], (name, value)]).unwrap().access.mode,
+            mode
+        );
+    }
 
-    env.extend([
-        ("ORDO_ACCESS__MODE", "required"),
-        ("ORDO_ACCESS__ADMIN_CERTIFICATE_NAME", "admin"),
-    ]);
+    env.push(("ORDO_ACCESS__ADMIN_CERTIFICATE_NAME", "admin"));
     assert!(with(TLS, &env).unwrap().warnings().is_empty());
     env.push(("ORDO_TLS__MODE", "optional"));
     assert!(
