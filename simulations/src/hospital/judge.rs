@@ -83,6 +83,10 @@ pub(super) async fn judge(hospital: &Hospital, cluster: &Cluster) -> turmoil::Re
                     && later.decided_at_ms == result.decided_at_ms
             });
             judge_order(hospital, *order, result, *is_reported, was_stepped_over);
+            // A look-ahead may have tried an order that the laboratory refused, and then gone back to the head.
+            if was_stepped_over && result.state() == DeliveryState::Failed {
+                arrived.retain(|number| *number != order.1);
+            }
         }
         hospital.check(
             "orders_are_stored_in_order",
