@@ -48,13 +48,6 @@ pub(super) fn of_payload(payload: Bytes, map: &mut HeaderMap, orders_as_json: bo
         .into()
 }
 
-/// Returns a body without a byte order mark and surrounding white space.
-pub(super) fn text_of(body: &[u8]) -> &[u8] {
-    body.strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(body)
-        .trim_ascii()
-}
-
 pub(super) fn is_placeholder(body: &[u8]) -> bool {
     DEFAULT_BODIES
         .iter()
@@ -68,7 +61,10 @@ pub(super) fn has_no_length(map: &HeaderMap) -> bool {
 
 /// Returns true if a body ends in the middle of a JSON document, which may be the last of several.
 pub(super) fn is_truncated_json(body: &[u8]) -> bool {
-    let text = text_of(body);
+    let text = body
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(body)
+        .trim_ascii();
     let mut documents = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
     // The parser reports a truncated number, such as `1.`, as a syntax error and not as an unexpected end.
     let ends_in_number = matches!(text.last(), Some(b'.' | b'-' | b'+' | b'e' | b'E'));

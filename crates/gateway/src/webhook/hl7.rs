@@ -5,7 +5,7 @@ use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use ordo_hl7::charset::Charset;
 use ordo_hl7::charset::media::MediaCharset;
-use ordo_hl7::msh::Msh;
+use ordo_hl7::msh::{Msh, from_header};
 
 use crate::config::ListenConfig;
 
@@ -17,10 +17,10 @@ pub(super) fn listener_charset(listeners: &[ListenConfig], interface: &str) -> O
     feeding.max_by_key(fixed_bytes)?.messages.charset
 }
 
-/// Returns true if a payload begins with an MSH segment, apart from a byte order mark or white space.
+/// Returns true if a payload begins with `MSH`, a field separator and an encoding character.
 pub(crate) fn is_hl7(payload: &[u8]) -> bool {
-    let text = super::body::text_of(payload);
-    matches!(text, [b'M', b'S', b'H', separator, ..] if separator.is_ascii_punctuation())
+    matches!(from_header(payload), [b'M', b'S', b'H', separator, encoding, ..]
+        if separator.is_ascii_punctuation() && encoding.is_ascii_punctuation())
 }
 
 fn declared_in(payload: &[u8], default: Option<Charset>) -> Charset {
@@ -89,10 +89,10 @@ mod tests {
         let east = listener_charset(&listeners, "in/east");
         let recoded = transcode(order, east, &response, "MSH|^~\\&|Ł".into());
         assert_eq!(recoded.unwrap(), &b"MSH|^~\\&|\xa3"[..]);
-        for json in [r#"["Ł"]"#, r#"["李"]"#] {
+        for other in [r#"["Ł"]"#, r#"["李"]"#, "MSH-10: Ł"] {
             assert_eq!(
-                transcode(order, east, &response, json.into()).unwrap(),
-                json
+                transcode(order, east, &response, other.into()).unwrap(),
+                other
             );
         }
     }
