@@ -147,7 +147,7 @@ pub struct Original {
     /// True if an operator has discarded a dead letter of the earlier message. Sending the same contents again does not
     /// bring the message back.
     pub is_discarded: bool,
-    /// True if the earlier message was sent with a different key, or only one of the two messages has a key.
+    /// True if only one of the two messages has a key, or with [`ProducerBuilder::reusable_ids`] if the keys differ.
     pub has_other_key: bool,
     /// True if the earlier message got a final rejection in a stage. [`Receipt::rejection_reason`] gives the reason.
     pub is_rejected: bool,
@@ -188,6 +188,7 @@ pub struct ProducerBuilder {
     stall_max: Duration,
     dedup_messages: Option<u32>,
     random_ids: bool,
+    reusable_ids: bool,
 }
 
 impl Cluster {
@@ -203,6 +204,7 @@ impl Cluster {
             stall_max: Duration::from_secs(10),
             dedup_messages: None,
             random_ids: false,
+            reusable_ids: false,
         }
     }
 }
@@ -260,6 +262,15 @@ impl ProducerBuilder {
     #[must_use]
     pub fn random_ids(mut self, are_random: bool) -> Self {
         self.random_ids = are_random;
+        self
+    }
+
+    /// Declares that the program takes ids and keys from the payloads of senders who reuse their ids, as HL7 senders
+    /// do. Other contents under an id that has left the nodes' memory are then a new message instead of a conflict, and
+    /// a duplicate may have another key. The default is false.
+    #[must_use]
+    pub fn reusable_ids(mut self, are_reusable: bool) -> Self {
+        self.reusable_ids = are_reusable;
         self
     }
 
@@ -488,6 +499,7 @@ impl Producer {
             key: message.key,
             random_id: message.message_id.is_none() || self.handle.settings.random_ids,
             awaits_verdict: message.awaits_verdict,
+            reusable_id: self.handle.settings.reusable_ids,
         };
         Ok(ValidatedMessage {
             message,

@@ -258,6 +258,8 @@ impl FeatureLevel {
     pub const FAILURE_DEFAULTS: Self = Self::V10;
     /// Below this level, the header `MSH-10` is indexed only in an interface whose `indexed_headers` name it.
     pub const INDEXED_CONTROL_IDS: Self = Self::V10;
+    /// Below this level, other contents under an id that is only on disk are a new message.
+    pub const FIRST_USES: Self = Self::V10;
 }
 
 impl Default for FeatureLevel {

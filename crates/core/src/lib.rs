@@ -108,7 +108,7 @@ pub use rules::{Production, Rules};
 pub use session::UnreceivedAnswer;
 pub use shared_history::{SharedHistory, SharedInterface};
 pub use state::{HeldInterfaces, State};
-pub use stored_ids::{Lookup, StoredId};
+pub use stored_ids::{IdUses, Lookup, StoredId};
 pub use terms::{BlockAbsence, CONTROL_ID_HEADER, INDEX_BLOCK, IndexKey};
 pub use timings::{BUCKET_BOUNDS_MS, Durations, Timings};
 pub use variants::{IdVariant, VariantRejection};

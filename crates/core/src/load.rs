@@ -256,7 +256,7 @@ impl StateLoader {
             | (Key::Fingerprint(..), Row::Fingerprint(_))
             | (Key::Reply(..), Row::Reply(_))
             | (Key::Term(..), Row::Term)
-            | (Key::StoredId(..), Row::StoredId(_))
+            | (Key::StoredId(..), Row::StoredId(_) | Row::FirstUse(..))
             | (Key::KeptHeaders(..), Row::KeptHeaders(_))
             | (Key::OutcomesIndexedAfter, Row::OutcomesIndexedAfter(_))
             | (Key::Watch(..), Row::Watch(_))

@@ -256,6 +256,8 @@ pub enum Row {
     /// The sequence of the message that was accepted with the id and digest in the key, for deduplication. Since
     /// feature level 7.
     StoredId(Sequence),
+    /// The sequence and the hash of the contents of the first message with the id in the key. Since feature level 10.
+    FirstUse(Sequence, u64),
     /// The message outcomes that one log entry decided, for watches.
     Watch(WatchRow),
     /// The audit record of an operator's action.

@@ -207,6 +207,7 @@ fn ingested(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::IngestMessage
         key: of.slice(tag::KEY, frame),
         random_id: of.number(tag::RANDOM_ID) != 0,
         awaits_verdict: of.number(tag::AWAITS_VERDICT) != 0,
+        reusable_id: of.number(tag::REUSABLE_ID) != 0,
     })
 }
 
@@ -283,6 +284,7 @@ mod tests {
             key: "patient".into(),
             random_id: false,
             awaits_verdict: true,
+            reusable_id: true,
         };
         let batch = v1::IngestBatch {
             interface: "lab".to_owned(),

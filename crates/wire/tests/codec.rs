@@ -159,6 +159,7 @@ fn ingested() -> impl Strategy<Value = v1::IngestRequest> {
             key,
             random_id: producer_sequence % 2 == 1,
             awaits_verdict: producer_sequence % 3 == 1,
+            reusable_id: producer_sequence % 5 == 1,
         },
     );
     let messages = prop::collection::vec(message, 0..4);

@@ -52,7 +52,7 @@ impl CommandContext<'_> {
             // The sender may still hold an acceptance of these contents, and this try may be a late copy whose answer
             // nobody reads. Another rejection must therefore leave a dead letter again.
             command.awaits_verdict &= rejection.dead_letter.is_none();
-            if command.lookup != Lookup::Skipped {
+            if matches!(command.lookup, Lookup::Found(_)) {
                 command.lookup = Lookup::Absent;
             }
         }
@@ -80,7 +80,11 @@ impl CommandContext<'_> {
                 command.message_id = context.derived_id(sent_as)?;
                 corrects = Some(old);
             }
-            IngestMatch::New => {}
+            IngestMatch::New => {
+                if let Lookup::Conflict(first) = command.lookup {
+                    return context.answer_known_id(command, first, None);
+                }
+            }
         }
         let is_order = context.interface.orders.contains_key(&sent_as);
         if let Some((producer, number)) = &command.numbered
@@ -236,11 +240,17 @@ impl InterfaceContext<'_> {
     /// Writes the on-disk deduplication row that maps `sent_as` and the digest to the next sequence, if the leader
     /// looked for such a row and found none. Call this just before accepting the message.
     pub(super) fn store_id(&mut self, sent_as: MessageId, command: &Ingest) {
-        if command.lookup == Lookup::Absent {
-            let id = StoredId::new(sent_as, command.digest);
-            let row = Row::StoredId(self.interface.last_sequence.next());
-            self.put(Key::StoredId(self.interface.id, id), row);
-        }
+        let sequence = self.interface.last_sequence.next();
+        let id = || StoredId::new(sent_as, command.digest);
+        let (id, row) = match command.lookup {
+            Lookup::Skipped | Lookup::Found(_) => return,
+            Lookup::Absent | Lookup::Conflict(_) => (id(), Row::StoredId(sequence)),
+            Lookup::Unused => (
+                StoredId::first_of(sent_as),
+                Row::FirstUse(sequence, id().contents),
+            ),
+        };
+        self.put(Key::StoredId(self.interface.id, id), row);
     }
 
     pub(super) fn check_producers(&self, producer: &str) -> Result<(), Refusal> {

@@ -38,8 +38,7 @@ pub struct SentAs {
     digest: Digest,
     numbered: Option<(String, u64)>,
     session: Option<(ProducerSession, Sequence)>,
-    /// True if the leader has found the id and digest on disk.
-    is_stored: bool,
+    lookup: Lookup,
 }
 
 impl From<&Ingest> for SentAs {
@@ -49,7 +48,7 @@ impl From<&Ingest> for SentAs {
             digest: ingest.digest,
             numbered: ingest.numbered.clone(),
             session: ingest.session,
-            is_stored: matches!(ingest.lookup, Lookup::Found(_)),
+            lookup: ingest.lookup,
         }
     }
 }
@@ -80,9 +79,11 @@ impl Interface {
     /// capacity limits do not apply.
     #[must_use]
     pub fn is_known(&self, sent: &SentAs) -> bool {
-        let found = self.match_ingest(sent.message_id, sent.digest);
-        (sent.is_stored || matches!(found, IngestMatch::Known { .. }))
-            && self.repeated_rejection(sent).is_none()
+        let is_known = match (self.match_ingest(sent.message_id, sent.digest), sent.lookup) {
+            (IngestMatch::Known { .. }, _) | (_, Lookup::Found(_)) => true,
+            (found, lookup) => found == IngestMatch::New && matches!(lookup, Lookup::Conflict(_)),
+        };
+        is_known && self.repeated_rejection(sent).is_none()
     }
 
     /// If `sent` repeats a finally rejected message and is to be validated again, returns the id's newest message,

@@ -76,7 +76,10 @@ impl InterfaceProducer {
     /// resent the message through another gateway, and hours later the cluster would no longer recognize the stale copy
     /// as a duplicate.
     pub(crate) fn builder(cluster: &Cluster) -> ProducerBuilder {
-        cluster.producer().give_up_after(GIVE_UP_AFTER)
+        cluster
+            .producer()
+            .reusable_ids(true)
+            .give_up_after(GIVE_UP_AFTER)
     }
 
     /// Waits until the interface's share of the queue has capacity for `bytes`.

@@ -1,5 +1,5 @@
 //! Redacts the texts that workers and receivers wrote, if `access.hide_reasons` is set and the caller lacks the role
-//! `reader`.
+//! `reader`. A producer gets the reason for the rejection of its own message, which it names by id.
 //!
 //! Redaction is the last step for every unary response, so problems and dead letters have already been grouped by their
 //! full texts. A reply's code, a receiver's address and the texts that Ordo itself wrote are kept.
@@ -61,21 +61,8 @@ trait HasReasons {
 impl ReasonRedactor {
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         let caller = request.extensions().get::<Caller>();
-        caller.map_or(Self(None), Self::of_caller)
-    }
-
-    pub(crate) fn of_caller(caller: &Caller) -> Self {
-        let hides = caller.needs_reader_for_reasons();
-        Self(hides.then(|| InterfaceScope::readable_by(caller)))
-    }
-
-    /// Returns `reason`, redacted unless the caller may see the reasons of `interface`. This is for responses that do
-    /// not name their interface.
-    pub(crate) fn redact_for(&self, interface: &str, reason: &str) -> String {
-        match &self.0 {
-            Some(shown) if !shown.contains(interface) => redact_reason(reason),
-            _ => reason.to_owned(),
-        }
+        let restricted = caller.filter(|caller| caller.needs_reader_for_reasons());
+        Self(restricted.map(InterfaceScope::readable_by))
     }
 }
 

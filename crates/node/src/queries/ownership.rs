@@ -75,7 +75,8 @@ fn mark_stored(
         }
         known[place] = match query.digests.get(place) {
             Some(digest) => {
-                store.stored_sequences(&[(interface, StoredId::new(id, *digest))])? != [None]
+                let uses = store.id_uses(&[(interface, StoredId::new(id, *digest))])?;
+                uses.iter().any(|uses| uses.same.is_some())
             }
             None => !store.uses_of_id(interface, id)?.is_empty(),
         };

@@ -199,7 +199,7 @@ impl IngestStreamTask {
     async fn handle_replies(&mut self, frame: PendingIngestFrame, proposed: ProposalResult) {
         let context = &self.stream.context;
         let results = match proposed {
-            Ok(replies) => frame.results(context, &self.stream.caller, replies).await,
+            Ok(replies) => frame.results(context, replies).await,
             Err(error) => Err(proposal_failure(context, error)),
         };
         match results {

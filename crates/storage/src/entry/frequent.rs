@@ -79,8 +79,9 @@ fn read_ingest(mut fields: FieldReader<'_>, entry: &Bytes, to: &mut Vec<Command>
     let session = NonZeroU64::new(fields.fixed(tag::SESSION));
     let received = Sequence(fields.number(tag::HEARD_SEQUENCE));
     let key = message_key(fields.bytes(tag::KEY).unwrap_or_default()).ok()?;
-    let lookup = super::from_proto::lookup(fields.number(tag::LOOKUP));
+    let lookup = fields.number(tag::LOOKUP);
     let awaits_verdict = fields.number(tag::AWAITS_VERDICT) != 0;
+    let lookup = super::from_proto::lookup(lookup, fields.number(tag::IS_FIRST_USE_LOOKUP) != 0);
     fields.end()?;
     push_with(to, || {
         Command::Ingest(Ingest {
@@ -120,6 +121,8 @@ fn write_ingest(to: &mut EncodedMessage, c: &Ingest) -> bool {
         }
         to.number(tag::LOOKUP, super::to_proto::lookup_to_proto(c.lookup));
         to.number(tag::AWAITS_VERDICT, u64::from(c.awaits_verdict));
+        let is_first_use_lookup = super::to_proto::is_first_use_lookup(c.lookup);
+        to.number(tag::IS_FIRST_USE_LOOKUP, u64::from(is_first_use_lookup));
     });
     true
 }
@@ -312,7 +315,7 @@ mod tests {
             numbered: Some(("till-7".to_owned(), 4)),
             session: Some((ProducerSession(NonZeroU64::MIN), Sequence(5))),
             key: key.clone(),
-            lookup: ordo_core::Lookup::Found(Sequence(1)),
+            lookup: ordo_core::Lookup::Conflict(Sequence(1)),
             awaits_verdict: true,
         });
         let outcome = Outcome::Complete {

@@ -337,7 +337,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 headers: headers(c.headers),
                 by_operator: c.by_hand,
                 fingerprint: c.fingerprint,
-                lookup: lookup(c.lookup),
+                lookup: lookup(c.lookup, false),
             }),
             From::AbandonOrder(c) => Command::AbandonOrder(AbandonOrder {
                 interface: interface(&c.interface_id)?,
@@ -470,11 +470,13 @@ pub(super) fn digest(bytes: &[u8]) -> Result<Digest, DecodeError> {
     bytes.map(Digest).map_err(|_| DecodeError::Field("digest"))
 }
 
-pub(super) const fn lookup(number: u64) -> Lookup {
-    match number {
-        0 => Lookup::Skipped,
-        1 => Lookup::Absent,
-        _ => Lookup::Found(Sequence(number - 1)),
+pub(super) const fn lookup(number: u64, is_of_first_use: bool) -> Lookup {
+    match (number, is_of_first_use) {
+        (0, _) => Lookup::Skipped,
+        (1, false) => Lookup::Absent,
+        (1, true) => Lookup::Unused,
+        (_, false) => Lookup::Found(Sequence(number - 1)),
+        (_, true) => Lookup::Conflict(Sequence(number - 1)),
     }
 }
 
@@ -497,7 +499,7 @@ fn ingest_from_proto(c: proto::Ingest) -> Result<Ingest, DecodeError> {
         numbered: (c.producer_sequence != 0).then_some((c.producer, c.producer_sequence)),
         session: NonZeroU64::new(c.session)
             .map(|session| (ProducerSession(session), Sequence(c.heard_sequence))),
-        lookup: lookup(c.lookup),
+        lookup: lookup(c.lookup, c.is_first_use_lookup),
         awaits_verdict: c.awaits_verdict,
     })
 }

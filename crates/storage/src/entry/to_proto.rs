@@ -438,9 +438,13 @@ fn item_to_proto(item: &NewItem) -> proto::NewItem {
 pub(super) const fn lookup_to_proto(lookup: Lookup) -> u64 {
     match lookup {
         Lookup::Skipped => 0,
-        Lookup::Absent => 1,
-        Lookup::Found(sequence) => sequence.0 + 1,
+        Lookup::Absent | Lookup::Unused => 1,
+        Lookup::Found(sequence) | Lookup::Conflict(sequence) => sequence.0 + 1,
     }
+}
+
+pub(super) const fn is_first_use_lookup(lookup: Lookup) -> bool {
+    matches!(lookup, Lookup::Unused | Lookup::Conflict(_))
 }
 
 fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
@@ -460,6 +464,7 @@ fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
         heard_sequence: received,
         lookup: lookup_to_proto(c.lookup),
         awaits_verdict: c.awaits_verdict,
+        is_first_use_lookup: is_first_use_lookup(c.lookup),
         key: key_to_proto(c.key.as_ref()),
     }
 }

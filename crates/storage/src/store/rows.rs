@@ -142,6 +142,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Destination(row) => encode_destination(row, out),
         Row::Producer(row) => encode_extended(row, &[], &row.digest, out),
         Row::StoredId(row) => encode_fields(row, out),
+        Row::FirstUse(sequence, contents) => encode_fields(&(sequence, contents), out),
         Row::HeldKey(row) => encode_fields(row, out),
         Row::Order(row) => encode_fields(row, out),
         Row::OrderItem(key, item) => encode_fields(&(key, item), out),
@@ -314,6 +315,10 @@ fn decode_plain(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             &[],
             |row: &mut Producer, digest| row.digest = digest,
         )?),
+        Key::StoredId(_, id) if *id == ordo_core::StoredId::first_of(id.message_id) => {
+            let (sequence, contents) = decode_fields(bytes)?;
+            Row::FirstUse(sequence, contents)
+        }
         Key::StoredId(..) => Row::StoredId(decode_fields(bytes)?),
         Key::HeldKey(..) | Key::DestinationHold(..) => Row::HeldKey(decode_fields(bytes)?),
         Key::Order(..) => Row::Order(decode_fields(bytes)?),

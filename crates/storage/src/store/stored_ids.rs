@@ -3,38 +3,38 @@
 use super::engine::EngineCursor;
 use super::{StateStore, keys};
 use crate::error::StoreError;
-use ordo_core::{InterfaceId, Key, MessageId, Row, Sequence, StoredId};
+use ordo_core::{IdUses, InterfaceId, Key, MessageId, Sequence, StoredId};
 use std::collections::BTreeSet;
 
 impl StateStore {
-    /// Looks up each message id in `wanted` with a point read. Returns the sequences in the same order, with `None` for
-    /// an id that is not stored.
+    /// Looks up each message in `wanted` with two point reads, and returns the results in the same order.
     ///
     /// # Errors
     /// If the stored data is corrupt or an I/O operation fails.
-    pub fn stored_sequences(
-        &self,
-        wanted: &[(InterfaceId, StoredId)],
-    ) -> Result<Vec<Option<Sequence>>, StoreError> {
-        let encode = |(interface, id): &(InterfaceId, StoredId)| {
+    pub fn id_uses(&self, wanted: &[(InterfaceId, StoredId)]) -> Result<Vec<IdUses>, StoreError> {
+        let encode = |interface: InterfaceId, id: StoredId| {
             let mut key = Vec::with_capacity(48);
-            keys::encode(&Key::StoredId(*interface, *id), &mut key);
+            keys::encode(&Key::StoredId(interface, id), &mut key);
             key
         };
-        let keys: Vec<_> = wanted.iter().map(encode).collect();
+        let keys: Vec<_> = wanted
+            .iter()
+            .flat_map(|&(interface, id)| {
+                [StoredId::first_of(id.message_id), id].map(|id| encode(interface, id))
+            })
+            .collect();
         self.read(|engine| {
-            let sequences = keys
-                .iter()
-                .zip(engine.get_many(&keys)?)
-                .map(|(key, value)| {
-                    Ok(
-                        match value.map(|value| self.decode(key, &value)).transpose()? {
-                            Some((_, Row::StoredId(sequence))) => Some(sequence),
-                            _ => None,
-                        },
-                    )
-                });
-            sequences.collect()
+            let values = engine.get_many(&keys)?;
+            let row = |at: usize| {
+                let value = values[at].as_ref();
+                let decoded = value.map(|value| self.decode(&keys[at], value).map(|(_, row)| row));
+                decoded.transpose()
+            };
+            let uses = wanted.iter().enumerate().map(|(at, (_, id))| {
+                let first = row(2 * at)?;
+                Ok(IdUses::of(*id, first.as_ref(), row(2 * at + 1)?.as_ref()))
+            });
+            uses.collect()
         })
     }
 
@@ -74,7 +74,8 @@ impl StateStore {
             let mut cursor = engine.scan_before(&end);
             cursor.seek(&first);
             while let Some((key, value)) = cursor.item()
-                && let (Key::StoredId(_, id), Row::StoredId(sequence)) = self.decode(key, value)?
+                && let (Key::StoredId(_, id), row) = self.decode(key, value)?
+                && let Some(sequence) = row.stored_sequence()
                 && see(id, sequence)
             {
                 cursor.next();

@@ -167,21 +167,19 @@ impl OpDriver {
         else {
             return command;
         };
-        let look_up = |id: StoredId| {
-            let found = self.bench.store.stored_sequence(interface, id);
-            assert_eq!(
-                found.as_ref(),
-                modelled.stored_ids.get(&id),
-                "the row of {id:?}"
-            );
-            found.into()
+        let uses_of = |id: StoredId| {
+            let uses = self.bench.store.id_uses(interface, id);
+            assert_eq!(uses, modelled.id_uses(id), "the rows of {id:?}");
+            uses
         };
         match &mut command {
             Command::Ingest(ingest) if !ingest.message_id.0.as_u128().is_multiple_of(5) => {
-                ingest.lookup = look_up(ingest.stored_id());
+                let is_reusable = ingest.message_id.0.as_u128().is_multiple_of(2);
+                ingest.lookup = uses_of(ingest.stored_id()).lookup(modelled.level, is_reusable);
             }
             Command::FinishOrder(finish) => {
-                finish.lookup = look_up(StoredId::new(finish.order, finish.digest));
+                let same = uses_of(StoredId::new(finish.order, finish.digest)).same;
+                finish.lookup = same.map_or(ordo_core::Lookup::Absent, ordo_core::Lookup::Found);
             }
             Command::ForgetFinished(forget) if self.entries.is_multiple_of(3) => {
                 let expired = modelled

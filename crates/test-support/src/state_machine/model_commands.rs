@@ -9,8 +9,8 @@ use bytes::Bytes;
 use ordo_core::limits::{CLOCK_TOLERANCE_MS, DESTINATIONS_MAX};
 use ordo_core::{
     Command, CreateInterface, DeleteInterface, DestinationConfig, Entry, Epoch, EventKind, Grant,
-    GrantEnd, Ingest, InterfaceConfig, Lookup, MessageId, Refusal, RefuseIngest, Reply, Sequence,
-    SetProducerSequence, StageConfig, UpdateInterface, merge_headers,
+    GrantEnd, IdUses, Ingest, InterfaceConfig, Lookup, MessageId, Refusal, RefuseIngest, Reply,
+    Sequence, SetProducerSequence, StageConfig, StoredId, UpdateInterface, merge_headers,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -367,6 +367,21 @@ impl InterfaceModel {
         Ok(reply)
     }
 
+    /// Returns the stored uses of a message's id.
+    pub fn id_uses(&self, id: StoredId) -> IdUses {
+        let first = self
+            .stored_ids
+            .get(&StoredId::first_of(id.message_id))
+            .copied();
+        let has_contents = |first: &Sequence| {
+            let digest = self.message(first.0).expect("it was accepted").digest;
+            StoredId::new(id.message_id, digest) == id
+        };
+        let same = self.stored_ids.get(&id).copied();
+        let same = same.or(first.filter(has_contents));
+        IdUses { same, first }
+    }
+
     /// Ingests a message. If it is validated again, `repeated` has the message that it replaces, and whether the sender
     /// was told of the rejection.
     pub fn ingest_as(
@@ -378,6 +393,10 @@ impl InterfaceModel {
             _ if repeated.is_some() => (None, repeated.map(|(newest, _)| newest)),
             Lookup::Found(sequence) => (Some(sequence.0), None),
             _ => self.look_up_incoming(c.message_id, c.digest),
+        };
+        let conflict = match (c.lookup, known, corrects) {
+            (Lookup::Conflict(first), None, None) => Some(Err(Refusal::ConflictingPayload(first))),
+            _ => None,
         };
         let own_id = match (known, corrects) {
             (Some(known), _)
@@ -400,6 +419,7 @@ impl InterfaceModel {
                 Err(Refusal::ConflictingPayload(Sequence(sequence)))
             }
         });
+        let again = again.or(conflict);
         let is_order = self.orders.iter().any(|order| order.id == c.message_id);
         if let Some((name, number)) = &c.numbered {
             let last = self.producers.iter().find(|p| p.name == *name).cloned();
@@ -463,9 +483,13 @@ impl InterfaceModel {
         if !has_original || self.level < levels::SINGLE_ORIGINALS {
             self.stored.insert((sequence, 0, None));
         }
-        if c.lookup == Lookup::Absent || repeated.is_some() && c.lookup != Lookup::Skipped {
-            self.stored_ids.insert(c.stored_id(), Sequence(sequence));
-        }
+        let stored_as = match c.lookup {
+            Lookup::Skipped => None,
+            Lookup::Unused => Some(StoredId::first_of(c.message_id)),
+            _ => Some(c.stored_id()),
+        };
+        self.stored_ids
+            .extend(stored_as.map(|id| (id, Sequence(sequence))));
         if !c.headers.is_empty() {
             self.stored.insert((sequence, 0, Some(0)));
         }

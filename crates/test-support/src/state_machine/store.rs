@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use ordo_core::{
-    AuditRow, BodyId, DeadLetter, DeadLetterKey, DeadLetterStore, EventKind, Header, IndexKey,
-    InterfaceId, Key, Mutation, PayloadRow, Record, Row, Sequence, State, WatchEvent, WatchRow,
-    merge_headers,
+    AuditRow, BodyId, DeadLetter, DeadLetterKey, DeadLetterStore, EventKind, Header, IdUses,
+    IndexKey, InterfaceId, Key, Mutation, PayloadRow, Record, Row, Sequence, State, StoredId,
+    WatchEvent, WatchRow, merge_headers,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +18,9 @@ pub struct MapStore {
 }
 
 impl MapStore {
-    pub fn stored_sequence(
-        &self,
-        interface: InterfaceId,
-        id: ordo_core::StoredId,
-    ) -> Option<Sequence> {
-        match self.rows.get(&Key::StoredId(interface, id))? {
-            Row::StoredId(sequence) => Some(*sequence),
-            _ => panic!("another row under a stored id's key"),
-        }
+    pub fn id_uses(&self, interface: InterfaceId, id: StoredId) -> IdUses {
+        let row = |id| self.rows.get(&Key::StoredId(interface, id));
+        IdUses::of(id, row(StoredId::first_of(id.message_id)), row(id))
     }
 
     /// Takes the pending mutations from `state` and writes them.

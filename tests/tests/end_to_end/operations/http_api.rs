@@ -131,8 +131,8 @@ async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
         json!({ "message_id": first["message_id"], "sequence": 1, "duplicate": true })
     );
     let other_key = head(2).replace("patient-4711", "patient-1147");
-    let (_, again) = producer.gets(200, SEND, &other_key, "order").await;
-    assert_eq!(again["other_key"], true);
+    let (_, refused) = producer.gets(409, SEND, &other_key, "order").await;
+    assert_eq!(refused["sequence"], 1);
     assert_eq!(
         producer.gets(409, SEND, &head(3), "other").await.1["sequence"],
         1

@@ -4,7 +4,6 @@ use super::super::views::view_named;
 use super::originals::{self, Duplicate, KeyHash};
 use crate::access::Caller;
 use crate::calls::leadership::{proposal_failure, run_ended, stopped};
-use crate::calls::reasons::ReasonRedactor;
 use crate::calls::store::store_failed;
 use crate::context::Context;
 use crate::proposer::{PendingProposal, RunId, headers_bytes};
@@ -55,6 +54,7 @@ enum MessageHandling {
         payload_bytes: u64,
         interface: InterfaceId,
         key: KeyHash,
+        has_reusable_id: bool,
         awaits_verdict: bool,
     },
     /// The message was refused permanently, and a command was proposed to use up its producer sequence. The next reply
@@ -73,6 +73,7 @@ struct IngestCandidate {
     /// True if the message's id is looked up in the store's id index, and added to the index when the message is
     /// accepted.
     stores_id: bool,
+    has_reusable_id: bool,
     /// The message's index in the frame's `plan`.
     at: usize,
 }
@@ -94,7 +95,6 @@ impl PendingIngestFrame {
     pub(super) async fn results(
         self,
         context: &Context,
-        caller: &Caller,
         replies: Vec<Reply>,
     ) -> Result<Vec<v1::IngestResult>, Failure> {
         let mut replies = replies.into_iter();
@@ -109,6 +109,7 @@ impl PendingIngestFrame {
                     payload_bytes,
                     interface,
                     key,
+                    has_reusable_id,
                     awaits_verdict,
                 } => {
                     messages += 1;
@@ -124,6 +125,7 @@ impl PendingIngestFrame {
                             interface,
                             sequence,
                             key,
+                            has_reusable_id,
                         });
                     }
                     let mut result = result_of(reply)?;
@@ -149,8 +151,7 @@ impl PendingIngestFrame {
         context.metrics.ingested.inc_by(messages);
         context.metrics.ingested_bytes.inc_by(bytes);
         if !duplicates.is_empty() {
-            let reasons = ReasonRedactor::of_caller(caller);
-            originals::describe(context, &reasons, &duplicates, &mut results).await?;
+            originals::describe(context, &duplicates, &mut results).await?;
         }
         Ok(results)
     }
@@ -326,13 +327,13 @@ impl IngestAcceptor {
         let stored = candidates
             .iter_mut()
             .filter(|candidate| candidate.stores_id);
-        let ingests: Vec<_> = stored.map(|candidate| &mut candidate.ingest).collect();
-        if ingests.is_empty() {
+        let stored: Vec<_> = stored.collect();
+        if stored.is_empty() {
             return Ok(None);
         }
-        let wanted: Vec<_> = ingests
+        let wanted: Vec<_> = stored
             .iter()
-            .map(|ingest| (ingest.interface, ingest.stored_id()))
+            .map(|candidate| (candidate.ingest.interface, candidate.ingest.stored_id()))
             .collect();
         let ids = wanted
             .iter()
@@ -340,14 +341,13 @@ impl IngestAcceptor {
         let context = &self.context;
         let claim = context.admission.id_claims.claim(ids.collect()).await;
         let found = context
-            .read_store_as(&context.id_readers, move |store| {
-                store.stored_sequences(&wanted)
-            })
+            .read_store_as(&context.id_readers, move |store| store.id_uses(&wanted))
             .await
             .ok_or_else(|| stopped(context))?
             .map_err(|error| store_failed(&error))?;
-        for (ingest, sequence) in ingests.into_iter().zip(found) {
-            ingest.lookup = sequence.into();
+        let level = context.proposer.level();
+        for (candidate, uses) in stored.into_iter().zip(found) {
+            candidate.ingest.lookup = uses.lookup(level, candidate.has_reusable_id);
         }
         Ok(Some(claim))
     }
@@ -533,6 +533,7 @@ fn check_all(
             payload_bytes: checked.ingest.payload.len() as u64,
             interface: view.id,
             key: KeyHash::of(checked.ingest.key.as_ref()),
+            has_reusable_id: message.reusable_id,
             awaits_verdict: checked.ingest.awaits_verdict,
         });
         accepted.candidates.push(IngestCandidate {
@@ -540,6 +541,7 @@ fn check_all(
             refused: checked.too_large.map(|failure| wrong(*failure)),
             impossible: checked.exceeds_hard_limit,
             stores_id: !message.random_id && config.stores_ids(),
+            has_reusable_id: message.reusable_id,
             at,
         });
     }

@@ -6,7 +6,6 @@
 //! the tail. Frames without duplicates cost nothing.
 
 use crate::calls::leadership::stopped;
-use crate::calls::reasons::ReasonRedactor;
 use crate::context::Context;
 use ordo_core::{
     DeadLetterKey, EventKind, EventRow, GiveUpCause, InterfaceId, MessageDetails, MessageKey,
@@ -14,10 +13,9 @@ use ordo_core::{
 };
 use ordo_storage::{StateStore, StateView, StoreError};
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{IngestResult, ingest_result};
+use ordo_wire::v1::{IngestRefused, IngestResult, Reason, ingest_result};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::Arc;
 
 /// Maximum number of times that a lookup follows a message to its new sequence after it was moved to the tail.
 pub(super) const MOVES_MAX: usize = 64;
@@ -36,6 +34,11 @@ impl KeyHash {
         }))
     }
 
+    /// Returns true if both messages have a key, and the keys differ.
+    fn contradicts(self, other: Self) -> bool {
+        self != other && ![self, other].contains(&Self::of(None))
+    }
+
     fn of_producer(details: Option<&MessageDetails>) -> Self {
         Self::of(details.and_then(MessageDetails::producer_key))
     }
@@ -48,6 +51,7 @@ pub(super) struct Duplicate {
     pub(super) interface: InterfaceId,
     pub(super) sequence: Sequence,
     pub(super) key: KeyHash,
+    pub(super) has_reusable_id: bool,
 }
 
 /// The outcome of a message's stages, as reported to its producer.
@@ -69,8 +73,6 @@ pub(super) enum ProcessingOutcome {
 /// What is known about a previously accepted message, such as the one that a duplicate repeats.
 #[derive(Default)]
 pub(super) struct EarlierMessage {
-    /// The name of the message's interface; `None` if the interface no longer exists.
-    interface: Option<Arc<str>>,
     is_discarded: bool,
     /// The hash of the key that the producer gave the message; `None` until the message's slot or record is found.
     key: Option<KeyHash>,
@@ -91,14 +93,13 @@ impl EarlierMessage {
 
 pub(super) type Originals = BTreeMap<(InterfaceId, Sequence), EarlierMessage>;
 
-/// Adds to each duplicate's result whether the earlier message was discarded, got a final rejection, or had another
-/// key.
+/// Adds to each duplicate's result whether the earlier message was discarded or got a final rejection. A duplicate with
+/// another key is refused instead, since it may be another patient's order.
 ///
 /// # Errors
 /// Fails if the node shuts down meanwhile. The producer then sends the messages again.
 pub(super) async fn describe(
     context: &Context,
-    reasons: &ReasonRedactor,
     duplicates: &[Duplicate],
     results: &mut [IngestResult],
 ) -> Result<(), Failure> {
@@ -106,8 +107,18 @@ pub(super) async fn describe(
     let originals = look_up(context, duplicates.iter().map(place_of).collect()).await?;
     for duplicate in duplicates {
         let original = &originals[&place_of(duplicate)];
-        let Some(ingest_result::Result::Accepted(accepted)) = &mut results[duplicate.at].result
-        else {
+        let result = &mut results[duplicate.at].result;
+        if !duplicate.has_reusable_id
+            && original
+                .key
+                .is_some_and(|key| key.contradicts(duplicate.key))
+        {
+            context.metrics.count_refusal(Reason::ConflictingPayload);
+            *result = Some(ingest_result::Result::Refused(key_conflict(
+                duplicate.sequence,
+            )));
+        }
+        let Some(ingest_result::Result::Accepted(accepted)) = result else {
             continue;
         };
         accepted.other_key = original.key.is_some_and(|key| key != duplicate.key);
@@ -118,11 +129,22 @@ pub(super) async fn describe(
             original.is_discarded && original.fate != ProcessingOutcome::Reprocessed;
         accepted.original_unreadable = original.fate == ProcessingOutcome::Unreadable;
         if let ProcessingOutcome::Rejected(reason) = &original.fate {
-            let interface = original.interface.as_deref().unwrap_or_default();
-            accepted.original_rejection = Some(reasons.redact_for(interface, reason));
+            accepted.original_rejection = Some(reason.clone());
         }
     }
     Ok(())
+}
+
+fn key_conflict(Sequence(sequence): Sequence) -> IngestRefused {
+    IngestRefused {
+        reason: Reason::ConflictingPayload.into(),
+        text: format!(
+            "the message_id was already accepted as sequence {sequence} with another key; repeat it with that key, or \
+             give another message its own message_id"
+        ),
+        conflicting_sequence: sequence,
+        ..IngestRefused::default()
+    }
 }
 
 /// Looks up what happened to previously accepted messages. A message that was moved to the tail is followed to its new
@@ -185,7 +207,6 @@ fn with_slots(view: StateView<'_>, mut originals: Originals) -> Originals {
         let Some(interface) = view.state.interface(id) else {
             continue;
         };
-        original.interface = Some(Arc::clone(&interface.name));
         original.is_discarded = interface.was_discarded(sequence);
         let dead_letter = interface.dead_letters.get(DeadLetterKey::of(sequence));
         original.has_dead_letter = dead_letter.is_some();

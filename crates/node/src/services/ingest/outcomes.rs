@@ -13,7 +13,6 @@ use crate::access::Caller;
 use crate::calls::arguments::unknown_interface;
 use crate::calls::change::propose;
 use crate::calls::leadership::{not_leader, require_leadership, stopped};
-use crate::calls::reasons::ReasonRedactor;
 use crate::context::Context;
 use crate::leader::{Event, OutcomeWait, StageProgress, WaitKey};
 use ordo_core::{Command, FeatureLevel, ForgoVerdicts, InterfaceId, MessageId, Sequence};
@@ -111,12 +110,9 @@ impl OutcomeHandler {
         if is_verdict {
             self.forgo_verdicts(id, &mut messages).await?;
         }
-        let reasons = ReasonRedactor::of_caller(caller);
-        let outcomes = messages.into_iter().map(|message| {
-            let mut outcome = message.outcome.unwrap_or_else(|| plain(Kind::Unknown));
-            outcome.reason = reasons.redact_for(&request.interface, &outcome.reason);
-            outcome
-        });
+        let outcomes = messages.into_iter();
+        let outcomes =
+            outcomes.map(|message| message.outcome.unwrap_or_else(|| plain(Kind::Unknown)));
         Ok(outcomes.collect())
     }
 

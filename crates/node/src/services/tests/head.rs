@@ -316,7 +316,7 @@ async fn whatever_was_in_flight_without_an_answer_comes_again_with_a_repeat() {
 }
 
 #[tokio::test]
-async fn the_response_to_a_duplicate_says_if_the_original_was_discarded_or_had_another_key() {
+async fn a_repeat_with_another_key_is_refused_and_a_duplicate_is_told_of_a_discard() {
     let keyed = |n, key: &'static str| v1::IngestMessage {
         key: key.into(),
         ..message(n, b"1")
@@ -329,15 +329,21 @@ async fn the_response_to_a_duplicate_says_if_the_original_was_discarded_or_had_a
         ingest.send(batch("a", messages)).await;
         let results = ingest.results(count).await;
         let remarks = results.iter().map(|result| match result {
-            ingest_result::Result::Accepted(it) => (it.original_discarded, it.other_key),
-            refused => panic!("{refused:?}"),
+            ingest_result::Result::Accepted(it) => Ok((it.original_discarded, it.other_key)),
+            ingest_result::Result::Refused(it) => Err((it.reason(), it.conflicting_sequence)),
         });
         remarks.collect::<Vec<_>>()
     };
-    let plain = (false, false);
-    let other_key = (false, true);
+    let plain = Ok((false, false));
+    let other_key = Ok((false, true));
+    let conflict = Err((v1::Reason::ConflictingPayload, 1));
     let first = vec![keyed(1, "p"), keyed(2, "p"), keyed(1, "q"), keyed(1, "p")];
-    assert_eq!(send(first).await, [plain, plain, other_key, plain]);
+    assert_eq!(send(first).await, [plain, plain, conflict, plain]);
+    let relayed = v1::IngestMessage {
+        reusable_id: true,
+        ..keyed(1, "q")
+    };
+    assert_eq!(send(vec![relayed]).await, [other_key]);
 
     // Both are finished from here on, so their keys are in the store.
     let mut deliver = node.deliver("a").await;
@@ -359,7 +365,7 @@ async fn the_response_to_a_duplicate_says_if_the_original_was_discarded_or_had_a
     };
     node.admin.discard_dead_letter(discard).await.unwrap();
     let again = vec![keyed(1, "p"), keyed(1, "q"), keyed(1, ""), keyed(2, "p")];
-    let discarded = (true, false);
-    assert_eq!(send(again).await, [plain, other_key, other_key, discarded]);
+    let discarded = Ok((true, false));
+    assert_eq!(send(again).await, [plain, conflict, other_key, discarded]);
     node.stop().await;
 }

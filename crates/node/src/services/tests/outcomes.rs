@@ -247,38 +247,27 @@ async fn a_message_that_is_moved_to_the_tail_is_followed_to_its_rejection() {
 }
 
 #[tokio::test]
-async fn a_producer_learns_of_a_rejection_and_only_a_reader_of_its_reason() {
+async fn a_producer_learns_the_reason_for_its_rejection_without_the_role_reader() {
     let (secure, workers, held) = start().await;
     assert_eq!(send(&secure.root, 1).await.original_rejection, None);
     after(&secure, 1, workers[1].report(vec![report(&held, reject())])).await;
     let producer = secure.user("ward", &[grant(v1::Role::Producer, "a")]).await;
-    for (user, reason) in [
-        (&producer, "(text for readers only)"),
-        (&secure.root, "MARK has no test"),
-    ] {
-        let outcome = outcomes(user, request("validate", &[1], LONG_MS))
-            .await
-            .remove(0);
-        assert_eq!(
-            (outcome.kind(), outcome.reason.as_str()),
-            (Rejected, reason)
-        );
-    }
+    let reason = "MARK has no test";
+    let outcome = outcomes(&producer, request("validate", &[1], LONG_MS))
+        .await
+        .remove(0);
+    assert_eq!(
+        (outcome.kind(), outcome.reason.as_str()),
+        (Rejected, reason)
+    );
     let mut client = IngestServiceClient::new(producer.channel.clone());
     let mut ingest: IngestCalls = Calls::open(None, |requests| client.ingest(requests)).await;
     ingest
         .send(batch("a", vec![message(1, b"corrected")]))
         .await;
     ingest.results(1).await;
-    for (user, reason) in [
-        (&producer, "(text for readers only)"),
-        (&secure.root, "MARK has no test"),
-    ] {
-        assert_eq!(
-            send(user, 1).await.original_rejection.as_deref(),
-            Some(reason)
-        );
-    }
+    let repeated = send(&producer, 1).await;
+    assert_eq!(repeated.original_rejection.as_deref(), Some(reason));
     secure.stop().await;
 }
 
