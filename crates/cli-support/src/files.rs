@@ -21,8 +21,7 @@ pub fn create_private_directory(directory: &Path) -> std::io::Result<()> {
 }
 
 /// Returns a key that sorts paths as text, but runs of digits as numbers, so that `a9` comes before `a10`.
-#[must_use]
-pub fn numeric_order(path: &Path) -> Vec<(u8, usize, Vec<u8>)> {
+fn numeric_order(path: &Path) -> Vec<(u8, usize, Vec<u8>)> {
     let name = path.as_os_str().as_encoded_bytes();
     let runs = name.chunk_by(|left, right| left.is_ascii_digit() && right.is_ascii_digit());
     runs.map(|run| {
@@ -68,7 +67,22 @@ fn may_sort_as_text(one: &Path, other: &Path) -> bool {
         || difference.is_some_and(|((_, left, _), (_, right, _))| left.min(right) >= DATE_DIGITS)
 }
 
-/// Lists the `.hl7` files of a directory in [`numeric_order`]. Hidden entries are skipped silently, and other entries
+/// Fails if `files` are sorted as text, as a shell sorts them, and that puts a decimal counter's 10 before its 9.
+pub fn check_numeric_order(files: &[PathBuf]) -> Result<()> {
+    if !files.is_sorted() || have_hex_counters(files) {
+        return Ok(());
+    }
+    for [first, second] in files.array_windows() {
+        ensure!(
+            numeric_order(first) <= numeric_order(second) || may_sort_as_text(first, second),
+            "nothing was sent: {first:?} would come before {second:?}, because the names are sorted as text; list the \
+             files with `ls -v`, or send them with one command each"
+        );
+    }
+    Ok(())
+}
+
+/// Lists the `.hl7` files of a directory in `numeric_order`. Hidden entries are skipped silently, and other entries
 /// with a note on standard error. Fails if there is no `.hl7` file, or if the names may be meant in another order.
 pub fn list_hl7_files(directory: &Path) -> Result<VecDeque<PathBuf>> {
     let entries = std::fs::read_dir(directory).with_context(|| directory.display().to_string())?;

@@ -10,6 +10,7 @@ mod lines;
 mod progress;
 mod report;
 mod source;
+mod used_ids;
 mod verdicts;
 
 use std::collections::VecDeque;
@@ -30,6 +31,7 @@ use self::item::InputItem;
 use self::progress::ProduceProgress;
 use self::report::Summary;
 use self::source::InputSource;
+use self::used_ids::UsedIds;
 use self::verdicts::{StoredInput, Verdicts};
 use super::EXPLAIN_WAIT_AFTER;
 use super::shutdown::Signals;
@@ -54,10 +56,10 @@ const NUMBERED_ID_NAMESPACE: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6
                   Line input and HL7 files may start with a byte order mark and use LF, CRLF or CR line endings. \
                   UTF-16 with a byte order mark is converted to UTF-8, and blank lines are skipped. HL7 batch files \
                   are refused.\n\n\
-                  Without --stop-on-refusal, a refused message does not stop the ones after it. If you send it later, \
-                  it arrives after them.\n\n\
-                  If a stage has on_reject=final, the command waits for its verdicts, and a rejection counts as a \
-                  refusal. It does not wait for a stage that is down or stalls; `ordo status` then shows the rejections."
+                  The command stops at a message that the cluster refuses, so that nothing overtakes it while you repair \
+                  it.\n\n\
+                  If a stage has on_reject=final, the command waits for its verdicts, goes on after a rejection, \
+                  and fails at the end. It does not wait for a stage that is down or stalls; `ordo status` then shows the rejections."
 )]
 pub struct Args {
     /// The interface's name.
@@ -69,8 +71,8 @@ pub struct Args {
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "hl7_dir")]
     whole: Vec<PathBuf>,
     /// Send the HL7 messages in this directory's .hl7 files, sorted by name (9 before 10). Segment endings are
-    /// converted to CR. Message ids are derived from the MSH segment, so a rerun is deduplicated, but only within the
-    /// interface's --keep-ids; see --producer.
+    /// converted to CR. Message ids are derived from the MSH segment, so a rerun is deduplicated. Files older than the
+    /// interface's --keep-ids need --producer, unless the interface is new.
     #[arg(long, value_name = "DIRECTORY")]
     hl7_dir: Option<PathBuf>,
     /// Send the input unmodified: a line is exactly the bytes between two line feeds, an HL7 file is one message, and
@@ -96,9 +98,12 @@ pub struct Args {
     /// window is full. Sends one message at a time.
     #[arg(long)]
     no_wait: bool,
-    /// Stop at the first refused message, so that nothing overtakes it while you repair it. Sends one message at a time.
+    /// Also stop at a message that a stage rejects finally. Sends one message at a time.
     #[arg(long)]
     stop_on_refusal: bool,
+    /// Go on after a refused message. If you send it later, it arrives after the others.
+    #[arg(long, conflicts_with = "stop_on_refusal")]
+    keep_going: bool,
 }
 
 impl Args {
@@ -137,6 +142,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             UNANSWERED_MAX
         },
         waiting: VecDeque::new(),
+        ahead: VecDeque::new(),
+        used_ids: (args.hl7_dir.is_some() && !args.keep_going)
+            .then(|| UsedIds::new(cluster.admin().timeout(global.call_timeout()))),
         verdicts: Verdicts::new(cluster.clone(), &args.interface),
         progress: ProduceProgress::new(
             cluster.admin().timeout(global.call_timeout()),
@@ -151,7 +159,8 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let relies_on_ids = !has_random_ids && !run.is_numbered;
     let sending = async {
         if relies_on_ids && args.hl7_dir.is_some() {
-            id_retention::warn_of_old_files(&run.admin, &args.interface, source.files()).await;
+            let admin = cluster.admin().timeout(global.call_timeout());
+            id_retention::check_ages(&admin, &args.interface, source.files()).await?;
         }
         run.progress.load_producer_state(&args).await?;
         run.send_all(source.read(args.raw), &producer, &args).await
@@ -186,6 +195,10 @@ struct ProduceRun {
     interface: String,
     unanswered_max: usize,
     waiting: VecDeque<UnansweredInput>,
+    /// Input that was read ahead to look up its ids, at most `UNANSWERED_MAX` items.
+    ahead: VecDeque<Result<InputItem>>,
+    /// `None` if no message needs to wait for a conflict of ids.
+    used_ids: Option<UsedIds>,
     verdicts: Verdicts,
     progress: ProduceProgress,
     /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
@@ -236,6 +249,9 @@ impl ProduceRun {
             let (message_id, payload) = match message {
                 Ok(message) => message,
                 Err(text) => {
+                    if self.progress.stops_at_refusal() {
+                        self.await_responses(0).await?;
+                    }
                     self.record_refusal(&label, None, &text)?;
                     self.worst.get_or_insert_with(|| anyhow!("{label}: {text}"));
                     self.progress.handle_refusal(&label);
@@ -244,7 +260,9 @@ impl ProduceRun {
             };
             number += 1;
             let is_first_unused = self.progress.is_first_unused(number);
-            if is_first_unused {
+            let used_ids = self.used_ids.as_mut().zip(message_id);
+            let follows_used_id = used_ids.is_some_and(|(used, id)| used.must_wait(id));
+            if is_first_unused || follows_used_id {
                 self.await_responses(0).await?;
             }
             self.progress
@@ -252,6 +270,9 @@ impl ProduceRun {
                 .await?;
             if self.progress.stop_reason.is_some() {
                 break;
+            }
+            if number > 1 {
+                self.progress.load_payload_limit(&self.interface).await?;
             }
             let new_id = || {
                 let name = format!("{}/{}/{number}", self.interface, args.producer);
@@ -292,6 +313,25 @@ impl ProduceRun {
         &mut self,
         items: &mut mpsc::Receiver<Result<InputItem>>,
     ) -> Result<Option<Result<InputItem>>> {
+        if let Some(used_ids) = &mut self.used_ids {
+            if self.ahead.is_empty() {
+                while self.ahead.len() < UNANSWERED_MAX
+                    && let Some(item) = items.recv().await
+                {
+                    self.ahead.push_back(item);
+                }
+                let ids: Vec<_> = self
+                    .ahead
+                    .iter()
+                    .flatten()
+                    .filter_map(InputItem::id)
+                    .collect();
+                if let Err(error) = used_ids.look_up(&self.interface, &ids).await {
+                    return Ok(Some(Err(error)));
+                }
+            }
+            return Ok(self.ahead.pop_front());
+        }
         if let Ok(item) = timeout(INPUT_PAUSE, items.recv()).await {
             return Ok(item);
         }
@@ -316,6 +356,11 @@ impl ProduceRun {
             message.producer = Some(String::new());
             message.producer_sequence = None;
         }
+        let unanswered_max = if self.progress.may_be_too_large(&message) {
+            0
+        } else {
+            self.unanswered_max
+        };
         let queued = producer.enqueue(&self.interface, message).await;
         self.progress.last_sent.clone_from(&label);
         match queued {
@@ -327,11 +372,12 @@ impl ProduceRun {
                 refusal: None,
             }),
             Err(error) => {
+                self.await_responses(unanswered_max).await?;
                 self.progress.handle_refusal(&label);
                 self.record_send_error(&label, Some(message_id), error)?;
             }
         }
-        self.await_responses(self.unanswered_max).await
+        self.await_responses(unanswered_max).await
     }
 
     /// Reports every message that was sent. The stored ones come first, because the others may wait indefinitely for
@@ -354,7 +400,7 @@ impl ProduceRun {
             let label = first.label.clone();
             match answer {
                 Ok((accepted, original)) => {
-                    self.progress.has_repeats |= accepted.duplicate;
+                    self.progress.handle_acceptance(&label, accepted);
                     let receipt = &first.receipt;
                     let input = StoredInput {
                         label,

@@ -25,10 +25,11 @@ async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
     shell.write("a2", "{}");
     let pieces = "0 accepted messages: a10: line 2 is only the beginning of a JSON";
     shell.says("ordo produce I --file a10", 1, pieces).await;
-    let misordered = r#""a10" is sent before "a2""#;
+    let misordered = r#""a10" would come before "a2""#;
     shell
-        .says("ordo produce I --whole a10 a2", 0, misordered)
+        .says("ordo produce I --whole a10 a2", 1, misordered)
         .await;
+    shell.ok("ordo produce I --whole $(ls -v a10 a2)").await;
     let truncated = r"printf '\377\376a\0\n\0b' | ordo produce I";
     shell
         .says(
@@ -168,7 +169,7 @@ async fn input_beyond_the_deduplication_window_says_what_a_rerun_does() {
     shell.says(hl7, 0, "remembers only 999").await;
     shell.ok("touch -d '30 hours ago' in/a.hl7").await;
     shell
-        .says(hl7, 0, "1 of 1 files are older than the 24 hours")
+        .says(hl7, 1, "1 of 1 files are older than the 24 hours")
         .await;
     shell
         .says("ordo interface update I --keep-ids 2d", 2, "at least 1000")

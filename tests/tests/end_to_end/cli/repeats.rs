@@ -2,6 +2,7 @@
 
 use super::input::HL7;
 use crate::support::shell::Shell;
+use ordo_client::{Message, Reason, SendError, Uuid};
 
 /// Everything that is still to be delivered, separated by spaces.
 async fn rest(shell: &Shell) -> String {
@@ -51,7 +52,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
     shell.ok("ordo consume I --count 1").await;
     shell
         .ok(&format!(
-            "ordo backup create --to {}",
+            "ordo backup create --unencrypted --to {}",
             shell.path("backups").display()
         ))
         .await;
@@ -117,7 +118,93 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
         .await;
     shell.says(lab, 0, "whose dead letter was discarded").await;
     let with_key = format!("{lab} --key ann");
-    shell.says(&with_key, 0, "which has another key").await;
+    shell
+        .says(&with_key, 0, "only one of the two has a key")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_overtakes_a_refused_message() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create lines --payload-bytes-max 20 && ordo interface create lab")
+        .await;
+    let lines = "{ seq 3; printf '%030d\\n' 4; seq 5 6; } | ordo produce lines";
+    shell
+        .says(lines, 2, "stopped at line 4, and stored nothing after it")
+        .await;
+    shell
+        .says(&format!("{lines} --keep-going"), 2, "5 accepted")
+        .await;
+    assert_eq!(
+        shell
+            .ok("ordo consume lines --count 8 -o json | jq -j .payload")
+            .await,
+        "12312356"
+    );
+
+    // Files 1 and 2 are duplicates, 3 is a conflict, and 5 conflicts with 4 of its own run.
+    shell.ok("mkdir orders").await;
+    let write = |file: u32, id: u32, test: &str| {
+        let order = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|||ORM^O01|{id}|P|2.5\rOBR|1|||{test}\r");
+        shell.write(&format!("orders/{file}.hl7"), order);
+    };
+    let produce = "ordo produce lab --hl7-dir orders";
+    (1..=3).for_each(|file| write(file, file, "GLU"));
+    shell.ok(produce).await;
+    for (file, id, test) in [(3, 3, "NA"), (4, 4, "GLU"), (5, 4, "NA"), (6, 6, "GLU")] {
+        write(file, id, test);
+    }
+    shell
+        .says(produce, 4, "0 accepted, 2 deduplicated, 1 refused")
+        .await;
+    write(3, 3, "GLU");
+    shell
+        .says(
+            produce,
+            4,
+            "1 accepted, #4 to #4, 3 deduplicated, 1 refused",
+        )
+        .await;
+    write(5, 5, "NA");
+    shell.says(produce, 0, "2 accepted, #5 to #6").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_retry_with_other_contents_is_refused_unless_its_id_is_reusable() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create shop").await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let order = |time: &'static str| Message::new(time).with_id(Uuid::from_u128(1));
+    let producer = cluster.producer().start().unwrap();
+    producer.send("shop", order("09:00")).await.unwrap();
+    // The second message tells the node that the first one's response has arrived.
+    producer.send("shop", Message::new("next")).await.unwrap();
+    shell
+        .ok("seq 1100 | ordo produce shop && ordo consume shop --count 1102")
+        .await;
+
+    assert!(
+        producer
+            .send("shop", order("09:00"))
+            .await
+            .unwrap()
+            .duplicate
+    );
+    let Err(SendError::Refused(refusal)) = producer.send("shop", order("09:05")).await else {
+        panic!("the retry is not refused");
+    };
+    assert_eq!(
+        (refusal.reason, refusal.sequence),
+        (Reason::ConflictingPayload, Some(1))
+    );
+    let relay = cluster.producer().reusable_ids(true).start().unwrap();
+    for (time, sequence) in [("09:05", 1103), ("09:00", 1), ("09:05", 1103)] {
+        assert_eq!(
+            relay.send("shop", order(time)).await.unwrap().sequence,
+            sequence
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,36 +1,40 @@
-//! Warns if a rerun of `ordo produce` with files might deliver duplicates, because the interface may have forgotten the
+//! Keeps a rerun of `ordo produce` with files from delivering duplicates because the interface has forgotten the
 //! message ids.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ordo_client::{Admin, proto};
+use anyhow::{Result, ensure};
+use ordo_client::Admin;
 use ordo_operations::settings::{id_hours, stores_ids};
 
 use crate::output;
 
-pub async fn warn_of_old_files(admin: &Admin, interface: &str, files: Vec<PathBuf>) {
-    // If the call fails, assume the default id retention, which is also the shortest possible.
-    let hours = id_hours(&config_of(admin, interface).await.unwrap_or_default());
+/// Fails if some of `files` are so old that the interface may have delivered their messages and forgotten the ids.
+pub async fn check_ages(admin: &Admin, interface: &str, files: Vec<PathBuf>) -> Result<()> {
+    let interface = admin.get_interface(interface).await?;
+    let hours = id_hours(&interface.config.unwrap_or_default());
     let ages = files
         .iter()
         .filter_map(|file| file.metadata().ok()?.modified().ok()?.elapsed().ok());
     let old = ages
         .filter(|age| *age > Duration::from_hours(hours.into()))
         .count();
-    if old > 0 {
-        output::note(&format!(
-            "warning: {old} of {} files are older than the {hours} hours for which the interface knows ids (--keep-ids), so \
-             what was delivered before that time is delivered again; --producer prevents that from the first run on",
-            files.len()
-        ));
-    }
+    ensure!(
+        old == 0 || interface.last_sequence == 0,
+        "nothing was sent: {old} of {} files are older than the {hours} hours for which the interface knows ids \
+         (--keep-ids), so they could be delivered twice; remove those that were sent before, and add --producer NAME to \
+         send the others",
+        files.len()
+    );
+    Ok(())
 }
 
 /// Warns if the interface does not store message ids on disk, and the input has more messages than its in-memory
 /// deduplication window.
 pub async fn warn_beyond_window(admin: &Admin, interface: &str, sent: u64) {
-    let Some(config) = config_of(admin, interface).await else {
+    let interface = admin.get_interface(interface).await.ok();
+    let Some(config) = interface.and_then(|interface| interface.config) else {
         return;
     };
     let window = config.dedup_messages;
@@ -40,8 +44,4 @@ pub async fn warn_beyond_window(admin: &Admin, interface: &str, sent: u64) {
              (--dedup-messages), so each rerun can deliver messages again; --producer prevents that from the first run on"
         ));
     }
-}
-
-async fn config_of(admin: &Admin, interface: &str) -> Option<proto::InterfaceConfig> {
-    admin.get_interface(interface).await.ok()?.config
 }

@@ -10,3 +10,9 @@ pub struct InputItem {
     pub label: String,
     pub message: Result<(Option<Uuid>, Bytes), String>,
 }
+
+impl InputItem {
+    pub fn id(&self) -> Option<Uuid> {
+        self.message.as_ref().ok()?.0
+    }
+}

@@ -1,21 +1,30 @@
 //! Decides when `ordo produce` must stop before the end of its input, and tells the user where to continue.
 
 use anyhow::Result;
-use bytes::Bytes;
-use ordo_client::{Admin, Message, Producer, Reason, SendError, Uuid, proto};
+use ordo_client::{Accepted, Admin, Message, Producer, Reason, SendError, Uuid};
+use ordo_wire::request::message_key_of;
 
-use super::Args;
+use super::{Args, used_ids};
 
 /// Batch size for looking up the ids of messages that were refused because an earlier run of the command used their
 /// numbers. Even with the extra refusals that may arrive in one burst, the call stays within the limit on ids per
 /// request.
 const LOOKUP_BATCH_SIZE: usize = 1_000;
 
+/// The messages at which a run stops.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StopsAt {
+    Nothing,
+    Refusal,
+    RefusalOrRejection,
+}
+
 /// Tracks how far a run of `ordo produce` has come, and checks that a rerun under the same `--producer` name has the
 /// same input.
 pub struct ProduceProgress {
     admin: Admin,
-    stops_on_refusal: bool,
+    stops_at: StopsAt,
+    is_numbered: bool,
     /// True if a repaired input keeps its message ids (`--producer` or `--hl7-dir`), so that the same command can
     /// safely be run again.
     is_repeatable: bool,
@@ -23,13 +32,12 @@ pub struct ProduceProgress {
     has_random_ids: bool,
     /// The highest message number that earlier runs of the command used under this producer name, or 0 if none.
     last_used_number: u64,
-    /// The interface's payload size limit. Set only if messages carry producer sequences and `--stop-on-refusal` is
-    /// given, because an oversized message must then not use up its number.
+    /// The interface's payload size limit, once it is fetched. A run that goes on after refusals does not need it.
     payload_bytes_max: Option<u32>,
     /// The label (such as `line 7`) of the last message that was sent, or empty if none has been sent.
     pub last_sent: String,
     /// True once the cluster has reported any message of this run as a duplicate.
-    pub has_repeats: bool,
+    has_repeats: bool,
     /// The labels and ids of messages that were refused because an earlier run used their numbers. Each is either a
     /// duplicate too old to be recognized, or different input.
     doubtful: Vec<(String, Uuid)>,
@@ -41,7 +49,14 @@ impl ProduceProgress {
     pub fn new(admin: Admin, args: &Args, has_random_ids: bool) -> Self {
         Self {
             admin,
-            stops_on_refusal: args.stop_on_refusal,
+            stops_at: if args.keep_going {
+                StopsAt::Nothing
+            } else if args.stop_on_refusal {
+                StopsAt::RefusalOrRejection
+            } else {
+                StopsAt::Refusal
+            },
+            is_numbered: !args.producer.is_empty(),
             is_repeatable: !args.producer.is_empty() || args.hl7_dir.is_some(),
             has_random_ids,
             last_used_number: 0,
@@ -53,8 +68,8 @@ impl ProduceProgress {
         }
     }
 
-    /// If the run numbers its messages (`--producer`), fetches the last number used under that name, and with
-    /// `--stop-on-refusal` also the payload size limit.
+    /// If the run numbers its messages (`--producer`), fetches the last number used under that name, and the payload
+    /// size limit, because an oversized message must not use up its number.
     pub async fn load_producer_state(&mut self, args: &Args) -> Result<()> {
         if args.producer.is_empty() {
             return Ok(());
@@ -63,11 +78,37 @@ impl ProduceProgress {
             .admin
             .producer_sequence(&args.interface, &args.producer)
             .await?;
-        if self.stops_on_refusal {
-            let config = self.admin.get_interface(&args.interface).await?.config;
+        self.load_payload_limit(&args.interface).await
+    }
+
+    pub async fn load_payload_limit(&mut self, interface: &str) -> Result<()> {
+        if self.stops_at_refusal() && self.payload_bytes_max.is_none() {
+            let config = self.admin.get_interface(interface).await?.config;
             self.payload_bytes_max = config.map(|config| config.payload_bytes_max);
         }
         Ok(())
+    }
+
+    pub fn stops_at_refusal(&self) -> bool {
+        self.stops_at != StopsAt::Nothing
+    }
+
+    /// Returns true if the next message must wait for the response to `message`, because its size may be refused.
+    pub fn may_be_too_large(&self, message: &Message) -> bool {
+        let fits = |limit: u32| message.payload.len() <= limit as usize;
+        self.stops_at_refusal()
+            && (!self.payload_bytes_max.is_some_and(fits) || message_key_of(&message.key).is_err())
+    }
+
+    /// Records an acceptance. One that follows a refusal which could not be foreseen, as when a limit is lowered during
+    /// the run, changes the advice.
+    pub fn handle_acceptance(&mut self, label: &str, accepted: Accepted) {
+        self.has_repeats |= accepted.duplicate;
+        if !accepted.duplicate && self.stop_reason.is_some() {
+            self.stop_reason = Some(format!(
+                "stopped at a refusal, but messages through {label} were on their way and have overtaken it"
+            ));
+        }
     }
 
     /// Returns true if `number` is the first message number that no earlier run of the command has used. That message
@@ -78,7 +119,8 @@ impl ProduceProgress {
     }
 
     pub fn would_waste_number(&self, number: u64, payload_bytes: usize) -> bool {
-        number > self.last_used_number
+        self.is_numbered
+            && number > self.last_used_number
             && self
                 .payload_bytes_max
                 .is_some_and(|limit| payload_bytes > limit as usize)
@@ -134,7 +176,7 @@ impl ProduceProgress {
             // queue its id for a lookup. The cluster never forgets the message with the last number, so a refusal there
             // proves that the input differs from the earlier run's.
             Reason::ProducerSequenceUsed if number < self.last_used_number => {
-                if self.stops_on_refusal && self.has_repeats {
+                if self.stops_at == StopsAt::RefusalOrRejection && self.has_repeats {
                     self.stop_at_other_input(label);
                 }
                 self.doubtful.push((label.to_owned(), message_id));
@@ -143,9 +185,9 @@ impl ProduceProgress {
                 self.stop_at_other_input(label)
             }
             // An earlier run of the command was refused at this message number too, so only duplicates at earlier
-            // numbers can show that the input is the same. Stop if there were none, or with `--stop-on-refusal`.
+            // numbers can show that the input is the same. Stop if there were none, or without `--keep-going`.
             Reason::InvalidField | Reason::TooLarge
-                if !self.has_repeats || self.stops_on_refusal =>
+                if !self.has_repeats || self.stops_at_refusal() =>
             {
                 self.stop_reason.get_or_insert_with(|| format!(
                     "stopped at {label}, whose number an earlier run used for a refused message; send the input from \
@@ -164,19 +206,8 @@ impl ProduceProgress {
             return Ok(());
         }
         let doubtful = std::mem::take(&mut self.doubtful);
-        let query = proto::OwnershipQuery {
-            interface: interface.to_owned(),
-            message_ids: doubtful
-                .iter()
-                .map(|(_, id)| Bytes::copy_from_slice(id.as_bytes()))
-                .collect(),
-            digests: vec![Bytes::new(); doubtful.len()],
-        };
-        let answer = self.admin.get_ownership(vec![query]).await?;
-        let known = answer
-            .interfaces
-            .into_iter()
-            .flat_map(|ownership| ownership.known);
+        let ids: Vec<_> = doubtful.iter().map(|(_, id)| *id).collect();
+        let known = used_ids::are_known(&self.admin, interface, &ids).await?;
         if let Some(((label, _), _)) = doubtful.iter().zip(known).find(|(_, is_known)| *is_known) {
             self.stop_at_other_input(label);
         }
@@ -190,25 +221,28 @@ impl ProduceProgress {
         ));
     }
 
-    /// Handles an ordinary refusal, which reveals nothing about earlier runs of the command. Stops sending if
-    /// `--stop-on-refusal` is set.
+    /// Handles an ordinary refusal, which reveals nothing about earlier runs of the command. Stops sending unless
+    /// `--keep-going` is set.
     pub fn handle_refusal(&mut self, label: &str) {
-        if self.stops_on_refusal {
+        if self.stops_at_refusal() {
             let next = if self.is_repeatable {
                 "run the same command again"
             } else {
                 "send the input from there on"
             };
             self.stop_reason.get_or_insert_with(|| {
-                format!("stopped at {label}, and sent nothing after it; repair it and {next}")
+                format!("stopped at {label}, and stored nothing after it; repair it and {next}")
             });
         }
     }
 
-    /// Handles a stage's rejection like a refusal. If the run `is_numbered`, the message has used its number, so that
+    /// With `--stop-on-refusal`, handles a stage's rejection like a refusal. A numbered message has used its number, so that
     /// the same command cannot send a correction.
-    pub fn handle_rejection(&mut self, label: &str, is_numbered: bool) {
-        if self.stops_on_refusal && is_numbered {
+    pub fn handle_rejection(&mut self, label: &str) {
+        if self.stops_at != StopsAt::RefusalOrRejection {
+            return;
+        }
+        if self.is_numbered {
             self.stop_reason.get_or_insert_with(|| {
                 format!(
                     "stopped at {label}, and sent nothing after it; repair it and send the input from there on under \

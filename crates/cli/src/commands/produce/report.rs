@@ -67,7 +67,7 @@ impl ProduceRun {
             self.record_refusal(label, Some(input.message_id), &failure)?;
             self.worst
                 .get_or_insert_with(|| anyhow!("{label}: {failure}"));
-            self.progress.handle_rejection(label, self.is_numbered);
+            self.progress.handle_rejection(label);
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl ProduceRun {
             bar.suspend(|| output::note(&text));
         };
         if original.is_rejected {
-            self.progress.handle_rejection(label, self.is_numbered);
+            self.progress.handle_rejection(label);
             self.worst
                 .get_or_insert_with(|| anyhow!("{label}: #{sequence} was rejected"));
             let how = if self.is_numbered {
@@ -121,7 +121,7 @@ impl ProduceRun {
         let has_other_key = original.has_other_key && !self.takes_patient_as_key;
         if has_other_key {
             warn(
-                "which has another key; it was not stored, so give it its own id if it is another message",
+                "and only one of the two has a key; it was not stored, so give it its own id if it is another message",
             );
         }
         if !self.output.is_json() {

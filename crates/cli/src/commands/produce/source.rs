@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Seek};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use ordo_cli_support::files::{list_hl7_files, numeric_order};
+use ordo_cli_support::files::{check_numeric_order, list_hl7_files};
 use ordo_client::Uuid;
 use ordo_hl7::msh::Msh;
 use tokio::sync::mpsc;
@@ -35,7 +35,7 @@ impl InputSource {
         }
         let ids = FileIds::of_command(args);
         if !args.whole.is_empty() {
-            warn_of_numeric_order(&args.whole);
+            check_numeric_order(&args.whole)?;
             return Ok(Self::Files(args.whole.clone(), ids));
         }
         if let Some(path) = &args.file {
@@ -139,22 +139,6 @@ fn check_lines(file: Option<File>, raw: bool) -> Result<Box<dyn BufRead + Send>>
         file.seek(io::SeekFrom::Start(start))?;
     }
     Ok(Box::new(BufReader::new(file)))
-}
-
-fn warn_of_numeric_order(files: &[PathBuf]) {
-    let mut pairs = files.iter().zip(files.iter().skip(1));
-    if let Some((first, second)) = pairs.find(|(first, second)| is_misordered(first, second)) {
-        output::note(&format!(
-            "warning: {first:?} is sent before {second:?}, because the names are sorted as text; to send files in the \
-             order of their numbers, give those the same width with leading zeros"
-        ));
-    }
-}
-
-/// Returns true if `first` sorts before `second` as text, but has the higher number where the names first differ, as
-/// with `a10` and `a2`.
-fn is_misordered(first: &Path, second: &Path) -> bool {
-    first < second && numeric_order(first) > numeric_order(second)
 }
 
 fn label_of(path: &Path) -> String {

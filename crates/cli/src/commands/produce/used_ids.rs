@@ -1,0 +1,52 @@
+//! Finds the messages of `--hl7-dir` whose ids are in use, and which the cluster may therefore refuse as conflicts.
+
+use std::collections::HashSet;
+
+use anyhow::Result;
+use bytes::Bytes;
+use ordo_client::{Admin, Uuid, proto};
+
+/// Returns for each id whether `interface` knows it, whatever its contents were.
+pub(super) async fn are_known(admin: &Admin, interface: &str, ids: &[Uuid]) -> Result<Vec<bool>> {
+    let query = proto::OwnershipQuery {
+        interface: interface.to_owned(),
+        message_ids: (ids.iter())
+            .map(|id| Bytes::copy_from_slice(id.as_bytes()))
+            .collect(),
+        digests: vec![Bytes::new(); ids.len()],
+    };
+    let answer = admin.get_ownership(vec![query]).await?;
+    let known = answer.interfaces.into_iter();
+    Ok(known.flat_map(|ownership| ownership.known).collect())
+}
+
+/// The ids that the interface knew when they were looked up, and those that this run has sent.
+pub(super) struct UsedIds {
+    admin: Admin,
+    ids: HashSet<Uuid>,
+    was_last_in_use: bool,
+}
+
+impl UsedIds {
+    pub(super) fn new(admin: Admin) -> Self {
+        Self {
+            admin,
+            ids: HashSet::new(),
+            was_last_in_use: false,
+        }
+    }
+
+    pub(super) async fn look_up(&mut self, interface: &str, ids: &[Uuid]) -> Result<()> {
+        let known = are_known(&self.admin, interface, ids).await?;
+        let used = ids.iter().zip(known).filter(|(_, is_known)| *is_known);
+        self.ids.extend(used.map(|(id, _)| id));
+        Ok(())
+    }
+
+    /// Records the next message's id, and returns true if it is new and follows a used one. That message must wait for
+    /// the earlier responses. A series of used ids need not, because a duplicate or a conflict stores nothing.
+    pub(super) fn must_wait(&mut self, id: Uuid) -> bool {
+        let is_new = self.ids.insert(id);
+        std::mem::replace(&mut self.was_last_in_use, !is_new) && is_new
+    }
+}
