@@ -292,11 +292,11 @@ impl RestorabilityChecker {
         unconfirmed.dedup();
         for segments in unconfirmed.chunks(READS_MAX) {
             let reads: Vec<_> = (segments.iter())
-                .map(|segment| directory.segment_header(segment))
+                .map(|segment| directory.check_segment_header(segment))
                 .collect();
             for (segment, header) in segments.iter().zip(join_all(reads).await) {
                 match header {
-                    Ok(_) => drop(self.lengths.insert(key(segment), segment.stored_bytes)),
+                    Ok(()) => drop(self.lengths.insert(key(segment), segment.stored_bytes)),
                     Err(error) => broken = Some((**segment, error.into_damage()?)),
                 }
             }

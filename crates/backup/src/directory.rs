@@ -15,7 +15,7 @@ use crate::keys::{Identities, Recipients};
 use crate::limits::READS_MAX;
 use crate::manifest::{Manifest, PendingBackup, is_id};
 use crate::reader::RepositoryReader;
-use crate::segment::{self, ArchiveSegment, ArchiveSegmentHeader, HEADER_BYTES, LastEntry};
+use crate::segment::{self, ArchiveSegment, HEADER_BYTES, LastEntry};
 use crate::store::{ListedObject, StorageBackend};
 use crate::writer::RepositoryWriter;
 
@@ -185,14 +185,11 @@ impl ClusterDirectory {
     }
 
     /// Reads a segment's header, and checks the length recorded there against the object's length.
-    pub(crate) async fn segment_header(
-        &self,
-        segment: &ArchiveSegment,
-    ) -> Result<ArchiveSegmentHeader> {
+    pub(crate) async fn check_segment_header(&self, segment: &ArchiveSegment) -> Result<()> {
         let name = self.object(LOG, &segment.name());
         let mut download = self.store.download(&name).await?;
         let start = download.read(HEADER_BYTES).await?;
-        ArchiveSegmentHeader::decode(&self.store.describe(&name), start, download.bytes)
+        segment::check_header(&self.store.describe(&name), start, download.bytes)
     }
 
     /// Lists the backups, the segments and the gaps.

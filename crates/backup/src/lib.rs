@@ -8,7 +8,6 @@ mod check;
 mod cipher;
 mod directory;
 mod document;
-mod encryption;
 mod error;
 mod history;
 mod inventory;

@@ -116,29 +116,18 @@ impl ArchiveSegment {
     }
 }
 
-/// The information decoded from the first [`HEADER_BYTES`] of a segment.
-pub(crate) struct ArchiveSegmentHeader {
-    pub(crate) is_encrypted: bool,
-}
-
-impl ArchiveSegmentHeader {
-    /// Decodes the header from `start`, the beginning of an object whose total length is `bytes`. Checks the format
-    /// version and the recorded length.
-    pub(crate) fn decode(object: &str, mut start: Bytes, bytes: u64) -> Result<Self> {
-        if start.len() < HEADER_BYTES {
-            return Err(Error::truncated(object, start.len() as u64));
-        }
-        let recipients = (&start[HEADER_BYTES - 4..]).get_u32_le();
-        if start.split_to(MAGIC.len()) != MAGIC[..] {
-            return Err(Error::damaged(object, "it is not a log segment"));
-        }
-        check_format(object, start.get_u32_le().into())?;
-        let _checksum = start.get_u32_le();
-        check_length(object, bytes, start.get_u64_le())?;
-        Ok(Self {
-            is_encrypted: recipients > 0,
-        })
+/// Checks the format version and the recorded length in `start`, the beginning of an object whose total length is
+/// `bytes`.
+pub(crate) fn check_header(object: &str, mut start: Bytes, bytes: u64) -> Result<()> {
+    if start.len() < HEADER_BYTES {
+        return Err(Error::truncated(object, start.len() as u64));
     }
+    if start.split_to(MAGIC.len()) != MAGIC[..] {
+        return Err(Error::damaged(object, "it is not a log segment"));
+    }
+    check_format(object, start.get_u32_le().into())?;
+    let _checksum = start.get_u32_le();
+    check_length(object, bytes, start.get_u64_le())
 }
 
 pub(crate) fn encode(
@@ -297,7 +286,7 @@ fn open(
 
 /// Checks a segment's format version, length and checksum, and returns the bytes after those fields.
 fn check_frame(object: &str, bytes: Bytes) -> Result<Bytes> {
-    ArchiveSegmentHeader::decode(object, bytes.clone(), bytes.len() as u64)?;
+    check_header(object, bytes.clone(), bytes.len() as u64)?;
     let checksum = (&bytes[CHECKED_FROM - 4..]).get_u32_le();
     if crc32c::crc32c(&bytes[CHECKED_FROM..]) == checksum {
         Ok(bytes.slice(CHECKED_FROM + 8..))

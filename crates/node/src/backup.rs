@@ -25,7 +25,7 @@ use archiver::Archiver;
 use checker::RepositoryChecker;
 use futures_util::future::{join, join3};
 use openraft::async_runtime::WatchReceiver;
-use ordo_backup::{Repository, RepositoryWriter};
+use ordo_backup::Repository;
 use ordo_storage::log::Log;
 use ordo_storage::{LogError, StoreError};
 use scheduler::Scheduler;
@@ -36,8 +36,6 @@ use uploader::Uploader;
 
 /// Interval at which the backup tasks poll for work.
 const TICK: Duration = Duration::from_millis(100);
-/// Timeout for finding out whether the repository is encrypted.
-const ENCRYPTION_QUERY_TIMEOUT: Duration = Duration::from_secs(180);
 /// Niceness of the archiver's thread. The priority is lowered only slightly, because the archive must keep up with full
 /// load, and archiving takes the same CPU time at any priority.
 const ARCHIVE_NICENESS: i32 = 2;
@@ -63,11 +61,6 @@ pub(crate) enum BackupError {
     Diverged,
     #[error("a snapshot needs {needed} bytes of free disk space, and it has {free}")]
     NoSpace { needed: u64, free: u64 },
-    #[error(
-        "{0}, but this node has no key; give it the backup.recipients or backup.recipients_file of the others, or set \
-         backup.unencrypted = true on all nodes to turn encryption off"
-    )]
-    Unencrypted(String),
     #[error(
         "it does not see the backups that other nodes see in {0}; mount the same directory, or use the same bucket, on \
          all nodes"
@@ -164,25 +157,6 @@ async fn observe(context: &Context, status: &BackupStatus, log: &Log) {
         gauge.set(gauge_of(unarchived));
         context.tick(TICK).await;
     }
-}
-
-/// Fails if this node has no encryption keys although another node encrypts its backups. If `asks_repository` is true,
-/// also fails if the repository is already encrypted.
-async fn refuse_plaintext(
-    status: &BackupStatus,
-    uploader: &mut Uploader,
-    asks_repository: bool,
-) -> Result<(), BackupError> {
-    if !status.config.lacks_keys() {
-        return Ok(());
-    }
-    let ask = |writer: RepositoryWriter| async move { Ok(writer.directory().encryption().await?) };
-    let reason = match status.encrypting_node() {
-        Some(node_id) => Some(format!("node {node_id} encrypts its backups")),
-        None if asks_repository => uploader.run(ENCRYPTION_QUERY_TIMEOUT, ask).await?,
-        None => None,
-    };
-    reason.map_or(Ok(()), |reason| Err(BackupError::Unencrypted(reason)))
 }
 
 /// Returns the time within which every running member has answered a status poll, and so has delivered its backup

@@ -97,7 +97,7 @@ impl BackupStatus {
     pub(crate) fn new(own: u64, config: BackupConfig, metrics: Arc<Metrics>) -> Self {
         let mut state = State::default();
         (state.report.location, state.report.history) = (config.to.to_string(), 1);
-        (state.report.can_check, state.report.encrypts) = (true, config.has_keys());
+        state.report.can_check = true;
         Self {
             node_id: own,
             repository: settings::repository(&config),
@@ -162,20 +162,6 @@ impl BackupStatus {
                 .inspect(|backup| state.learn_backup(*backup, age));
         }
         state.others.insert(node_id, (report, Instant::now()));
-    }
-
-    /// Returns the number of other members that have recently answered a resource poll.
-    pub(crate) fn answered_count(&self) -> usize {
-        self.lock().others.len()
-    }
-
-    /// Returns the id of a node that uses the same repository as this node and encrypts its backups, if there is one.
-    pub(crate) fn encrypting_node(&self) -> Option<u64> {
-        let state = self.lock();
-        let found = state
-            .reports(self.node_id)
-            .find(|(_, report)| report.encrypts);
-        found.map(|(node_id, _)| node_id)
     }
 
     /// Returns the unarchived part of the log, which must not be purged. Returns `None` if that part exceeds the

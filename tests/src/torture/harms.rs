@@ -42,8 +42,6 @@ pub enum Harm {
     BadRenewal,
     /// A node's configuration file is changed so that it would not start.
     BrokenConfiguration,
-    /// A node restarts without `backup.recipients_file`, and becomes the leader.
-    NoRecipients,
     /// A node restarts with another setting that must agree.
     SettingDiffers,
     /// One node's clock is days ahead or minutes behind.
@@ -82,7 +80,7 @@ impl Harm {
             _ if self.damages_repository() => (&["backup_not_restorable"], 60),
             Self::RenewalForServersOnly | Self::BadRenewal => (&["certificate"], 30),
             Self::BrokenConfiguration => (&["configuration_file"], 10),
-            Self::NoRecipients | Self::SettingDiffers => (&["settings_differ"], 10),
+            Self::SettingDiffers => (&["settings_differ"], 10),
             Self::ClockDiffers => (&["clocks_differ"], 10),
             Self::NodeKilled | Self::NodeFrozen => (&["node_down"], 10),
             Self::DiskHangs => (&["storage_stalled"], 10),
@@ -106,11 +104,10 @@ impl Harm {
             Self::RenewalForServersOnly | Self::BadRenewal => &["configuration_file"],
             Self::InterfacePaused => &["paused"],
             Self::ClocksStep | Self::ClockDiffers => &["clocks_differ", "own_clock"],
-            Self::NoRecipients | Self::SettingDiffers => {
-                &["backup", "peer_connection", "node_lagging"]
-            }
+            Self::SettingDiffers => &["backup", "peer_connection", "node_lagging"],
             Self::NodeKilled | Self::NodeFrozen | Self::DiskHangs | Self::MachinesReverted => {
-                &["no_quorum", "peer_connection", "node_lagging"]
+                // The node may have been taking a backup.
+                &["no_quorum", "peer_connection", "node_lagging", "backup"]
             }
             _ => &[],
         }
@@ -169,12 +166,6 @@ impl Harm {
                 edit(site, place, old, new)?;
                 return Ok(format!("{node}, {new:?} for {old:?}"));
             }
-            Self::NoRecipients => {
-                edit(site, place, "recipients_file", "# recipients_file")?;
-                restart(site, place).await?;
-                site.lead(place).await?;
-                return Ok(node);
-            }
             Self::SettingDiffers => {
                 let (old, new) = *pick(&DIFFERING_EDITS, rng);
                 edit(site, place, old, new)?;
@@ -225,7 +216,7 @@ impl Harm {
             }
             Self::BadRenewal => renew(&site.nodes, place, None)?,
             Self::BrokenConfiguration => site.configure(place, site.configuration(place))?,
-            Self::NoRecipients | Self::SettingDiffers => {
+            Self::SettingDiffers => {
                 site.configure(place, site.configuration(place))?;
                 restart(site, place).await?;
             }

@@ -27,7 +27,7 @@ use std::time::Duration;
 const MIB: usize = 1 << 20;
 /// Short, so that tests do not wait for the archive.
 const ARCHIVE_INTERVAL_MS: u64 = 200;
-/// The flag for the key of [`Shell::encrypt_backups`].
+/// The flag for the key of [`Shell::back_up_encrypted_to`].
 const KEY: &str = "--identity-file identity";
 
 /// Nodes are named by their index, which is one less than their id.
@@ -49,21 +49,22 @@ impl Shell {
         }
     }
 
-    /// Adds a `[backup]` section. More of its keys may follow.
+    /// Adds a `[backup]` section without encryption. More of its keys may follow.
     fn back_up_to(&self, location: impl AsRef<Path>) {
-        self.configure(&format!(
-            "[backup]\nto = {:?}\narchive_interval_ms = {ARCHIVE_INTERVAL_MS}\n",
-            location.as_ref()
-        ));
+        self.add_backup_section(location.as_ref(), "unencrypted = true");
     }
 
-    /// Generates the files `identity` and `recipients`, and adds the latter to the `[backup]` section.
-    async fn encrypt_backups(&self) {
+    /// Generates the files `identity` and `recipients`, and adds a `[backup]` section with the latter.
+    async fn back_up_encrypted_to(&self, location: impl AsRef<Path>) {
         self.ok("ordo backup keygen --out identity >recipients")
             .await;
+        let key = format!("recipients_file = {:?}", self.path("recipients"));
+        self.add_backup_section(location.as_ref(), &key);
+    }
+
+    fn add_backup_section(&self, location: &Path, encryption: &str) {
         self.configure(&format!(
-            "recipients_file = {:?}\n",
-            self.path("recipients")
+            "[backup]\nto = {location:?}\narchive_interval_ms = {ARCHIVE_INTERVAL_MS}\n{encryption}\n"
         ));
     }
 
@@ -102,9 +103,14 @@ impl Shell {
         }
     }
 
-    /// Restores the first node, and returns the loss report.
+    /// Restores the first node, as a drill unless the arguments supersede, and returns the loss report.
     async fn restore(&self, arguments: &str) -> Value {
-        let restore = format!("ordo restore --config node1.toml {arguments}");
+        let drill = if arguments.contains("--supersede") {
+            ""
+        } else {
+            "--drill"
+        };
+        let restore = format!("ordo restore --config node1.toml {arguments} {drill}");
         self.json(&restore).await
     }
 

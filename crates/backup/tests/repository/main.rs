@@ -5,7 +5,6 @@ mod archive;
 mod backups;
 mod check;
 mod damage;
-mod encryption;
 mod faulty_store;
 mod locations;
 mod marks;

@@ -122,7 +122,7 @@ impl LocalClusterSecurity {
         Ok(format!(
             "\n[tls]\nmode = \"required\"\ncertificate = {certificate}\nkey = {key}\nca = {ca}\n\
              \n[tls.http]\nmode = \"off\"\n\
-             \n[access]\nmode = \"required\"\nhide_reasons = true\nadmin_certificate_name = \"{ADMIN}\"\n"
+             \n[access]\nmode = \"required\"\nadmin_certificate_name = \"{ADMIN}\"\n"
         ))
     }
 

@@ -72,9 +72,13 @@ pub struct RestoreTargetArgs {
     #[arg(long)]
     forked: bool,
     /// As the last step, mark the old cluster as superseded in the backup repository. Its nodes accept and deliver
-    /// nothing once they read the mark. Never use this in a drill: it stops production.
+    /// nothing once they read the mark. With a `[backup]` section, a recovery does this by default, and a restore needs
+    /// this option or --drill.
     #[arg(long)]
     pub supersede: bool,
+    /// Make a copy beside the old cluster, which is not marked and goes on serving.
+    #[arg(long, conflicts_with = "supersede")]
+    pub drill: bool,
     /// Also write the whole loss report to this file, as JSON. It is always saved in the data directory.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
@@ -89,6 +93,13 @@ pub struct LossReportPublisher {
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let config = args.target.config()?;
+    if config.backup.is_some() && !args.target.supersede && !args.target.drill {
+        bail!(UsageError(
+            "nothing was changed; add --supersede if this cluster replaces the old one, whose nodes then stop serving, \
+             or --drill if it is a copy beside the old one"
+                .to_owned()
+        ));
+    }
     let publisher = args.target.publisher(global, &config)?;
     let identities = args.key.identities()?;
     let (repository, directory) = args.source.open(config.backup.as_ref()).await?;

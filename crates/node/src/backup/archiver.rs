@@ -10,7 +10,7 @@
 
 use super::continuity;
 use super::uploader::Uploader;
-use super::{BackupError, TICK, refuse_plaintext, report_exchange_time};
+use super::{BackupError, TICK, report_exchange_time};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
@@ -18,7 +18,7 @@ use openraft::async_runtime::WatchReceiver;
 use ordo_backup::{ArchiveEntry, ArchiveSegment, Gap, RepositoryWriter};
 use ordo_storage::log::{Log, LogRecord};
 use ordo_storage::{EntryPayload, decode_record};
-use ordo_wire::v1::{ArchiveGap, LastBackup};
+use ordo_wire::v1::ArchiveGap;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -76,9 +76,6 @@ struct ArchiveCursor {
     /// The end of the archive, as the nodes were reporting it when this node last checked the repository for entries
     /// missing from its own log.
     reported: Option<u64>,
-    /// The newest backup at the time when this node last asked whether the repository is encrypted. A newer backup
-    /// triggers the question again. The outer `None` means that the node has not asked yet.
-    encryption_checked_after: Option<Option<LastBackup>>,
 }
 
 /// The outcome of an attempt to upload a segment.
@@ -155,14 +152,8 @@ impl<'a> Archiver<'a> {
         // The repository has lost the archive's last segment, so archive the last entry again. Without a last segment,
         // a restore could not tell an idle cluster from a lost archive.
         if self.status.take_wants_end() && cursor.next > first {
-            (
-                cursor.next,
-                cursor.flushed_at,
-                cursor.encryption_checked_after,
-            ) = (cursor.next - 1, None, None);
-        }
-        if self.awaits_reports(cursor) {
-            return Ok(false);
+            cursor.next -= 1;
+            cursor.flushed_at = None;
         }
         match self.log.committed() {
             Some(committed) if committed >= cursor.next && self.is_due(cursor) => {
@@ -170,17 +161,6 @@ impl<'a> Archiver<'a> {
             }
             _ => Ok(false),
         }
-    }
-
-    /// Returns true if this node has no encryption keys, is about to write the archive's first segment, and is still
-    /// waiting for the other cluster members' backup reports to learn whether they encrypt.
-    fn awaits_reports(&self, cursor: ArchiveCursor) -> bool {
-        let metrics = self.context.raft.metrics();
-        cursor.next == 0
-            && self.status.config.lacks_keys()
-            && self.status.answered_count() + 1
-                < metrics.borrow_watched().membership_config.nodes().count()
-            && cursor.moved_at.elapsed() < report_exchange_time(self.context)
     }
 
     async fn flush(&mut self) -> Result<(), BackupError> {
@@ -237,19 +217,11 @@ impl<'a> Archiver<'a> {
             flushed_at: None,
             moved_at: Instant::now(),
             reported: None,
-            encryption_checked_after: None,
         })))
     }
 
     /// Uploads the next segment. Returns false if the entries to archive have just been purged from the log.
     async fn append(&mut self, cursor: ArchiveCursor, committed: u64) -> Result<bool, BackupError> {
-        let asked_after = Some(self.status.last_backup());
-        refuse_plaintext(
-            self.status,
-            &mut self.uploader,
-            cursor.encryption_checked_after != asked_after,
-        )
-        .await?;
         let began = Instant::now();
         let log = self.log.clone();
         let next = cursor.next;
@@ -301,7 +273,6 @@ impl<'a> Archiver<'a> {
         self.move_to(
             ArchiveCursor {
                 flushed_at,
-                encryption_checked_after: asked_after,
                 modified,
                 ..cursor
             },

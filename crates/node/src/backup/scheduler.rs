@@ -2,7 +2,7 @@
 
 use super::continuity;
 use super::uploader::Uploader;
-use super::{BackupError, BackupSnapshot, TICK, refuse_plaintext, report_exchange_time};
+use super::{BackupError, BackupSnapshot, TICK, report_exchange_time};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
@@ -106,7 +106,6 @@ impl<'a> Scheduler<'a> {
         }
         if was_deleted || self.status.is_backup_due() {
             let is_replacement = self.status.needs_replacement();
-            refuse_plaintext(self.status, &mut self.uploader, true).await?;
             self.status.set_running(true);
             self.back_up().await?;
             // Skip the prune after a backup that replaces a damaged one. Persistent damage causes many backups within

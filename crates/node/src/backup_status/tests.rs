@@ -295,12 +295,13 @@ async fn a_node_that_spells_the_same_repository_differently_is_believed() {
     let answer = GetRoomResponse {
         backup: Some(BackupReport {
             location: config.to.to_string(),
-            encrypts: true,
+            history: 1,
+            archive_next_index: Some(90),
             ..BackupReport::default()
         }),
         settings: vec![settings::repository(&config)],
         ..GetRoomResponse::default()
     };
     nodes.at(1).receive(2, &answer);
-    assert_eq!(nodes.at(1).encrypting_node(), Some(2));
+    assert_eq!(nodes.at(1).show().0.archived_index, Some(89));
 }

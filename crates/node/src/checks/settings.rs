@@ -250,9 +250,6 @@ fn add_backup(
             setting("backup.s3.region", region),
         ]);
     }
-    if !backup.has_keys() {
-        all.push(setting("backup.unencrypted", backup.unencrypted));
-    }
     all.extend([
         setting("backup.interval_ms", backup.interval_ms),
         setting("backup.archive_interval_ms", backup.archive_interval_ms),

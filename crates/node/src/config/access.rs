@@ -99,14 +99,15 @@ impl AccessConfig {
         } else {
             AccessMode::Off
         };
+        let mode = mode.unwrap_or(default_mode);
         let has_oidc = table.has("oidc");
         let oidc = table.table("oidc");
         table.finish();
         let narrow = |number: u64| u32::try_from(number).expect("at most 2,000,000");
         let default = Self::default();
         Self {
-            mode: mode.unwrap_or(default_mode),
-            hide_reasons: hide_reasons.unwrap_or(false),
+            mode,
+            hide_reasons: hide_reasons.unwrap_or(mode == AccessMode::Required),
             admin_token_file,
             admin_certificate_name,
             connections_per_identity: connections.map_or(default.connections_per_identity, narrow),

@@ -33,7 +33,7 @@ pub struct BackupConfig {
     pub recipients: Vec<String>,
     /// A file with the public keys for encryption, as an alternative to `recipients`.
     pub recipients_file: Option<PathBuf>,
-    /// Whether a node without encryption keys may write unencrypted data to an encrypted repository.
+    /// Confirms that backups are written without encryption, which a configuration without keys needs.
     pub unencrypted: bool,
     /// Which backups are kept when the repository is pruned. If no rule is set, nothing is pruned.
     pub retention: Retention,
@@ -74,6 +74,11 @@ impl BackupConfig {
         let recipients = recipients(&mut table);
         let recipients_file = table.path("recipients_file", "a file with public keys");
         let unencrypted = table.get("unencrypted", "true or false").unwrap_or(false);
+        if !unencrypted && !table.has("recipients") && !table.has("recipients_file") {
+            let allowed = "a file with public keys from `ordo backup keygen`, or backup.unencrypted = true if whoever can \
+                           read the backups may read all messages";
+            table.invalid("recipients_file", "missing", allowed);
+        }
         let keep = table.number("keep", 1..=100_000);
         let retention = Retention {
             keep: keep.and_then(|keep| u32::try_from(keep).ok()),
@@ -139,13 +144,8 @@ impl BackupConfig {
     }
 
     /// Returns true if keys are configured, so that backups and the archived log are encrypted.
-    pub(crate) const fn has_keys(&self) -> bool {
+    const fn has_keys(&self) -> bool {
         self.recipients_file.is_some() || !self.recipients.is_empty()
-    }
-
-    /// Returns true if no encryption keys are configured, and `unencrypted` does not confirm that this is intended.
-    pub(crate) const fn lacks_keys(&self) -> bool {
-        !self.has_keys() && !self.unencrypted
     }
 
     /// Checks that the encryption keys, credentials and CAs can be read. The repository itself is not accessed, because
@@ -198,6 +198,7 @@ fn recipients(table: &mut Table<'_>) -> Vec<String> {
     };
     let found = match value.deserialize::<Vec<String>>() {
         Ok(keys) => match Recipients::parse(&keys) {
+            Ok(_) if keys.is_empty() => "empty".to_owned(),
             Ok(_) => return keys,
             Err(error) => invalid(&error),
         },

@@ -8,15 +8,14 @@ use ordo_tests::small_disk::SmallDisk;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const RESTORE: &str = "ordo restore --config node1.toml";
+const RESTORE: &str = "ordo restore --drill --config node1.toml";
 /// Entries of the archive have it.
 const CANARY: &str = "patient-canary";
 
 /// A destroyed cluster's encrypted backup in `backups`, with ten messages, and at least three segments after it.
 async fn backed_up() -> Shell {
     let mut shell = Shell::configured(1, 1);
-    shell.back_up_to(shell.path("backups"));
-    shell.encrypt_backups().await;
+    shell.back_up_encrypted_to(shell.path("backups")).await;
     shell.start_cluster(1).await;
     shell.ok("ordo interface create lab").await;
     shell.fill(&["lab"], 7, MIB / 4).await;
@@ -152,12 +151,14 @@ async fn a_full_disk_is_left_as_it_was() {
     shell.fill(&["lab"], 8, MIB / 4).await;
     shell
         .says(
-            "ordo backup create --to small/backups",
+            "ordo backup create --unencrypted --to small/backups",
             1,
             "free some space",
         )
         .await;
-    shell.ok("ordo backup create --to backups").await;
+    shell
+        .ok("ordo backup create --unencrypted --to backups")
+        .await;
     let before = contents(&shell.path("backups"));
     let restore = format!("{RESTORE} --from backups --data-dir small/node");
     shell.says(&restore, 1, "bytes free").await;
@@ -175,8 +176,8 @@ async fn a_bucket_that_refuses_is_named_without_the_secret() {
     let s3 = s3.unwrap();
     let restore = format!("{RESTORE} --data-dir restored --from");
     for (command, user) in [
-        ("ordo backup create --to", User::Reader),
-        ("ordo backup create --to", User::Stranger),
+        ("ordo backup create --unencrypted --to", User::Reader),
+        ("ordo backup create --unencrypted --to", User::Stranger),
         ("ordo backup list --from", User::Stranger),
         (&restore, User::Stranger),
     ] {

@@ -4,7 +4,7 @@ use super::{MIB, contents, list, number, text};
 use crate::support::shell::Shell;
 use serde_json::{Value, json};
 
-const CREATE: &str = "ordo backup create --to backups";
+const CREATE: &str = "ordo backup create --unencrypted --to backups";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_incremental_and_a_prune_keeps_what_the_newest_needs() {
@@ -62,7 +62,10 @@ async fn backups_are_incremental_and_a_prune_keeps_what_the_newest_needs() {
 async fn two_clusters_share_a_location_and_each_restore_has_its_own_incarnation() {
     let (mut shell, other) = tokio::join!(Shell::new(), Shell::new());
     let location = shell.path("backups");
-    let create = format!("ordo backup create --to {}", location.display());
+    let create = format!(
+        "ordo backup create --unencrypted --to {}",
+        location.display()
+    );
     other.ok("ordo interface create other").await;
     other.json(&create).await;
     let others = other.json(&create).await;
@@ -200,23 +203,11 @@ async fn a_prune_prints_the_command_that_deletes_the_backups_of_a_superseded_clu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unencrypted_backup_follows_an_encrypted_one_only_on_request() {
+async fn a_backup_without_a_key_is_written_only_on_request() {
     let shell = Shell::new().await;
-    shell.ok("ordo backup keygen --out key >public").await;
     shell
-        .ok(&format!("{CREATE} --recipients-file public"))
+        .says("ordo backup create --to backups", 2, "--unencrypted")
         .await;
-    let before = contents(&shell.path("backups"));
-    shell.says(CREATE, 4, "--unencrypted").await;
-    assert_eq!(contents(&shell.path("backups")), before);
-    let created = shell.json(&format!("{CREATE} --unencrypted")).await;
-    assert_eq!(created["keys"], json!([]));
-    shell.ok(CREATE).await;
-
-    let manifest = format!(
-        "backups/{}/backups/29990101T000000Z.json",
-        text(&created["cluster_id"])
-    );
-    shell.write(&manifest, "{");
-    shell.says(CREATE, 4, "may be encrypted").await;
+    assert!(!shell.path("backups").exists());
+    assert_eq!(shell.json(CREATE).await["keys"], json!([]));
 }

@@ -18,8 +18,7 @@ impl Site {
     async fn start(settings: &str) -> Self {
         let s3 = S3Server::new().await.unwrap();
         let mut shell = Shell::configured(4, 3);
-        shell.back_up_to(LOCATION);
-        shell.encrypt_backups().await;
+        shell.back_up_encrypted_to(LOCATION).await;
         shell.configure(&format!("{settings}{}", s3.section()));
         shell.start_cluster(3).await;
         s3.wait_writable().await.unwrap();
@@ -295,7 +294,7 @@ async fn a_dead_s3_server_leaves_a_gap_and_a_full_backup_follows() {
     drill.archived(mark);
     shell.destroy();
     let into_gap = format!(
-        "ordo restore --config node1.toml {source} {KEY} --until {}",
+        "ordo restore --drill --config node1.toml {source} {KEY} --until {}",
         gap.last_index
     );
     shell.says(&into_gap, 1, "has a gap").await;

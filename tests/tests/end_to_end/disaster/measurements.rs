@@ -30,7 +30,10 @@ async fn restart(shell: &mut Shell, configurations: &[String], backups: bool) {
         std::fs::write(&node.config, text).unwrap();
     }
     if backups {
-        shell.configure(&format!("[backup]\nto = {:?}\n", shell.path("backups")));
+        shell.configure(&format!(
+            "[backup]\nunencrypted = true\nto = {:?}\n",
+            shell.path("backups")
+        ));
     }
     shell.nodes.start_all().unwrap();
     let index = shell.applied_index().await;
@@ -132,7 +135,9 @@ async fn a_large_restore_against_copying_the_files() {
     shell.start_cluster(1).await;
     let names = create_interfaces(&shell, interfaces).await;
     shell.fill(&names, messages, 256).await;
-    let backup = shell.json("ordo backup create --to backups").await;
+    let backup = shell
+        .json("ordo backup create --unencrypted --to backups")
+        .await;
     shell.kill_all();
     let last = names.last().unwrap();
 
@@ -148,7 +153,7 @@ async fn a_large_restore_against_copying_the_files() {
     shell.ok("rm -r state && sync").await;
     let began = Instant::now();
     shell
-        .ok("ordo restore --config node1.toml --from backups --report report.json")
+        .ok("ordo restore --drill --config node1.toml --from backups --report report.json")
         .await;
     let restoring = serving(&mut shell, began, last).await;
     println!(

@@ -46,7 +46,9 @@ async fn an_mllp_receiver_gets_nothing_twice_once_its_last_control_id_is_given()
 
     // The backup has three undelivered orders, and the laboratory then gets five.
     send_orders(address, 1..=3).await;
-    shell.ok("ordo backup create --to backups").await;
+    shell
+        .ok("ordo backup create --unencrypted --to backups")
+        .await;
     let sending = gateway(&shell.nodes, &outbound).await.unwrap();
     send_orders(address, 4..=5).await;
     shell.wait_delivered("lab", 5).await;
@@ -105,7 +107,9 @@ async fn one_command_marks_all_receivers_that_are_ahead() {
         shell.fill(&[name], 1, 10).await;
     }
     // The backup has #1, undelivered, and each receiver then gets #1 and #2.
-    shell.ok("ordo backup create --to backups").await;
+    shell
+        .ok("ordo backup create --unencrypted --to backups")
+        .await;
     let cluster = shell.nodes.cluster().unwrap();
     let _consumer = consume(&cluster, &names).unwrap();
     for name in &names {
@@ -167,7 +171,9 @@ async fn a_watch_goes_on_from_before_the_branch_and_is_refused_beyond_it() {
     let (consumer, _) = consume(&cluster, &["lab"]).unwrap();
     send(&cluster, 1, 2).await.unwrap();
     shell.wait_delivered("lab", 2).await;
-    shell.ok("ordo backup create --to backups").await;
+    shell
+        .ok("ordo backup create --unencrypted --to backups")
+        .await;
     send(&cluster, 3, 3).await.unwrap();
     shell.wait_delivered("lab", 3).await;
     consumer.close().await;

@@ -151,7 +151,7 @@ async fn keep_the_later_history(command: &str) {
     shell.revert().await;
     shell.produce("new1 new2 new3").await;
     shell.hold_and_stop().await;
-    if command == "ordo restore" {
+    if command == "ordo restore --drill" {
         let list = "ordo backup list --from backups 2>&1 | grep -c 'its archive ends at log entry'";
         assert_eq!(shell.ok(list).await, "2\n");
         shell.destroy();
@@ -173,14 +173,16 @@ async fn keep_the_later_history(command: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_position_from_before_a_revert_skips_nothing_of_the_history_after_it() {
-    keep_the_later_history("ordo restore").await;
+    keep_the_later_history("ordo restore --drill").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_learns_of_a_revert_from_the_repository_or_from_the_operator() {
     tokio::join!(
         keep_the_later_history("ordo cluster recover --force --yes"),
-        keep_the_later_history("rm -r backups/* && ordo cluster recover --force --yes --forked"),
+        keep_the_later_history(
+            "rm -r backups/* && ordo cluster recover --force --yes --forked --drill"
+        ),
     );
 }
 

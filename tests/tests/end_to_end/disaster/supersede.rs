@@ -45,7 +45,8 @@ impl Shell {
 async fn a_site_that_returns_after_a_recovery_serves_nobody_until_its_mark_is_removed() {
     let mut shell = Shell::configured(2, 1);
     let recover = from_runbook("cluster recover", 2) + " --yes";
-    shell.says(&recover, 2, "[backup]").await;
+    let marking = format!("{recover} --supersede");
+    shell.says(&marking, 2, "[backup]").await;
     shell.ok("mkdir share").await;
     shell.back_up_to(shell.path("share/backups"));
     shell.start_cluster(1).await;
@@ -75,7 +76,7 @@ async fn a_site_that_returns_after_a_recovery_serves_nobody_until_its_mark_is_re
     let old = text(&report["old_cluster_id"]);
     for command in [
         "backup verify",
-        "restore --config node2.toml --data-dir drill",
+        "restore --drill --config node2.toml --data-dir drill",
     ] {
         let line = format!("ordo {command} --from share/backups --cluster-id {old}");
         shell.says(&line, 0, "was superseded by cluster").await;
@@ -142,7 +143,7 @@ async fn the_clients_of_a_running_cluster_move_to_the_one_that_supersedes_it() {
         shell.ok(&format!("ln -s share mount{}", node.id)).await;
         let to = shell.path(&format!("mount{}/backups", node.id));
         node.configure_more(&format!(
-            "[backup]\nto = {to:?}\narchive_interval_ms = 200\n"
+            "[backup]\nunencrypted = true\nto = {to:?}\narchive_interval_ms = 200\n"
         ))
         .unwrap();
     }
@@ -158,6 +159,8 @@ async fn the_clients_of_a_running_cluster_move_to_the_one_that_supersedes_it() {
     shell.wait_archived().await;
     shell.add(1).await;
 
+    let undecided = "ordo restore --config node1.toml --data-dir drill";
+    shell.says(undecided, 2, "or --drill").await;
     let drill = shell.restore("--data-dir drill").await;
     assert_eq!(
         shell.superseded_by(&drill["old_cluster_id"]).await,

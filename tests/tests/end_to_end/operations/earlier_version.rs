@@ -418,7 +418,11 @@ async fn restore_whole(release: &Release) {
 /// Restores the node, and returns the last index that it has.
 async fn restore(nodes: &Nodes, options: &str) -> u64 {
     let config = nodes.nodes[0].config.display();
-    let report = ordo(nodes, &format!("restore --config {config} {options}")).await;
+    let report = ordo(
+        nodes,
+        &format!("restore --drill --config {config} {options}"),
+    )
+    .await;
     report[0]["restored_index"].as_u64().unwrap()
 }
 

@@ -272,7 +272,7 @@ async fn an_erasure_that_waits_for_the_archive_is_reported_also_after_a_restart(
     let mut nodes = Nodes::configure(1, ERASE).unwrap();
     let share = nodes.directory().join("share");
     let backup = format!(
-        "[backup]\nto = {:?}\narchive_interval_ms = 100\n",
+        "[backup]\nunencrypted = true\nto = {:?}\narchive_interval_ms = 100\n",
         share.join("backups")
     );
     nodes.nodes[0].configure_more(&backup).unwrap();
@@ -335,7 +335,9 @@ async fn the_procedure_for_a_wrong_interface_erases_its_messages_and_ends_no_oth
         ))
         .await;
     shell.ok("ordo delivery hold RAD --reason downtime").await;
-    shell.ok("ordo backup create --to backups").await;
+    shell
+        .ok("ordo backup create --unencrypted --to backups")
+        .await;
     let _receiver = shell.start("ordo consume RAD --destination lis >received");
 
     for line in section
@@ -355,7 +357,9 @@ async fn the_procedure_for_a_wrong_interface_erases_its_messages_and_ends_no_oth
             erased(&mut shell.nodes).await;
         }
         shell
-            .ok(&line.replace("s3://backups/ordo", "backups"))
+            .ok(&line
+                .replace("s3://backups/ordo", "backups")
+                .replace("--recipients-file backup.pub", "--unencrypted"))
             .await;
     }
     shell.until("grep right received").await;

@@ -21,7 +21,7 @@ use super::progress;
 use super::repository::S3;
 use crate::args::{self, Global};
 use crate::commands::now_ms;
-use crate::exit::ConflictError;
+use crate::exit::UsageError;
 use crate::output::{Output, note};
 use crate::views::CreatedBackup;
 
@@ -44,13 +44,13 @@ pub struct Args {
     #[arg(long, value_name = "SIZE", value_parser = rate)]
     rate: Option<NonZeroU64>,
     /// Encrypt for this public key, from `ordo backup keygen`. Repeat it for up to 16 keys, each of which can read the
-    /// backup. Default: no encryption.
+    /// backup.
     #[arg(long, value_name = "KEY")]
     recipient: Vec<String>,
     /// Encrypt for the public keys in this file, one on each line.
     #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
     recipients_file: Option<PathBuf>,
-    /// Write an unencrypted backup even if the cluster's newest backup or its archive at this location is encrypted.
+    /// Write the backup without encryption, so that whoever can read it can read the messages.
     #[arg(long, conflicts_with_all = ["recipient", "recipients_file"])]
     unencrypted: bool,
     /// Upload every file, even those that earlier backups have. Use it if `ordo backup verify` has found damage.
@@ -71,6 +71,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         Some(path) => Recipients::read(path)?,
         None => Recipients::parse(&args.recipient)?,
     };
+    if recipients.is_empty() && !args.unencrypted {
+        bail!(UsageError(
+            "a backup contains messages; pass a public key from `ordo backup keygen` with --recipients-file or \
+             --recipient, or pass --unencrypted"
+                .to_owned()
+        ));
+    }
     let repository = args.s3.open(&args.to)?;
     let admin = global.admin()?;
     let reader = admin.read_backup(args.node).await?;
@@ -78,15 +85,6 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .context("the node sent an invalid cluster id")?;
     let directory = repository.cluster(cluster_id).find_history(None).await?;
     let directory = fork_if_reverted(&admin, directory, reader.snapshot().index).await?;
-    if recipients.is_empty()
-        && !args.unencrypted
-        && let Some(reason) = directory.encryption().await?
-    {
-        bail!(ConflictError(format!(
-            "{reason}, but this backup would not be; pass the public key with --recipients-file or --recipient, or \
-             pass --unencrypted"
-        )));
-    }
     let location = reader.snapshot().archive_location.clone();
     let writer = directory.writer(recipients);
     let options = BackupOptions {

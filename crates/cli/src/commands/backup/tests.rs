@@ -101,7 +101,7 @@ async fn a_restore_without_from_uses_the_configured_bucket() {
     let restore = async |section: &str, flags: &[&str]| {
         let text = format!("node_id = 1\ndata_dir = \"{root}/data\"\n{section}");
         fs::write(&config, text).unwrap();
-        let words = [&["ordo", "restore", "--config", &config], flags].concat();
+        let words = [&["ordo", "restore", "--drill", "--config", &config], flags].concat();
         let cli = Cli::try_parse_from(words).unwrap();
         let Command::Restore(args) = cli.command else {
             panic!("not a restore")
@@ -113,7 +113,7 @@ async fn a_restore_without_from_uses_the_configured_bucket() {
 
     // Neither credentials file exists, so no request is sent.
     let bucket = format!(
-        "[backup]\nto = \"s3://bucket\"\n[backup.s3]\nendpoint = \"http://127.0.0.1:1\"\n\
+        "[backup]\nunencrypted = true\nto = \"s3://bucket\"\n[backup.s3]\nendpoint = \"http://127.0.0.1:1\"\n\
          credentials_file = \"{root}/configured\"\n"
     );
     let given = format!("{root}/given");

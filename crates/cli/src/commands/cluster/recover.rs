@@ -30,11 +30,11 @@ pub struct Args {
     /// Recover a node that has diverged, or whose data a rebuild was about to delete. Its state may be wrong.
     #[arg(long)]
     allow_diverged: bool,
-    #[command(flatten, next_help_heading = "For --supersede, instead of [backup.s3]")]
+    #[command(flatten, next_help_heading = "For the mark, instead of [backup.s3]")]
     s3: S3,
 }
 
-pub async fn run(global: &Global, args: Args) -> Result<()> {
+pub async fn run(global: &Global, mut args: Args) -> Result<()> {
     if !args.force {
         bail!(UsageError(
             "a recovery replaces the cluster by this node alone, and loses whatever only other nodes have. If a quorum \
@@ -51,6 +51,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 .to_owned()
         ));
     }
+    args.target.supersede = config.backup.is_some() && !args.target.drill;
     let repository = args
         .target
         .supersede

@@ -78,12 +78,10 @@ impl BackupSettings {
             bytes(self.archive_bytes),
             bytes(self.unarchived_bytes)
         ));
-        lines.push(if !self.recipients.is_empty() {
-            format!("encrypted for {}", self.recipients.join(", "))
-        } else if self.unencrypted {
-            "not encrypted, even if the repository is".to_owned()
-        } else {
+        lines.push(if self.unencrypted {
             "not encrypted".to_owned()
+        } else {
+            format!("encrypted for {}", self.recipients.join(", "))
         });
         let count = self.keep.map(|keep| format!("the newest {keep}"));
         let age = (self.keep_for_ms).map(|ms| format!("those needed for the last {}", span(ms)));

@@ -71,15 +71,29 @@ fn every_harmful_difference_is_found_under_its_key_alone() {
     let key = ordo_backup::generate_key().recipient;
     let tls = |port: &str| format!("{TLS}[tls.{port}]\n");
     let oidc = format!("{OIDC}audience = 'a'\n");
-    let s3 = "[backup]\nto = 's3://b'\n";
+    let s3 = "[backup]\nunencrypted = true\nto = 's3://b'\n";
     let admin = "[access]\nadmin_token_file = 't'\n";
     let aws = format!("{s3}[backup.s3]\n");
     let recipients = format!("recipients = ['{key}']");
     let cases: &[(&str, &str, &str, &str)] = &[
-        ("backup.to", "", "", "[backup]\nto = '/b'"),
-        ("backup.to", "[backup]\n", "to = '/a'", "to = '/b'"),
-        ("backup.recipients", s3, "", &recipients),
-        ("backup.unencrypted", s3, "", "unencrypted = true"),
+        (
+            "backup.to",
+            "",
+            "",
+            "[backup]\nunencrypted = true\nto = '/b'",
+        ),
+        (
+            "backup.to",
+            "[backup]\nunencrypted = true\n",
+            "to = '/a'",
+            "to = '/b'",
+        ),
+        (
+            "backup.recipients",
+            "[backup]\nto = '/b'\n",
+            "unencrypted = true",
+            &recipients,
+        ),
         ("backup.keep ", s3, "keep = 7", "keep = 1"),
         ("backup.keep_for_ms", s3, "", "keep_for_ms = '1d'"),
         ("backup.interval_ms", s3, "", "interval_ms = '9d'"),
@@ -212,7 +226,7 @@ fn every_key_is_compared_or_may_differ() {
     let mut decided = MAY_DIFFER.to_owned() + " peers tls";
     for keys in ["ca = 'DIR/a.crt'", "jwks_file = 'DIR/a.jwks'"] {
         let text = format!(
-            "{TLS}[tls.http]\nclient_certificate = 'required'\n[backup]\nto = 's3://b'\n{OIDC}audience = 'a'\n{keys}"
+            "{TLS}[tls.http]\nclient_certificate = 'required'\n[backup]\nunencrypted = true\nto = 's3://b'\n{OIDC}audience = 'a'\n{keys}"
         );
         for setting in shared_settings(&files.load(&text).unwrap(), &circumstances) {
             decided += &format!(" {}", setting.key);

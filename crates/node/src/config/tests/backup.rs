@@ -9,17 +9,19 @@ fn with(section: &str) -> Result<Config, String> {
 }
 
 #[test]
-fn only_the_location_is_required() {
+fn only_the_location_and_the_choice_of_encryption_are_required() {
     let without = load(GOOD, &[], &Overrides::default()).unwrap();
     assert_eq!(without.backup, None);
-    let config = with("to = '/mnt/backups'").unwrap();
-    assert_eq!(
-        config.backup,
-        Some(BackupConfig::to_directory("/mnt/backups"))
-    );
+    let config = with("to = '/mnt/backups'\nunencrypted = true").unwrap();
+    let expected = BackupConfig {
+        unencrypted: true,
+        ..BackupConfig::to_directory("/mnt/backups")
+    };
+    assert_eq!(config.backup, Some(expected));
 
     let env = [
         ("ORDO_BACKUP__TO", "s3://bucket/ordo"),
+        ("ORDO_BACKUP__RECIPIENTS_FILE", "backup.pub"),
         ("ORDO_BACKUP__UNARCHIVED_BYTES", "1MiB"),
         ("ORDO_BACKUP__KEEP_FOR_MS", "1d"),
         ("ORDO_BACKUP__S3__REGION", "eu-1"),
@@ -36,6 +38,9 @@ fn only_the_location_is_required() {
 fn a_wrong_value_is_named_and_a_secret_is_not_shown() {
     for (section, expected) in [
         ("keep = 3", "backup.to is missing"),
+        ("to = 'b'", "backup.recipients_file is missing"),
+        ("to = 'b'\nunencrypted = false", "backup.unencrypted = true"),
+        ("to = 'b'\nrecipients = []", "backup.recipients is empty"),
         ("to = ''", "backup.to is invalid: the location is empty"),
         ("to = 's3://id:SECRET@bucket'", "backup.to is invalid"),
         ("to = 'data/node1/backups'", "outside data_dir"),

@@ -142,6 +142,7 @@ fn a_port_beyond_loopback_needs_tls_and_roles_unless_the_file_does_without() {
 
     env.push(("ORDO_ACCESS__ADMIN_CERTIFICATE_NAME", "admin"));
     assert!(with(TLS, &env).unwrap().warnings().is_empty());
+    assert!(with(TLS, &env).unwrap().access.hide_reasons);
     env.push(("ORDO_TLS__MODE", "optional"));
     assert!(
         with(TLS, &env)

@@ -337,47 +337,6 @@ async fn a_backup_that_repairs_damage_displaces_no_other() {
 }
 
 #[tokio::test]
-async fn a_node_without_keys_writes_to_an_encrypted_repository_only_if_it_is_configured_to() {
-    let mount = Mount::new();
-    let config = BackupConfig {
-        recipients: vec![generate_key().recipient],
-        ..mount.config()
-    };
-    let mut cluster = Cluster::backed_up(1, config, None).await;
-    let is_restorable = |it: &BackupStatus| it.restorable_through_index.is_some();
-    cluster.until(1, "there is a backup", is_restorable).await;
-    let directory = cluster.repository_directory();
-    for unencrypted in [false, true] {
-        cluster.nodes.remove(&1).unwrap().shutdown().await.unwrap();
-        let before = directory.inventory().await.unwrap();
-        cluster.backup = Some(BackupConfig {
-            unencrypted,
-            interval_ms: 1_000,
-            ..mount.config()
-        });
-        cluster.start_node(1, Seams::default()).await;
-        let written = cluster.write_many(1).await;
-        if unencrypted {
-            let backups = &cluster.context(1).metrics.backup.backups;
-            until("a backup is taken", || backups.get() > 0).await;
-            cluster.until_archived(1, written).await;
-            assert_eq!(directory.encryption().await.unwrap(), None);
-            continue;
-        }
-        let refuses = |it: &BackupStatus| {
-            [&it.archive_error, &it.backup_error]
-                .iter()
-                .all(|it| it.contains("this node has no key"))
-        };
-        cluster.until(1, "it refuses", refuses).await;
-        let after = directory.inventory().await.unwrap();
-        assert_eq!(after.segments, before.segments);
-        assert_eq!(after.backups.readable, before.backups.readable);
-    }
-    cluster.shutdown().await;
-}
-
-#[tokio::test]
 async fn reclaiming_disk_space_archives_the_log_first() {
     let mount = Mount::new();
     let config = BackupConfig {

@@ -179,7 +179,7 @@ impl Drill<'_> {
     }
 
     async fn back_up(&self) -> Result<()> {
-        self.ordo(&["backup", "create", "--to", &self.backups()])
+        self.ordo(&["backup", "create", "--unencrypted", "--to", &self.backups()])
             .await?;
         for interface in &self.interfaces {
             let sequence = BACKED_UP;
