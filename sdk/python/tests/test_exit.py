@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -45,6 +46,8 @@ QUEUING = """
 import atexit, ordo.blocking
 
 ordo.blocking._FLUSH_AT_EXIT = {seconds}
+journal = open("journal", "w")
+journal.write("buffered")
 client = ordo.blocking.Client()
 producer = client.producer()
 client.admin.pause_interface("a")
@@ -55,15 +58,25 @@ atexit.register(client.admin.{last_call}, "a")
 
 
 @pytest.mark.parametrize(
-    ("last_call", "seconds", "status", "accepted"), [("resume_interface", 600, 0, 20), ("get_interface", 0.1, 1, 0)]
+    ("last_call", "seconds", "status", "accepted"), [("resume_interface", 600, 0, 20), ("get_interface", 0.1, 120, 0)]
 )
 async def test_queued_messages_are_sent_at_the_exit_or_fail_it(
-    ordo_server: DevServer, client: ordo.Client, last_call: str, seconds: float, status: int, accepted: int
+    ordo_server: DevServer,
+    client: ordo.Client,
+    tmp_path: Path,
+    last_call: str,
+    seconds: float,
+    status: int,
+    accepted: int,
 ) -> None:
     await client.admin.create_interface("a")
     command = [sys.executable, "-c", QUEUING.format(seconds=seconds, last_call=last_call)]
-    ended = subprocess.run(command, env=ordo_server.environment(), capture_output=True, text=True, timeout=PATIENCE)
+    ended = subprocess.run(
+        command, env=ordo_server.environment(), cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE
+    )
     assert ended.returncode == status, ended.stderr
+    assert (tmp_path / "journal").read_text() == "buffered"
+    assert "Traceback" not in ended.stderr
     assert ("20 queued messages" in ended.stderr) == bool(status)
     assert (await client.admin.get_interface("a")).last_sequence == accepted
 

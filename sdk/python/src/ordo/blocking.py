@@ -13,12 +13,11 @@ import concurrent.futures
 import contextlib
 import functools
 import inspect
-import logging
 import os
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Concatenate, Self
+from typing import TYPE_CHECKING, Any, Concatenate, Self, TextIO
 
 import ordo
 
@@ -131,19 +130,33 @@ class _Loop:
 _open_loops: set[_Loop] = set()
 
 
+class _FailingStderr:
+    """Makes the exit status 120, as Python does whenever it cannot flush a standard stream at the very end.
+
+    An exit handler has no other way to change the status, except `os._exit`, which skips the remaining handlers and
+    loses what is in the buffers of open files.
+    """
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    def flush(self) -> None:
+        self._stream.flush()
+        if sys.is_finalizing():
+            raise OSError("queued messages were not confirmed")
+
+
 # Registered at the import, so that the application's own exit handlers run first.
 @atexit.register
 def _flush_at_exit() -> None:
-    """Waits for the queued messages of open clients, and ends the process with status 1 unless all are accepted."""
+    """Waits for the queued messages of open clients, and lets the exit fail unless all are accepted."""
     timeout = FLUSH_AFTER_ERROR if hasattr(sys, "last_exc") else _FLUSH_AT_EXIT
     if failed := sum(loop.flush(timeout) for loop in list(_open_loops)):
-        # An exit handler cannot change the status in any other way.
-        try:
-            print(f"ordo: {failed} queued messages were not confirmed when the program ended", file=sys.stderr)
-            logging.shutdown()
-            sys.stdout.flush()
-        finally:
-            os._exit(1)
+        sys.stderr = _FailingStderr(sys.stderr)
+        print(f"ordo: {failed} queued messages were not confirmed when the program ended", file=sys.stderr)
 
 
 def _result[T](future: concurrent.futures.Future[T]) -> T:
