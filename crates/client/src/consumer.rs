@@ -1,6 +1,7 @@
 //! The consumer, which receives each interface's messages in sequence order, under a grant, and acknowledges them
 //! cumulatively.
 
+mod check_schedule;
 mod delivery;
 mod idle_positions;
 mod lease;
@@ -540,8 +541,8 @@ impl Consumer {
     }
 
     /// Asks the leader to verify, in the background, all positions in this consumer's
-    /// [stores](SubscribeTo::position_store). Call this after reconnecting to the receiver's database, which may have
-    /// lost commits.
+    /// [stores](SubscribeTo::position_store). The consumer does that by itself every five minutes and after each
+    /// outage of the receiver; call this if you learn of a failover sooner.
     pub fn check_positions(&self) {
         self.shared.requests().check_positions = true;
         self.shared.wake_task.notify_one();

@@ -1,6 +1,7 @@
 import asyncio
 import contextvars
 import queue
+from types import SimpleNamespace
 from uuid import uuid4
 
 import pytest
@@ -79,11 +80,39 @@ async def test_a_failed_read_is_not_a_missing_position(caplog, failure):
     leader = Leader(position_store=store)
     results = [failure, {"in/a": ordo.Position(leader.interface_id, 1, 5)}, failure]
     assert not (await leader.offer()).subscribe
-    assert (await leader.next_frame()).subscribe[0].position.sequence == 5
+    frame = await leader.next_frame()
+    assert (frame.subscribe[0].position.sequence, frame.check_positions) == (5, True)
     leader.query((1, "in/a"))
     assert (await leader.next_frame()).positions[0].is_unknown
     assert caplog.text.count("cannot read the stored positions") == 1
     assert SECRET not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("store", "outage", "expected"),
+    [
+        (print, None, [300, 600]),
+        (print, "answers", [50, 60, 360, 660]),
+        (print, "reads", [50, 60, 360, 660]),
+        (None, "answers", []),
+    ],
+)
+def test_positions_are_checked_every_five_minutes_and_after_each_outage(monkeypatch, store, outage, expected):
+    second, checks = 0, []
+    monkeypatch.setattr("ordo._consumer.time", SimpleNamespace(monotonic=lambda: second))
+    leader = Leader(position_store=store)
+    for second in range(1, 700):
+        failed = 20 <= second < 50 or second == 52
+        if outage == "answers":
+            answer = pb.Answer(**{"unavailable" if failed else "ack": {}})
+            monkeypatch.setattr(type(leader.prefix), "_take_answers", lambda _, answer=answer: [answer])
+            leader.consumer._to_answer[leader.prefix] = None
+        elif outage == "reads":
+            leader.consumer._positions.answers = [pb.StoredPosition(is_unknown=failed)]
+        leader.consumer._heartbeat_due = True
+        if leader.consumer._next_frame().check_positions:
+            checks.append(second)
+    assert checks == expected
 
 
 async def test_a_query_reads_a_store_once_and_ends_with_its_stream():

@@ -1,6 +1,7 @@
 //! Builds the frames that the consumer's task sends on its stream, and tracks the answers and heartbeats that await a
 //! response.
 
+use super::check_schedule::CheckSchedule;
 use super::subscription_state::SubscriptionState;
 use bytes::Bytes;
 use ordo_wire::lease::{BootClock, BootInstant};
@@ -40,6 +41,7 @@ pub(super) struct Outbox {
     unsubscribe: Vec<u32>,
     pub(super) yields: Vec<Offer>,
     pub(super) check_positions: bool,
+    check_schedule: CheckSchedule,
     /// Responses to the leader's position queries, in query order, to be sent with the next frame.
     pub(super) positions: Vec<StoredPosition>,
     /// Subscriptions that have answers to send, in the order in which they are added to frames.
@@ -66,6 +68,7 @@ impl Outbox {
             unsubscribe: Vec::new(),
             yields: Vec::new(),
             check_positions: false,
+            check_schedule: CheckSchedule::default(),
             positions: Vec::new(),
             answering: VecDeque::new(),
             answer_at: None,
@@ -263,6 +266,7 @@ impl Outbox {
                 epoch: answer.epoch,
                 sequence: answer.sequence,
             }));
+        self.check_schedule.apply(&mut frame, now);
         frame
     }
 }

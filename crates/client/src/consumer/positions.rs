@@ -101,6 +101,8 @@ impl PositionStore {
         };
         subscription.state().position_before_restore = None;
         subscription.state().handled = positions.get(&to.interface).copied();
+        // No frame has shown the failed reads to the `CheckSchedule`.
+        shared.requests().check_positions |= pause > RETRY_PAUSE_MIN;
         shared.requests().subscribe.push(subscription);
         shared.wake_task.notify_one();
     }

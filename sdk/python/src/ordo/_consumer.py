@@ -22,7 +22,7 @@ from ._errors import ClosedError, Failure, OrdoError, RefusedError
 from ._handlers import Handler, Threads
 from ._outages import is_outage
 from ._pauses import OutagePauses
-from ._positions import Positions, PositionStore
+from ._positions import CheckSchedule, Positions, PositionStore
 from ._prefix import OfferedSubscription, OfferFilter, Offers, PrefixSubscription
 from ._session import Service, Session
 from ._subscription import Key, Subscription
@@ -89,6 +89,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         self._offers = Offers(self)
         self._positions = Positions(self)
         self._check_due = False
+        self._check_schedule = CheckSchedule()
         self._warn_of_limit = RareWarning()
 
         self._last_number = 0
@@ -229,7 +230,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
     def check_positions(self) -> None:
         """Has the leader check all positions in this consumer's stores, and does not wait. Any thread may call it.
 
-        Call it after reconnecting to the receiver's database, which may have lost commits.
+        The consumer does that by itself every five minutes and after each outage of the receiver. Call it if you learn
+        of a failover sooner.
         """
         self._check_due = True
         if self._task is not None:
@@ -481,6 +483,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
             # A node executes a frame's answers before it ends subscriptions.
             for _ in range(min(len(self._to_unsubscribe), FRAME_SUBSCRIPTIONS_MAX)):
                 frame.unsubscribe.append(self._to_unsubscribe.popleft())
+        self._check_schedule.apply(frame, time.monotonic())
         if self._stopping:
             self._progress.set()
         return frame

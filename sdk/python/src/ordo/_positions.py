@@ -21,6 +21,37 @@ _READ_WITHIN = 30.0
 _READS_MAX = 16
 _RETRY_PAUSE_MIN = 0.1
 _RETRY_PAUSE_MAX = 5.0
+# A connection pool can hide a failover, so positions are also checked without a reason.
+_CHECK_EVERY = 300.0
+# For a receiver that keeps failing and recovering.
+_CHECK_PAUSE_MIN = 10.0
+
+
+class CheckSchedule:
+    """Decides when the leader is asked to check the stored positions, as in crates/client.
+
+    It follows the frames that a consumer sends. Heartbeats provide one every second, so it needs no timer.
+    """
+
+    def __init__(self) -> None:
+        # The time of the last check, or else of the first subscription with a store.
+        self._checked_at: float | None = None
+        self._is_failing = self._has_recovered = False
+
+    def apply(self, frame: pb.DeliverRequest, now: float) -> None:
+        """Sets `check_positions` in a frame if a check is due."""
+        if self._checked_at is None:
+            if any(it.stores_positions for it in frame.subscribe):
+                self._checked_at = now
+            return
+        failures = [it.WhichOneof("answer") in ("retry", "unavailable") for it in frame.answers]
+        failures += [it.is_unknown for it in frame.positions]
+        if failures:
+            self._has_recovered |= self._is_failing and not any(failures)
+            self._is_failing = any(failures)
+        if now >= self._checked_at + (_CHECK_PAUSE_MIN if self._has_recovered else _CHECK_EVERY):
+            frame.check_positions = True
+            self._checked_at, self._has_recovered = now, False
 
 
 class Positions:
@@ -60,6 +91,9 @@ class Positions:
                 found = await self._read(store, subscription.destination, [subscription.interface])
             if found is not None:
                 subscription._start_after(found.get(subscription.interface))
+                # No frame has shown the failed reads to the CheckSchedule.
+                if pause > _RETRY_PAUSE_MIN:
+                    self._consumer._check_due = True
                 self._consumer._to_subscribe.append(subscription)
                 self._consumer._sendable.set()
                 return
