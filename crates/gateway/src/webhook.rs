@@ -14,7 +14,6 @@ mod secrets;
 mod stage;
 
 pub(crate) use self::endpoint::{EndpointFiles, WebhookEndpoint};
-pub(crate) use self::hl7::is_hl7;
 pub(crate) use self::receiver::WebhookReceiver;
 pub(crate) use self::secrets::WebhookSecrets;
 pub(crate) use self::stage::WebhookStage;

@@ -470,6 +470,17 @@ pub fn from_header(message: &[u8]) -> &[u8] {
     }
 }
 
+/// Returns true if a payload begins with the header of an HL7 message, batch or file (MSH, BHS or FHS). An encoding
+/// character must follow the field separator, so text such as `MSH-10` does not count.
+pub fn is_hl7(payload: &[u8]) -> bool {
+    let Some((name, [separator, encoding, ..])) = from_header(payload).split_first_chunk() else {
+        return false;
+    };
+    matches!(name, b"MSH" | b"BHS" | b"FHS")
+        && separator.is_ascii_punctuation()
+        && encoding.is_ascii_punctuation()
+}
+
 /// Returns true if `byte` ends a segment.
 pub fn is_segment_end(byte: u8) -> bool {
     matches!(byte, b'\r' | b'\n')

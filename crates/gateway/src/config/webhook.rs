@@ -154,7 +154,7 @@ impl WebhookConfig {
     pub(crate) fn posts_as_hl7(&self, payload: &[u8]) -> bool {
         self.content_type
             .as_ref()
-            .map_or_else(|| crate::webhook::is_hl7(payload), |name| name == HL7)
+            .map_or_else(|| ordo_hl7::msh::is_hl7(payload), |name| name == HL7)
     }
 }
 

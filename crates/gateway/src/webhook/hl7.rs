@@ -1,11 +1,12 @@
-//! `content_type = "hl7"`: posts a message as text in its own character set, and keeps a stage's result in that set.
+//! Posts an HL7 message as text in its own character set, and keeps a stage's result in the set of its MSH-18.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
 use ordo_hl7::charset::Charset;
-use ordo_hl7::charset::media::MediaCharset;
-use ordo_hl7::msh::{Msh, from_header};
+use ordo_hl7::charset::media::{MediaCharset, TextError, recode};
 
 use crate::config::ListenConfig;
 
@@ -17,53 +18,27 @@ pub(super) fn listener_charset(listeners: &[ListenConfig], interface: &str) -> O
     feeding.max_by_key(fixed_bytes)?.messages.charset
 }
 
-/// Returns true if a payload begins with `MSH`, a field separator and an encoding character.
-pub(crate) fn is_hl7(payload: &[u8]) -> bool {
-    matches!(from_header(payload), [b'M', b'S', b'H', separator, encoding, ..]
-        if separator.is_ascii_punctuation() && encoding.is_ascii_punctuation())
-}
-
-fn declared_in(payload: &[u8], default: Option<Charset>) -> Charset {
-    Msh::scan_in(payload, default).map_or(Charset::ASCII, |msh| msh.charset())
-}
-
 /// Returns the content type for an HL7 payload. The type is `text/plain`, because integration engines treat
 /// `application/*` as binary data.
 pub(super) fn content_type(payload: &[u8], default: Option<Charset>) -> String {
-    let charset = MediaCharset::of_message(declared_in(payload, default), payload);
+    let charset = MediaCharset::of_message(payload, default);
     format!("text/plain; charset={}", charset.label())
 }
 
-/// Converts a response's body from the character set that its content type names to the set that the receiver expects.
-/// That is the request's character set, unless the endpoint has changed MSH-18. A body that is not HL7 stays as it is.
+/// Applies [`recode`] to a response's body.
 pub(super) fn transcode(
     request: &[u8],
     default: Option<Charset>,
     response: &HeaderMap,
     body: Bytes,
-) -> Result<Bytes, String> {
+) -> Result<Bytes, TextError> {
     let media_type = response
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
-    let source = match media_type.and_then(MediaCharset::of_media_type) {
-        Some(source) if body != request => source,
-        _ => return Ok(body),
-    };
-    let before = declared_in(request, default);
-    let after = declared_in(&body, default);
-    let target = match MediaCharset::declared(after) {
-        Some(changed) if after != before => changed,
-        _ => MediaCharset::of_message(before, request),
-    };
-    let converted = source.convert(&body, target);
-    if !is_hl7(converted.as_deref().unwrap_or(&body)) {
-        return Ok(body);
-    }
-    converted.map(Bytes::from).ok_or_else(|| {
-        format!(
-            "its body has a character that {} lacks; change MSH-18 in the response",
-            target.label()
-        )
+    let label = media_type.and_then(MediaCharset::of_media_type);
+    Ok(match recode(request, default, label, &body)? {
+        Cow::Borrowed(_) => body,
+        Cow::Owned(converted) => converted.into(),
     })
 }
 
@@ -89,11 +64,5 @@ mod tests {
         let east = listener_charset(&listeners, "in/east");
         let recoded = transcode(order, east, &response, "MSH|^~\\&|Ł".into());
         assert_eq!(recoded.unwrap(), &b"MSH|^~\\&|\xa3"[..]);
-        for other in [r#"["Ł"]"#, r#"["李"]"#, "MSH-10: Ł"] {
-            assert_eq!(
-                transcode(order, east, &response, other.into()).unwrap(),
-                other
-            );
-        }
     }
 }

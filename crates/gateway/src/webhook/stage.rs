@@ -228,11 +228,12 @@ impl WebhookStage {
         assignment: &Assignment,
         mut response: WebhookResponse,
     ) -> Result<WebhookResponse, String> {
-        if self.endpoint.config.posts_as_hl7(assignment.payload()) && completes(&response) {
+        if completes(&response) {
             let charset = hl7::listener_charset(&self.endpoint.listeners, assignment.interface());
             let recode =
                 |body| hl7::transcode(assignment.payload(), charset, &response.headers, body);
-            response.body = response.body.take().map(recode).transpose()?;
+            let body = response.body.take().map(recode).transpose();
+            response.body = body.map_err(|error| error.to_string())?;
         }
         Ok(response)
     }

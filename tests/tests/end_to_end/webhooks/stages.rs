@@ -130,6 +130,7 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
     let short = json!({ "status": 200, "body": "[{", "headers": complete });
     let page = json!({ "status": 200, "body": "<html>Maintenance" });
     let unnamed = json!({ "status": 200, "body": r#"{"ok":true}"# });
+    let no_charset = json!({ "status": 200, "body": "MSH|^~\\&|µ", "headers": complete });
     let kept = json!({ "status": 204 });
     let named = json!({ "status": 204, "headers": complete });
     for (name, setting, script, attempts) in [
@@ -148,8 +149,8 @@ pub async fn only_what_the_endpoint_meant_replaces_a_payload(world: &World) {
         (
             "usual",
             "",
-            json!([page, unnamed, default_body, kept]),
-            &["0", "0", "0", "1"],
+            json!([page, unnamed, default_body, no_charset, kept]),
+            &["0", "0", "0", "1", "2"],
         ),
     ] {
         world.create(name, &[name]).await;
