@@ -54,7 +54,8 @@ pub struct Message {
 }
 
 impl Message {
-    /// Creates a message with a random id and no headers.
+    /// Creates a message with a random id and no headers. Bytes are never converted, and a string stands for its UTF-8,
+    /// so encode an HL7 message in the character set of its MSH-18 first.
     #[must_use]
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self {

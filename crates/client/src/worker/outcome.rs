@@ -27,7 +27,8 @@ impl Outcome {
         Self { kind: None }
     }
 
-    /// Completes the stage and replaces the payload.
+    /// Completes the stage and replaces the payload. Bytes are never converted, and a string stands for its UTF-8, so
+    /// encode an HL7 message in the character set of its MSH-18 first.
     pub fn complete_with(payload: impl Into<Bytes>) -> Self {
         Self::of(Kind::Complete(WorkComplete {
             payload: Some(payload.into()),

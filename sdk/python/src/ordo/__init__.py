@@ -21,7 +21,15 @@ from ._enums import (
     SkipReason,
     WatchEventKind,
 )
-from ._errors import ClosedError, OrdoError, OutcomeUnknownError, QueueFullError, RefusedError, UnsentError
+from ._errors import (
+    ClosedError,
+    OrdoError,
+    OutcomeUnknownError,
+    PayloadTextError,
+    QueueFullError,
+    RefusedError,
+    UnsentError,
+)
 from ._model import (
     ClusterStatus,
     DeadLetter,
@@ -99,6 +107,7 @@ __all__ = [
     "OrdoError",
     "Outcome",
     "OutcomeUnknownError",
+    "PayloadTextError",
     "Position",
     "PositionStore",
     "Problem",

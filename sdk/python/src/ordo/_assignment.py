@@ -165,13 +165,15 @@ class Outcome:
     Reasons are shown to people who may not see payloads, so keep patient data out of them. They are cut to 1,024 bytes.
     """
 
-    __slots__ = ("_kind", "_parts", "_size", "_wire")
+    __slots__ = ("_kind", "_lacks_charset", "_parts", "_size", "_wire")
 
-    def __init__(self, kind: str, wire: Message, parts: int = 0) -> None:
+    def __init__(self, kind: str, wire: Message, parts: int = 0, *, lacks_charset: bool = False) -> None:
         self._kind = kind
         self._wire = wire
         self._size = wire.ByteSize()
         self._parts = parts
+        # If true, the payload is in UTF-8 until `_encoded_for` has seen the assignment.
+        self._lacks_charset = lacks_charset
 
     @classmethod
     def complete(
@@ -185,6 +187,8 @@ class Outcome:
         """The stage is done. What is not given stays as it is.
 
         Args:
+            payload: HL7 text is encoded by its MSH-18. If that names no set, the characters that the message came with
+                keep their bytes, and any other beyond ASCII is a failed attempt.
             headers: Headers to set. An empty value removes one.
             destinations: The only destinations that get the message, at least one. For none, use `filter`.
         """
@@ -192,13 +196,15 @@ class Outcome:
         if names == []:
             # In the protocol, an empty list keeps the routing, which by default is to every destination.
             raise ValueError("destinations: give at least one, or None to keep them; Outcome.filter() delivers to none")
+        lacks_charset = isinstance(payload, str) and _text.lacks_charset(payload)
+        encode = values.to_bytes if lacks_charset else _text.to_payload
         wire = pb.WorkComplete(
-            payload=None if payload is None else _text.to_payload("payload", payload),
+            payload=None if payload is None else encode("payload", payload),
             headers=values.to_headers(headers),
             key=values.to_bytes("key", key),
             destinations=names,
         )
-        return cls("complete", wire, len(wire.headers) + len(wire.destinations))
+        return cls("complete", wire, len(wire.headers) + len(wire.destinations), lacks_charset=lacks_charset)
 
     @classmethod
     def retry(cls, reason: str) -> Outcome:
@@ -225,6 +231,14 @@ class Outcome:
         """Suspends the stage for this interface without counting an attempt. Name the system as host:port."""
         after_ms = values.to_ms("after", after, values.PAUSE_MS_MAX)
         return cls("unavailable", pb.WorkUnavailable(after_ms=after_ms, reason=values.to_reason(reason)))
+
+    def _encoded_for(self, assignment: Assignment) -> Outcome:
+        """Returns the outcome with the payload's final bytes. Raises PayloadTextError if there are none."""
+        if not self._lacks_charset:
+            return self
+        wire = pb.WorkComplete.FromString(self._wire.SerializeToString())
+        wire.payload = _text.encode_like(wire.payload.decode(), assignment.payload)
+        return Outcome(self._kind, wire, self._parts)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Outcome) and (self._kind, self._wire) == (other._kind, other._wire)

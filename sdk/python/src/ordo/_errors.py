@@ -26,6 +26,10 @@ class OrdoError(Exception):
     """With CONFLICTING_PAYLOAD: the sequence of the message that has the same id."""
 
 
+class PayloadTextError(ValueError):
+    """A payload cannot be converted to or from text without changing a character. The message has no contents."""
+
+
 class RefusedError(OrdoError):
     """The cluster refused the request. Nothing changed."""
 

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
+from ._errors import PayloadTextError
 from ._outages import first_sqlstate
 
 log = logging.getLogger("ordo")
@@ -58,9 +59,10 @@ def describe_failure(error: BaseException, subject: object, with_text: bool) -> 
     with contextlib.suppress(Exception):
         if state := first_sqlstate(error):
             reason = f"{reason} (SQLSTATE {state})"
-    if with_text:
+    if with_text or isinstance(error, PayloadTextError):
         with contextlib.suppress(Exception):
             reason = f"{reason}: {error}"
+    if with_text:
         log.warning("%s for %r", reason, subject, exc_info=error)
     else:
         frames = list(traceback.walk_tb(error.__traceback__))[1:][-8:]

@@ -216,6 +216,7 @@ class Worker(Session[pb.WorkResponse], Service):
                 outcome = Outcome.complete(result)
             else:
                 outcome = Outcome.retry(describe_invalid(result, assignment, "None, bytes, str or ordo.Outcome"))
+            outcome = outcome._encoded_for(assignment)
         except KeyboardInterrupt, GeneratorExit:
             # The program is ending. A drain must not wait for this report.
             self._running.pop(assignment, None)
