@@ -1,6 +1,7 @@
 //! Parses HL7 messages from files, which may hold several messages, use any line endings, and contain MLLP framing
 //! bytes.
 
+use ordo_hl7::msh;
 use std::ops::Range;
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -29,11 +30,9 @@ pub fn segment_name(line: &[u8]) -> Option<&[u8]> {
     (is_name && rest.first().is_some_and(u8::is_ascii_punctuation)).then_some(name)
 }
 
-/// Returns true if `bytes` starts with an HL7 message, batch or file header (MSH, BHS or FHS).
+/// Like [`msh::is_hl7`], but also skips the MLLP framing that a file may contain.
 pub fn is_hl7(bytes: &[u8]) -> bool {
-    // Require an encoding character after the field separator, to distinguish a header from text such as `MSH-10`.
-    let has_delimiters = trimmed(bytes).get(4).is_some_and(u8::is_ascii_punctuation);
-    has_delimiters && matches!(segment_name(bytes), Some(b"MSH" | b"BHS" | b"FHS"))
+    msh::is_hl7(trimmed(bytes))
 }
 
 /// Counts the HL7 messages in `bytes`. Returns 0 if the input is not HL7.
