@@ -25,9 +25,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Timeout for one node to reclaim its disk space, unless `--timeout` is longer. The node may have to rewrite its whole
 /// state.
 const RECLAIM_WITHIN: Duration = Duration::from_secs(3_600);
-/// How long `ordo cluster promote` waits for the learner's state hash to be compared with a voter's, unless `--timeout`
-/// is longer.
-const COMPARED_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -219,7 +216,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             output.done(&sentence, &json!({ "node_id": node_id, "role": "learner" }))
         }
         Command::Promote(Node { node_id }) => {
-            promote(&admin, node_id, global.call_timeout().max(COMPARED_WITHIN)).await?;
+            promote(&admin, node_id).await?;
             output.done(
                 &format!("node {node_id} is now a voter"),
                 &json!({ "node_id": node_id, "role": "voter" }),
@@ -279,19 +276,14 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     }
 }
 
-async fn promote(admin: &Admin, node_id: u64, time_max: Duration) -> Result<(), CallError> {
-    let began = Instant::now();
-    let mut waiting = RetryPacer::default();
-    loop {
-        match admin.promote_compared_node(node_id).await {
-            Err(error)
-                if error.refusal().text.starts_with(STATE_NOT_COMPARED)
-                    && began.elapsed() < time_max =>
-            {
-                waiting.pause(error.refusal().text.clone()).await;
-            }
-            result => return result,
+/// Promotes a learner, and says why if that takes long.
+async fn promote(admin: &Admin, node_id: u64) -> Result<(), CallError> {
+    match admin.promote_compared_node(node_id).await {
+        Err(error) if error.refusal().text.starts_with(STATE_NOT_COMPARED) => {
+            note(&format!("waiting: {}", error.refusal().text));
+            admin.promote_node(node_id).await
         }
+        result => result,
     }
 }
 

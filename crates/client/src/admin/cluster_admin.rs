@@ -4,6 +4,7 @@ use super::Admin;
 use super::call::AdminCallKind;
 use crate::error::CallError;
 use crate::uuid_of;
+use ordo_wire::status::STATE_NOT_COMPARED;
 use ordo_wire::v1::{
     AddNodeRequest, GetClusterStatusRequest, GetClusterStatusResponse, InitClusterRequest,
     MoveNodeRequest, PromoteNodeRequest, RaiseFeatureLevelRequest, RaiseFeatureLevelResponse,
@@ -11,7 +12,12 @@ use ordo_wire::v1::{
     RemoveNodeRequest, TransferLeadershipRequest,
 };
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
+
+/// How long a promotion waits for the learner's state hash to be compared with a voter's, unless the timeout is longer.
+const COMPARED_WITHIN: Duration = Duration::from_secs(3_600);
+const PROMOTE_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone. The call is
@@ -113,21 +119,27 @@ impl Admin {
         Ok(self.call(AdminCallKind::Change, node).await?.warning)
     }
 
-    /// Promotes a learner to a voter. The leader first compares the learner's state hash with a voter's, and refuses if
-    /// they differ. If the comparison takes longer than 5 s, the learner is promoted while the comparison continues.
+    /// Promotes a learner to a voter, once its state hash is known to equal a voter's. Both nodes read all of their
+    /// state for that, so the call is repeated for up to one hour, or for the timeout if that is longer.
     ///
     /// # Errors
-    /// See [`CallError`].
+    /// See [`CallError`]. Refused if the hashes differ, or are still not compared after that time.
     pub async fn promote_node(&self, node_id: u64) -> Result<(), CallError> {
-        let request = PromoteNodeRequest {
-            node_id,
-            require_comparison: false,
-        };
-        self.call(AdminCallKind::Change, request).await?;
-        Ok(())
+        let began = Instant::now();
+        loop {
+            match self.promote_compared_node(node_id).await {
+                Err(error)
+                    if error.refusal().text.starts_with(STATE_NOT_COMPARED)
+                        && began.elapsed() < self.timeout.max(COMPARED_WITHIN) =>
+                {
+                    sleep(PROMOTE_AGAIN_AFTER).await;
+                }
+                result => return result,
+            }
+        }
     }
 
-    /// Promotes a learner to a voter, but only once its state hash is known to equal a voter's.
+    /// Like [`Self::promote_node`], but waits only 5 s for the comparison.
     ///
     /// # Errors
     /// See [`CallError`]. A refusal with a retry delay means that the comparison is still running, so repeat the call.

@@ -2,7 +2,7 @@ use crate::support::create;
 use ordo_client::{CallError, Cluster, ConnectError, Reason};
 use ordo_test_support::scripted_node::{ScriptedNode, within};
 use ordo_test_support::waiting::until;
-use ordo_wire::status::Failure;
+use ordo_wire::status::{Failure, STATE_NOT_COMPARED};
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -172,4 +172,19 @@ async fn a_filtered_audit_trail_cannot_be_verified() {
         error.to_string().contains("`reader` on all interfaces"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn a_promotion_is_repeated_until_the_states_are_compared() {
+    let node = ScriptedNode::start().await;
+    let admin = node.cluster().admin();
+    let refused = |text| Failure::new(Reason::Membership, text);
+    node.script(|script| script.fails_once = vec![refused(STATE_NOT_COMPARED)]);
+    within(admin.promote_node(2)).await.unwrap();
+    assert_eq!(node.script(|script| script.calls), 2);
+
+    let answers = vec![refused("the states differ"), refused(STATE_NOT_COMPARED)];
+    node.script(|script| script.fails_once = answers);
+    let error = within(admin.promote_node(2)).await.unwrap_err();
+    assert_eq!(error.refusal().text, "the states differ");
 }

@@ -150,25 +150,22 @@ async fn add_node(caller: Caller, Json(body): Json<AddNode>) -> Result<StatusCod
 #[serde(deny_unknown_fields)]
 struct PromoteNode {
     node_id: u64,
-    /// If the comparison of its state with a voter's takes longer than 5 s, refuse with 409 and `Retry-After`. Default:
-    /// promote the node, and report a difference afterward.
-    #[serde(default)]
-    require_comparison: bool,
+    /// Has no effect: the states are always compared.
+    #[serde(default, rename = "require_comparison")]
+    _require_comparison: bool,
 }
 
 /// Make a learner a voter
+///
+/// Its state hash must be that of a voter. If the comparison takes longer than 5 s, the response is 409 with
+/// `Retry-After`. The comparison goes on, so repeat the call.
 #[utoipa::path(post, path = "/api/v1/node/promote", tag = "membership", request_body = PromoteNode,
     responses((status = 204, description = "It is a voter.")))]
 async fn promote_node(
     caller: Caller,
     Json(body): Json<PromoteNode>,
 ) -> Result<StatusCode, Problem> {
-    let admin = caller.admin();
-    if body.require_comparison {
-        admin.promote_compared_node(body.node_id).await?;
-    } else {
-        admin.promote_node(body.node_id).await?;
-    }
+    caller.admin().promote_compared_node(body.node_id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
