@@ -17,6 +17,10 @@ use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto}
 use ordo_wire::mask::same_name;
 
 const HOUR_MS: u64 = 3_600_000;
+/// Maximum lengths of a setting's key and value, checked before they are parsed: a list of short names takes a hundred
+/// times its length in memory. The longest list of stages, with all of their settings, has about half of this length.
+pub(crate) const KEY_BYTES_MAX: usize = 512;
+const VALUE_BYTES_MAX: usize = 32 * 1024;
 
 /// Defines the table of interface settings. Each row is `key, field: format, parse;`. The key follows the command-line
 /// option, and the field is the name in the protocol and in JSON; files may use either. `format` yields the value as
@@ -108,6 +112,7 @@ pub(crate) enum SettingKey {
 impl SettingKey {
     /// Parses a setting's key. Only the names of stages and destinations are case-sensitive.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        check_length("key", text, KEY_BYTES_MAX)?;
         if let Some((kind, rest)) = text.split_once('.')
             && let Some((name, key)) = rest.rsplit_once('.')
         {
@@ -220,12 +225,23 @@ impl SettingKey {
 
     /// Parses `text` and stores it as this setting's value in `config`. The key must not be one of [`OTHER_KEYS`].
     pub(crate) fn set(&self, config: &mut InterfaceConfig, text: &str) -> Result<(), String> {
+        check_length("value", text, VALUE_BYTES_MAX)?;
         match self {
             Self::Stage(name, key) => set_in(&mut config.stages, name, key, text),
             Self::Destination(name, key) => set_in(&mut config.destinations, name, key, text),
             Self::Interface { spelling, field } => set_field(config, spelling, field, text),
         }
     }
+}
+
+fn check_length(what: &str, text: &str, bytes_max: usize) -> Result<(), String> {
+    if text.len() > bytes_max {
+        return Err(format!(
+            "the {what} has {} bytes; allowed: at most {bytes_max}",
+            text.len()
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the keys of all interface-level settings, followed by the preset's key and the keys that apply only at
@@ -241,8 +257,14 @@ pub fn keys() -> impl Iterator<Item = &'static str> {
 /// Normalizes a heading or key to snake case, so that `Hold Key` becomes `hold_key`.
 pub(crate) fn identifier(text: &str) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c == '-');
-    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-    words.join("_").to_lowercase()
+    let mut joined = String::new();
+    for word in words.filter(|word| !word.is_empty()) {
+        if !joined.is_empty() {
+            joined.push('_');
+        }
+        joined.push_str(word);
+    }
+    joined.to_lowercase()
 }
 
 /// Fills in the defaults and validates every value, exactly as a node does.

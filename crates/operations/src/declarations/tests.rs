@@ -505,3 +505,41 @@ fn an_unusual_name_is_read_with_a_note_unless_the_layout_shows_a_title() {
         assert_eq!(notes.is_empty(), noted.is_empty(), "{text}: {notes}");
     }
 }
+
+#[test]
+fn a_long_list_or_key_is_refused_before_it_is_parsed() {
+    let list = "a ".repeat(20_000) + "a";
+    let too_long = "the value has 40001 bytes; allowed: at most 32768";
+    for key in ["stages", "destinations", "keep_headers", "index_headers"] {
+        let expected = format!("line 2, column {key}: {too_long}");
+        assert_errors(
+            &format!("name,{key}\nlab,{list}"),
+            Format::Csv,
+            &[&expected],
+        );
+        let text = format!("[[interface]]\nname = 'lab'\n{key} = '{list}'");
+        let expected = format!("line 3, key {key}: {too_long}");
+        assert_errors(&text, Format::Toml, &[&expected]);
+    }
+    // Each setting below a key gets a copy of it.
+    let stage = "s".repeat(600);
+    let text = format!("[template.t.stage.{stage}]\na.lease_ms = 1\nb.lease_ms = 1");
+    let error = read(text.as_bytes(), Format::Toml, "").unwrap_err();
+    let too_long = "the key has 606 bytes; allowed: at most 512";
+    assert!(error.to_string().ends_with(too_long), "{error}");
+}
+
+#[test]
+fn the_longest_list_of_stages_fits_in_a_cell() {
+    let stage = |number| StageConfig {
+        name: format!("{number:0>255}"),
+        ..unusual().stages.remove(0)
+    };
+    let config = InterfaceConfig {
+        stages: (0..ordo_core::limits::STAGES_MAX).map(stage).collect(),
+        ..settings::defaults()
+    };
+    let (_, cell) = settings::non_defaults(&config).remove(0);
+    let read = configs(format!("name,stages\nlab,\"{cell}\""), Format::Csv);
+    assert_eq!(read[0].1.stages, config.stages);
+}

@@ -10,7 +10,7 @@ use toml::Spanned;
 
 use super::toml_parts::{TomlPartDocument, TomlParts};
 use super::{DeclarationReader, FileErrors, LineIndex, SettingEntry, extend, too_many_interfaces};
-use crate::settings::{SettingKey, literals};
+use crate::settings::{KEY_BYTES_MAX, SettingKey, literals};
 
 /// Maximum number of settings in a template or interface, including inherited ones. This is several times the number of
 /// settings that exist.
@@ -211,6 +211,7 @@ impl TomlPartReader<'_, '_> {
     fn setting(&mut self, path: &str, line: usize, node: &TomlValue, own: &mut Vec<SettingEntry>) {
         if let TomlValue::Table(table) = node
             && !table.is_empty()
+            && path.len() <= KEY_BYTES_MAX
         {
             for (key, node) in table {
                 self.setting(
