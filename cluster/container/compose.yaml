@@ -2,6 +2,7 @@
 # image as docs/operating/install.md says, then run in this directory:
 #
 #     docker compose up --detach --wait
+#     docker compose exec console cat /var/lib/ordo/web.token    # for the login at http://127.0.0.1:7480
 name: ordo
 
 x-container: &container
@@ -43,7 +44,7 @@ x-settings: &settings
 
 x-client: &client
   <<: *container
-  environment:
+  environment: &cluster
     ORDO_CLUSTER: node1:7400,node2:7400,node3:7400
 
 services:
@@ -80,11 +81,11 @@ services:
       node3: {condition: service_healthy}
   console:
     <<: *client
-    entrypoint: [bash, -c]
-    command:
-      - >-
-        echo 'anonymous = true' >/tmp/web.toml &&
-        exec ordo web --config /tmp/web.toml --listen 0.0.0.0:7480 --allow-plaintext
+    command: [web, --listen, "0.0.0.0:7480", --allow-plaintext]
+    environment:
+      <<: *cluster
+      STATE_DIRECTORY: /var/lib/ordo
+    volumes: ["console:/var/lib/ordo"]
     restart: unless-stopped
     ports: ["127.0.0.1:7480:7480"]
     healthcheck:
@@ -103,3 +104,4 @@ volumes:
   node1:
   node2:
   node3:
+  console:

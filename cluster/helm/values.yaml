@@ -120,7 +120,7 @@ console:
   # As for the gateway.
   extraSecrets: []
   # web.toml, with the same keys, except cluster, credentials, listen and tls. allowed_hosts defaults to the service's
-  # full name, and anonymous to true if access.mode is "off". For example:
+  # full name. Unless access.mode is "required", the login token is in the secret RELEASE-console-token. For example:
   #   public_url: https://ordo.example.org
   #   oidc:
   #     issuer: https://id.example.org/realms/hospital

@@ -1,5 +1,6 @@
 """Lints and renders the Helm chart, and has `ordo` check the configurations in it. manifests.py runs these tests."""
 
+import base64
 import json
 import re
 import shutil
@@ -287,6 +288,7 @@ SECRETS = {
     "ordo-tls": {"ca.crt": "ca.crt", "node-1.crt": "node-1.crt", "node-1.key": "node-1.key"},
     "ordo-gateway": {"tls.crt": "server.crt", "tls.key": "server.key"},
     "ordo-console": {"tls.crt": "server.crt", "tls.key": "server.key"},
+    "lab-console-token": {"web.token": "secret"},
     "lab": {"ca.crt": "ca.crt", "token": "secret", "secret": "secret"},
 }
 
@@ -339,7 +341,8 @@ class Servers(Chart):
         self.assertEqual(config["credentials"].keys(), {"ca", "certificate", "key"})
         self.assertEqual(config["listen"][0]["tls"], config["credentials"])
         config = self.check(objects, "console")
-        self.assertEqual((config["anonymous"], config["allow_plaintext"], "tls" in config), (False, False, True))
+        self.assertEqual(("anonymous" in config, config["allow_plaintext"], "tls" in config), (False, False, True))
+        self.assertNotIn("console/Secret", objects)
         node = objects["StatefulSet"]["spec"]["template"]["spec"]
         for component in "gateway", "console":
             pod = objects[f"{component}/Deployment"]["spec"]["template"]["spec"]
@@ -394,10 +397,24 @@ class Servers(Chart):
         )
 
     def test_without_tls_they_need_no_secrets(self):
-        objects = self.render(**PLAINTEXT, **gateway({"listen": [LISTEN], "send": [SEND]}), **console())
+        anonymous = console({"anonymous": True})
+        objects = self.render(**PLAINTEXT, **gateway({"listen": [LISTEN], "send": [SEND]}), **anonymous)
         self.assertNotIn("secretName", json.dumps(objects))
         self.check(objects, "gateway")
         self.assertTrue(self.check(objects, "console")["anonymous"])
+
+    def test_without_roles_the_console_gets_a_token_that_is_only_in_a_secret(self):
+        objects = self.render(**PLAINTEXT, **console())
+        self.assertNotIn("anonymous", self.check(objects, "console"))
+        secret = objects.pop("console/Secret")
+        self.assertRegex(base64.b64decode(secret["data"]["web.token"]).decode(), r"^\w{48}$")
+        self.assertNotIn("web.token", json.dumps(objects))
+        pod = objects["console/Deployment"]["spec"]["template"]["spec"]
+        (container,) = pod["containers"]
+        variables = {it["name"]: it["value"] for it in container["env"]}
+        (mount,) = [it for it in container["volumeMounts"] if it["mountPath"] == variables["STATE_DIRECTORY"]]
+        (volume,) = [it for it in pod["volumes"] if it["name"] == mount["name"]]
+        self.assertEqual(volume["secret"]["secretName"], secret["metadata"]["name"])
 
     def test_each_selector_matches_only_the_pods_of_its_component(self):
         objects = self.render(**gateway(), **console())

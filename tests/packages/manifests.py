@@ -49,7 +49,11 @@ class Container(Case):
         self.assertEqual({service["image"] for service in services.values()}, {f"ordo:{workspace('version')}"})
         addresses = services.pop("cli")["environment"]["ORDO_CLUSTER"].split(",")
         self.assertEqual({port["host_ip"] for it in services.values() for port in it.get("ports", [])}, {"127.0.0.1"})
-        del services["init"], services["console"]
+        console = services.pop("console")
+        (volume,) = console["volumes"]
+        self.assertEqual(volume["target"], console["environment"]["STATE_DIRECTORY"])
+        run(ORDO, *console["command"], "--check", env=console["environment"])
+        del services["init"]
         self.assertEqual(len(services), 3)
         (self.work / "empty.toml").touch()
         for name, service in services.items():

@@ -146,3 +146,13 @@ template:
     optional: true
 {{- end }}
 {{- end -}}
+
+{{/* The name of the secret with the console's own token, or nothing if the chart need not make one. */}}
+{{- define "ordo.consoleToken" -}}
+{{- $console := .Values.console | default dict -}}
+{{- $config := $console.config | default dict -}}
+{{- $mode := dig "access" "mode" .Values.access.mode (.Values.config | default dict) -}}
+{{- if and $console.enabled (ne $mode "required") (not (or $config.anonymous $config.login_token_file)) -}}
+{{- include "ordo.name" . }}-console-token
+{{- end -}}
+{{- end -}}

@@ -8,6 +8,7 @@ The configuration, the deployment and the service. Takes a dict with
   root, component  $, and "gateway" or "console"
   command, config  the command of `ordo`, and its configuration
   secrets          names of secrets to mount, of which empty ones are ignored
+  env              the container's variables, if it has any
   port, https      where /healthz and /readyz are
   ports            the ports of the service
   spec, pod        further fields of the deployment and of the pod
@@ -57,6 +58,9 @@ spec:
         - name: {{ .component }}
           {{- include "ordo.container" $root | nindent 10 }}
           args: [{{ .command }}, --config, /etc/ordo/{{ .command }}.toml]
+          {{- with .env }}
+          env: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: http, containerPort: {{ .port }}}
           livenessProbe:

@@ -8,7 +8,7 @@
 {{- $port := 7480 -}}
 {{- $_ := set $config "listen" (printf "0.0.0.0:%d" $port) -}}
 {{- $host := printf "%s-console.%s.svc.%s" (include "ordo.name" .) .Release.Namespace .Values.clusterDomain -}}
-{{- $defaults := dict "allowed_hosts" (list $host) "anonymous" (eq .Values.access.mode "off") "allow_plaintext" (not .Values.tls.enabled) -}}
+{{- $defaults := dict "allowed_hosts" (list $host) "allow_plaintext" (not .Values.tls.enabled) -}}
 {{- range $key, $value := $defaults -}}
 {{- $_ := set $config $key (dig $key $value $config) -}}
 {{- end -}}
@@ -27,7 +27,10 @@
 {{- end -}}
 
 {{- $ports := list (dict "name" (ternary "http" "https" (empty $secret)) "port" (dig "servicePort" $port $values | int) "targetPort" "http") -}}
+{{- /* Not as login_token_file, which the check before an upgrade would miss while the secret does not exist yet. */ -}}
+{{- $token := include "ordo.consoleToken" . -}}
+{{- $env := ternary list (list (dict "name" "STATE_DIRECTORY" "value" (printf "/etc/ordo-secrets/%s" $token))) (empty $token) -}}
 {{- /* One replica, because sessions are in its memory. */ -}}
-{{ include "ordo.server" (dict "root" . "component" "console" "command" "web" "config" $config "secrets" (list $secret)
+{{ include "ordo.server" (dict "root" . "component" "console" "command" "web" "config" $config "secrets" (list $secret $token) "env" $env
     "port" $port "https" (ne $secret "") "ports" $ports "spec" (dict "replicas" 1)) }}
 {{- end }}

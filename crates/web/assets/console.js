@@ -397,6 +397,21 @@ addEventListener("pageshow", ({ persisted }) => {
   else if (persisted) usePreferences();
 });
 
+// Login links
+
+/** Logs in with the token in the fragment of the page's address, and removes it from the address. */
+function followLoginLink() {
+  const form = document.getElementById("login");
+  const token = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (!(form instanceof HTMLFormElement) || !token) return;
+  history.replaceState(null, "", location.pathname + location.search);
+  for (const [name, value] of Object.entries({ token, from_link: "true" })) {
+    const field = form.elements.namedItem(name);
+    if (field instanceof HTMLInputElement) field.value = value;
+  }
+  form.requestSubmit();
+}
+
 // Shortcuts
 
 let chordEnds = 0;
@@ -420,6 +435,8 @@ root.toggleAttribute("data-scripted", true);
 usePreferences();
 addEventListener("storage", usePreferences);
 document.addEventListener("ordo:changed", () => showTimes(document));
+addEventListener("hashchange", followLoginLink);
+followLoginLink();
 void stayLive();
 for (const form of document.querySelectorAll("form[data-continue]")) {
   if (form instanceof HTMLFormElement) form.requestSubmit();

@@ -7,6 +7,7 @@ use ordo_client::{Cluster, Secret};
 use tokio_util::sync::CancellationToken;
 use url::Url;
 
+use crate::admission::{AdmittedTokens, is_own_token};
 use crate::config::Config;
 use crate::login::Provider;
 use crate::session::Sessions;
@@ -23,6 +24,7 @@ pub(crate) struct WebServerState {
     /// itself.
     cluster: Cluster,
     pub(crate) sessions: Sessions,
+    pub(crate) admitted: AdmittedTokens,
     /// The OpenID Connect provider, if the configuration has an `[oidc]` table.
     pub(crate) provider: Option<Arc<Provider>>,
     /// Cancelled when the server stops, which ends event streams and background tasks.
@@ -40,6 +42,7 @@ impl App {
             url,
             cluster,
             sessions: Sessions::new(config.session_idle),
+            admitted: AdmittedTokens::default(),
             provider: provider.map(Arc::new),
             shutdown: CancellationToken::new(),
             config,
@@ -47,13 +50,20 @@ impl App {
     }
 
     /// Returns a cluster client that authenticates with a caller's token.
+    ///
+    /// The server's own token means nothing to the nodes, and could not be sent to them in plaintext. It is sent only
+    /// if they would otherwise take the server's certificate for the caller's.
     pub(crate) fn cluster_as(&self, token: Secret) -> Cluster {
-        self.cluster.with_token(token)
+        if is_own_token(&self.config, &token) && self.config.credentials.certificate.is_none() {
+            self.cluster.clone()
+        } else {
+            self.cluster.with_token(token)
+        }
     }
 
     /// Returns a cluster client for a caller without a token, or `None` if the configuration forbids anonymous calls.
     pub(crate) fn anonymous_cluster(&self) -> Option<Cluster> {
-        self.config.allows_anonymous().then(|| self.cluster.clone())
+        self.config.anonymous.then(|| self.cluster.clone())
     }
 }
 

@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ordo_client::{Cluster, ConnectError, Credentials};
+use ordo_client::{Cluster, ConnectError, Credentials, Secret};
 pub use ordo_server::config::ConfigErrors;
 use ordo_server::config::{InvalidSetting, Layer};
 use ordo_server::oidc::is_loopback;
@@ -21,7 +21,7 @@ pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCA
 const URL_ALLOWED: &str =
     "an http or https URL without a path, such as \"https://ordo.example.org\"";
 
-/// The settings of the web server. They include no token, because the server calls the cluster only on behalf of its
+/// The settings of the web server. They include no token for the nodes, because the server calls the cluster only on behalf of its
 /// callers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -42,8 +42,12 @@ pub struct Config {
     pub allowed_hosts: Vec<String>,
     /// Whether plain HTTP is allowed on addresses other than loopback.
     pub allow_plaintext: bool,
-    /// Whether calls without a token are passed to the nodes. See [`Config::allows_anonymous`] for the default.
-    pub anonymous: Option<bool>,
+    /// Whether every call is passed to the nodes, also without a token or with one that they do not know.
+    pub anonymous: bool,
+    /// The file in which the program that starts the server keeps `login_token`.
+    pub login_token_file: Option<PathBuf>,
+    /// The server's own token, with which users log in if the nodes require no roles. It has no role at the nodes.
+    pub login_token: Option<Secret>,
     /// A console session expires after being idle for this long.
     pub session_idle: Duration,
     /// TLS settings of the server's own listener.
@@ -92,7 +96,9 @@ impl Default for Config {
             public_url: None,
             allowed_hosts: Vec::new(),
             allow_plaintext: false,
-            anonymous: None,
+            anonymous: false,
+            login_token_file: None,
+            login_token: None,
             session_idle: Duration::from_secs(30 * 60),
             tls: Settings::default(),
             oidc: None,
@@ -108,20 +114,6 @@ impl Config {
     /// All invalid values and unknown keys.
     pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
         read::read(Layer::file(path)?.without_place())
-    }
-
-    /// Returns true if the server forwards calls without a token to the nodes, which then decide whether to allow them.
-    ///
-    /// With a client certificate the result is always false, because the nodes would take the server's certificate for
-    /// the caller's. Otherwise `anonymous` decides. If that setting is absent, the result is true only for a server
-    /// that is reachable from this machine alone, has no identity provider, and uses no TLS to the nodes.
-    #[must_use]
-    pub fn allows_anonymous(&self) -> bool {
-        let is_local = self.listen.ip().is_loopback()
-            && self.public_url.as_ref().is_none_or(is_loopback)
-            && self.allowed_hosts.is_empty();
-        let default = is_local && self.oidc.is_none() && self.credentials.ca.is_none();
-        self.credentials.certificate.is_none() && self.anonymous.unwrap_or(default)
     }
 
     /// Validates the rules that involve several settings, such as no plaintext on a public address.
@@ -160,7 +152,7 @@ impl Config {
             let allowed = "the console's URL, to which the provider of [oidc] redirects";
             problems.push(InvalidSetting::new("public_url", "missing", allowed));
         }
-        if self.anonymous == Some(true) && self.credentials.certificate.is_some() {
+        if self.anonymous && self.credentials.certificate.is_some() {
             let allowed = "false with a client certificate, whose roles every visitor would get";
             problems.push(InvalidSetting::new("anonymous", "true", allowed));
         }

@@ -1,8 +1,10 @@
 //! Ordo's HTTP API and web console.
 //!
 //! The server is a client of the cluster like any other, and has no privileges of its own: it passes each caller's
-//! token to the nodes, which authorize and audit the call. [`start`] runs the server with a [`Config`].
+//! token to the nodes, which authorize and audit the call. If they require no roles, the server checks the token itself.
+//! [`start`] runs the server with a [`Config`].
 
+mod admission;
 mod api;
 mod app;
 mod body;

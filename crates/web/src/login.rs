@@ -20,6 +20,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use url::Url;
 
+use crate::admission;
 use crate::app::App;
 use crate::session::cookies::CookieKind;
 use crate::session::{Session, ask_caller, digest, random_id, read_form};
@@ -28,7 +29,7 @@ pub(crate) use provider::Provider;
 use provider::{Callback, CodeExchangeResult};
 pub(crate) use tokens::{Tokens, current_token};
 
-const LOGIN: &str = "/login";
+pub(crate) const LOGIN: &str = "/login";
 const CALLBACK: &str = "/login/callback";
 const LOGOUT: &str = "/logout";
 /// Maximum length of the path to which the browser returns after logging in.
@@ -51,6 +52,8 @@ struct LoginFields {
     next: String,
     notice: String,
     token: String,
+    /// True if the page took the token from a login link and posted it by itself.
+    from_link: bool,
 }
 
 /// Redirects a request without a valid session to the login page, which returns to the requested page after the login.
@@ -96,6 +99,11 @@ async fn with_token(State(app): State<App>, headers: HeaderMap, body: Body) -> R
     };
     attempt.next = local_path(&fields.next).to_owned();
     match fields.token.parse::<Secret>() {
+        // Otherwise a link from another site could log this browser in as someone else.
+        Ok(token) if fields.from_link && !admission::is_own_token(&app.config, &token) => {
+            let text = "the link does not have the current token of this server";
+            attempt.fail(StatusCode::FORBIDDEN, text)
+        }
         Ok(token) => attempt.log_in(Tokens::fixed(token)).await,
         Err(error) => attempt.fail(StatusCode::BAD_REQUEST, &error.to_string()),
     }
@@ -208,15 +216,16 @@ impl<'a> LoginAttempt<'a> {
             Err(CallError::Unsent(last)) if last.reason == Reason::RateLimited => {
                 return self.fail(StatusCode::TOO_MANY_REQUESTS, &last.text);
             }
+            Err(error) if let Some(why) = admission::explain_unsent(&app.config, &error) => {
+                return self.fail(StatusCode::FORBIDDEN, &why);
+            }
             Err(error) => {
                 let text = format!("the cluster cannot check the login now: {error}");
                 return self.fail(StatusCode::SERVICE_UNAVAILABLE, &text);
             }
         };
-        // Refuse a token without an identity even if the nodes do not enforce roles. Otherwise any text would work as a
-        // login.
-        if caller.identity.is_empty() {
-            return self.fail(StatusCode::FORBIDDEN, &caller.authentication_error);
+        if let Err(why) = admission::check(&app.config, &tokens.bearer, &caller) {
+            return self.fail(StatusCode::FORBIDDEN, &why);
         }
         if caller.access_mode == "required" && caller.grants.is_empty() {
             tracing::info!(identity = caller.identity, "refused a login without a role");

@@ -137,6 +137,17 @@ impl Server {
         &self.app.url
     }
 
+    /// Returns a link that logs a browser in with the server's own token, if it has one. The token is in the fragment,
+    /// which browsers do not send, so that no proxy logs it.
+    #[must_use]
+    pub fn login_link(&self) -> Option<Url> {
+        let token = self.app.config.login_token.as_ref()?.expose();
+        let fragment = serde_urlencoded::to_string([("token", token)]).ok()?;
+        self.url()
+            .join(&format!("{}#{fragment}", login::LOGIN))
+            .ok()
+    }
+
     /// Stops the server gracefully, waiting up to 15 seconds for the requests in flight.
     pub async fn shutdown(mut self) {
         self.app.shutdown.cancel();

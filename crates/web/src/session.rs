@@ -29,7 +29,7 @@ const VALUES_MAX: usize = 32;
 
 /// The server-side state of one browser's console session.
 pub(crate) struct Session {
-    /// The identity of the logged-in user; empty for an anonymous session.
+    /// The identity of the logged-in user; empty for an anonymous session, and for the server's own token.
     pub(crate) identity: String,
     pub(crate) csrf: String,
     /// The user's tokens; `None` for an anonymous session. The lock is held during a renewal, because a refresh token

@@ -133,8 +133,8 @@ impl Site {
              [[send]]\ninterface = \"{ORDERS}\"\naddress = \"{lab}\"\n[outbound]\npause_ms_max = \"2s\"\n"
         );
         let web = format!(
-            "cluster = {cluster:?}\nlisten = \"{web}\"\n[credentials]\nca = \"ca.crt\"\n\
-             [tls]\ncertificate = \"web.crt\"\nkey = \"web.key\"\n"
+            "cluster = {cluster:?}\nlisten = \"{web}\"\nlogin_token_file = \"login.token\"\n\
+             [credentials]\nca = \"ca.crt\"\n[tls]\ncertificate = \"web.crt\"\nkey = \"web.key\"\n"
         );
         fs::write(self.file("gateway.toml"), gateway)?;
         fs::write(self.file("web.toml"), web)?;

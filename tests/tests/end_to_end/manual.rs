@@ -215,7 +215,9 @@ async fn the_order_in_the_http_guide_arrives_once_with_its_items() {
     let order = blocks.iter().find(|code| code.contains("order/finish"));
     let shell = Shell::new().await;
     let server = free_addresses(1)[0];
-    let _web = shell.start(&format!("ordo web --listen {server}"));
+    // As with `ordo dev`, for which the guide is written.
+    shell.write("web.toml", "anonymous = true");
+    let _web = shell.start(&format!("ordo web --config web.toml --listen {server}"));
     listening(server).await;
     let setup = blocks[0].replace("127.0.0.1:7480", &server.to_string());
     let script = format!(

@@ -62,6 +62,7 @@ export class Workspace {
     ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("ORDO_"))),
     XDG_CONFIG_HOME: this.directory,
     XDG_DATA_HOME: this.directory,
+    XDG_STATE_HOME: this.directory,
   };
 
   path(name) {

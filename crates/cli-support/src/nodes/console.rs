@@ -34,8 +34,13 @@ struct ConsoleAnnouncement {
 impl Nodes {
     /// Starts a web console for this cluster on a free loopback port, and waits until the console is listening.
     pub async fn start_console(&self) -> Result<Console> {
-        let [printed, log] =
-            ["console.json", "console.log"].map(|name| self.directory.path().join(name));
+        let [config, printed, log] = ["console.toml", "console.json", "console.log"]
+            .map(|name| self.directory.path().join(name));
+        // The server's own token is not needed, but must not be left outside of the cluster's directory.
+        let anonymous = self.security.is_none();
+        let own_token = serde_json::to_string(&self.directory.path().join("web.token"))?;
+        let settings = format!("anonymous = {anonymous}\nlogin_token_file = {own_token}\n");
+        fs::write(&config, settings)?;
         let mut command = Command::new(self.program()?);
         command.args([
             "web",
@@ -46,6 +51,7 @@ impl Nodes {
             "--cluster",
         ]);
         command.arg(self.addresses().join(","));
+        command.arg("--config").arg(config);
         // Drop the inherited `ORDO_` variables: the user's credentials are meant for another cluster.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"ORDO_") {

@@ -82,6 +82,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         let config = ordo_web::Config {
             cluster: vec![public.to_string()],
             listen: args.web,
+            anonymous: true,
             ..ordo_web::Config::default()
         };
         let started = ordo_web::start(config).await;

@@ -1,11 +1,14 @@
 //! `ordo web`: serves the web console and the HTTP API.
 
+mod login_token;
+
+use std::io::{self, IsTerminal};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Result;
 use ordo_web::config::{NodeTls, Url};
-use ordo_web::{Config, StartError};
+use ordo_web::{Config, Server, StartError};
 use serde_json::json;
 
 use super::shutdown::Signals;
@@ -13,12 +16,15 @@ use crate::args::Global;
 use crate::exit::UsageError;
 use crate::output::{self, Output};
 use crate::supervisor;
+use login_token::TokenFile;
 
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The server has no role of its own: it passes each caller's token to the cluster, and ignores a token \
                   from flags, environment or context. If the file has `cluster` or [credentials], they replace the \
-                  addresses or the TLS files from there."
+                  addresses or the TLS files from there.\n\n\
+                  If the nodes require no roles, users log in with a token that the server makes and keeps in a private \
+                  file. It names that file at its start, and on a terminal prints a login link."
 )]
 pub struct Args {
     /// The server's configuration (TOML).
@@ -45,39 +51,21 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if args.openapi {
         return output::line(&ordo_web::openapi());
     }
-    let config = configure(global, &args)?;
+    let mut config = configure(global, &args)?;
     let output = Output::new(global.output);
     if args.check {
-        ordo_web::check(&config).map_err(|errors| UsageError(errors.to_string()))?;
-        let tls = config.tls.mode.as_str();
-        let anonymous = config.allows_anonymous();
-        let text = format!(
-            "the configuration has no errors: {}, TLS {tls}, calls without a token are {}",
-            config.listen,
-            if anonymous {
-                "passed to the cluster"
-            } else {
-                "refused"
-            }
-        );
-        return output.done(
-            &text,
-            &json!({ "address": config.listen, "tls": tls, "anonymous": anonymous }),
-        );
+        return check(&config, output);
     }
     let mut signals = Signals::new()?;
+    let token_file = TokenFile::of(&config)?;
+    if let TokenFile::At(path) = &token_file {
+        config.login_token = Some(login_token::read_or_create(path)?);
+    }
     let server = ordo_web::start(config).await.map_err(|error| match error {
         StartError::Config(errors) => UsageError(errors.to_string()).into(),
         error => anyhow::Error::from(error),
     })?;
-    if output.is_json() {
-        output.json_line(&json!({ "address": server.address(), "url": server.url().as_str() }))?;
-    } else {
-        output::line(&format!(
-            "the console and the HTTP API are at {}",
-            server.url()
-        ))?;
-    }
+    announce(&server, &token_file, output)?;
     supervisor::ready();
     signals.recv().await;
     supervisor::stopping();
@@ -86,6 +74,49 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         () = signals.recv() => {}
     }
     Ok(())
+}
+
+fn check(config: &Config, output: Output) -> Result<()> {
+    ordo_web::check(config).map_err(|errors| UsageError(errors.to_string()))?;
+    let tls = config.tls.mode.as_str();
+    let refused = "refused; if the nodes require no roles";
+    let calls = match TokenFile::of(config)? {
+        TokenFile::Unneeded => "passed to the cluster".to_owned(),
+        TokenFile::At(_) => format!(
+            "{refused}, callers need the server's own token, unless you add `anonymous = true`"
+        ),
+        TokenFile::NoPlace(advice) => format!("{refused}, {advice}"),
+    };
+    let text = format!(
+        "the configuration has no errors: {}, TLS {tls}, calls without a token are {calls}",
+        config.listen
+    );
+    output.done(
+        &text,
+        &json!({ "address": config.listen, "tls": tls, "anonymous": config.anonymous }),
+    )
+}
+
+/// Prints where the server is and how to log in. Only a terminal gets the token, because other output ends up in logs.
+fn announce(server: &Server, token_file: &TokenFile, output: Output) -> Result<()> {
+    let url = server.url().as_str();
+    if output.is_json() {
+        let mut started = json!({ "address": server.address(), "url": url });
+        if let TokenFile::At(path) = token_file {
+            started["login_token_file"] = json!(path.display().to_string());
+        }
+        return output.json_line(&started);
+    }
+    output::line(&format!("the console and the HTTP API are at {url}"))?;
+    let login = match (token_file, server.login_link()) {
+        (TokenFile::Unneeded, _) => return Ok(()),
+        (TokenFile::NoPlace(advice), _) => advice.clone(),
+        (TokenFile::At(path), Some(link)) if io::stdout().is_terminal() => {
+            format!("log in with the token in {path:?}, or open\n\n  {link}\n")
+        }
+        (TokenFile::At(path), _) => format!("log in with the token in {path:?}"),
+    };
+    output::line(&format!("if the nodes require no roles, {login}"))
 }
 
 /// Builds the web server's configuration from its file, this command's flags and the global options.

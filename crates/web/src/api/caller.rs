@@ -9,6 +9,7 @@ use ordo_wire::instance::{FIELD, Instance};
 use ordo_wire::limits::REASON_BYTES_MAX;
 
 use super::extract::header;
+use crate::admission;
 use crate::app::App;
 use crate::problem::Problem;
 
@@ -57,7 +58,7 @@ impl FromRequestParts<App> for Caller {
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
         let token = token(&parts.headers)?;
         let cluster = match &token {
-            Some(token) => app.cluster_as(token.clone()),
+            Some(token) => admit(app, token).await?,
             None => app.anonymous_cluster().ok_or_else(|| {
                 unauthenticated("the call has no token; send `Authorization: Bearer TOKEN`")
             })?,
@@ -77,6 +78,24 @@ impl FromRequestParts<App> for Caller {
             why,
         })
     }
+}
+
+/// Returns a cluster client for `token`, or refuses a token that the server does not accept.
+async fn admit(app: &App, token: &Secret) -> Result<Cluster, Problem> {
+    let cluster = app.cluster_as(token.clone());
+    let is_accepted = app.config.anonymous
+        || admission::is_own_token(&app.config, token)
+        || app.admitted.contains(token);
+    if !is_accepted {
+        let admin = cluster.admin().timeout(app.config.timeout);
+        let caller = admin.caller().await.map_err(|error| {
+            let why = admission::explain_unsent(&app.config, &error);
+            why.map_or_else(|| error.into(), |why| unauthenticated(&why))
+        })?;
+        admission::check(&app.config, token, &caller).map_err(|text| unauthenticated(&text))?;
+        app.admitted.insert(token);
+    }
+    Ok(cluster)
 }
 
 fn token(headers: &HeaderMap) -> Result<Option<Secret>, Problem> {

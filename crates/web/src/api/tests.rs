@@ -17,7 +17,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 /// A router whose cluster is a socket that never answers.
 struct Site {
     router: Router,
-    _node: TcpListener,
+    node: TcpListener,
 }
 
 impl Site {
@@ -25,12 +25,12 @@ impl Site {
         let node = TcpListener::bind("127.0.0.1:0").unwrap();
         let config = Config {
             cluster: vec![node.local_addr().unwrap().to_string()],
-            anonymous: Some(anonymous),
+            anonymous,
             ..Config::default()
         };
         Self {
             router: crate::server::router(&App::for_test(config)),
-            _node: node,
+            node,
         }
     }
 
@@ -120,6 +120,24 @@ async fn a_malformed_token_is_not_taken_for_none() {
             .await;
         assert_eq!(problem["status"], 401, "{value}");
     }
+}
+
+#[tokio::test]
+async fn a_token_that_cannot_be_sent_in_plaintext_is_refused_for_good() {
+    let mut site = Site::new(false);
+    // Not a loopback address, but still this machine.
+    let address = format!("0.0.0.0:{}", site.node.local_addr().unwrap().port());
+    site.router = crate::server::router(&App::for_test(Config {
+        cluster: vec![address],
+        ..Config::default()
+    }));
+    let token = format!("Bearer {}", "x".repeat(40));
+    let (_, problem) = site
+        .refuses("GET /api/v1/status", &[("authorization", &token)], "")
+        .await;
+    assert_eq!(problem["status"], 401);
+    let detail = problem["detail"].as_str().unwrap();
+    assert!(detail.contains("`login_token_file`"), "{detail}");
 }
 
 #[tokio::test]

@@ -35,7 +35,8 @@ pub(super) fn read(layer: Layer) -> Result<Config, ConfigErrors> {
         &mut config.allow_plaintext,
         "true or false",
     );
-    config.anonymous = root.get("anonymous", "true or false");
+    root.set("anonymous", &mut config.anonymous, "true or false");
+    config.login_token_file = root.path("login_token_file", "a file for the server's own token");
     if let Some(ms) = root.duration("session_idle", 1_000..=DAY_MS) {
         config.session_idle = Duration::from_millis(ms);
     }

@@ -38,20 +38,10 @@ fn plain_http_beyond_loopback_needs_a_proxy_or_a_setting() {
 }
 
 #[test]
-fn calls_without_a_token_are_passed_on_only_locally_and_never_with_a_certificate() {
-    let allows = |text: &str| parse(text).unwrap().allows_anonymous();
-    assert!(allows("") && allows("listen = '0.0.0.0:7480'\nanonymous = true"));
-    for text in [
-        "anonymous = false",
-        "listen = '0.0.0.0:7480'",
-        "public_url = 'https://ordo.example'",
-        "allowed_hosts = ['ordo.example']",
-        CERTIFICATE,
-    ] {
-        assert!(!allows(text), "{text}");
-    }
+fn calls_without_a_token_are_passed_on_only_on_request_and_never_with_a_certificate() {
+    assert!(!parse("").unwrap().anonymous);
+    assert!(parse("anonymous = true").unwrap().anonymous);
     let both = format!("anonymous = true\n{CERTIFICATE}");
-    assert!(!allows(&both));
     assert_eq!(faults(&both), ["anonymous"]);
 }
 

@@ -89,10 +89,14 @@ impl Browser {
     }
 
     async fn log_in(&mut self, token: &str) -> Answer {
+        self.post_login(&format!("token={token}")).await
+    }
+
+    async fn post_login(&mut self, fields: &str) -> Answer {
         let page = self.get("/login").await.text;
         let (_, rest) = page.split_once("name=\"csrf\" value=\"").unwrap();
         let (csrf, _) = rest.split_once('"').unwrap();
-        let form = format!("csrf={csrf}&next=%2Fpage&token={token}");
+        let form = format!("csrf={csrf}&next=%2Fpage&{fields}");
         self.post("/login", form).await
     }
 
@@ -105,13 +109,6 @@ impl Browser {
     async fn call_back(&mut self, asked: &Form) -> Answer {
         let path = format!("/login/callback?code=code-1&state={}", asked["state"]);
         self.get(&path).await
-    }
-}
-
-fn with_login() -> Config {
-    Config {
-        anonymous: Some(false),
-        ..Config::default()
     }
 }
 
@@ -135,7 +132,7 @@ async fn a_token_logs_in_until_it_is_revoked() {
     let node = ScriptedNode::start().await;
     let token = "a".repeat(32);
     know(&node, &token, "ann");
-    let mut browser = Browser::new(&node, with_login());
+    let mut browser = Browser::new(&node, Config::default());
     let first = browser.get("/page?a=1").await;
     assert_eq!(first.location, "/login?next=%2Fpage%3Fa%3D1");
     assert_eq!(browser.log_in(&token).await.location, "/page");
@@ -167,7 +164,7 @@ async fn a_token_logs_in_until_it_is_revoked() {
 async fn a_token_without_an_identity_or_a_role_begins_no_session() {
     let node = ScriptedNode::start().await;
     let token = "a".repeat(32);
-    let mut browser = Browser::new(&node, with_login());
+    let mut browser = Browser::new(&node, Config::default());
     assert_eq!(
         browser.log_in("short").await.status,
         StatusCode::BAD_REQUEST
@@ -184,11 +181,47 @@ async fn a_token_without_an_identity_or_a_role_begins_no_session() {
 }
 
 #[tokio::test]
+async fn where_no_roles_are_required_only_the_servers_token_or_one_with_a_role_logs_in() {
+    let node = ScriptedNode::start().await;
+    let [own, anns, invented] = ["a", "b", "c"].map(|letter| letter.repeat(32));
+    let config = Config {
+        login_token: own.parse().ok(),
+        ..Config::default()
+    };
+    let mut browser = Browser::new(&node, config);
+    assert_eq!(browser.get("/page").await.location, "/login?next=%2Fpage");
+    let refused = browser.log_in(&invented).await;
+    assert_eq!(refused.status, StatusCode::FORBIDDEN);
+
+    know(&node, &anns, "ann");
+    let change_ann = |change: fn(&mut GetCallerResponse)| {
+        node.script(|script| script.callers.values_mut().for_each(change));
+    };
+    change_ann(|ann| ann.access_mode = "log".to_owned());
+    let link = |token| format!("from_link=true&token={token}");
+    let foreign_link = browser.post_login(&link(&anns)).await;
+    assert_eq!(foreign_link.status, StatusCode::FORBIDDEN);
+    browser.log_in(&anns).await;
+    assert_eq!(browser.visit().await.0, "ann");
+    change_ann(|ann| ann.grants.clear());
+    assert_eq!(browser.get("/page").await.status, StatusCode::SEE_OTHER);
+    assert_eq!(browser.log_in(&anns).await.status, StatusCode::FORBIDDEN);
+
+    assert_eq!(browser.post_login(&link(&own)).await.location, "/page");
+    assert_eq!(browser.visit().await.0, "console");
+    let sent = node.script(|script| script.authorizations.concat());
+    assert!(!sent.contains(&own));
+    let required = Failure::new(Reason::Unauthenticated, "no credentials");
+    node.script(|script| script.refuses = Some(required));
+    assert_eq!(browser.get("/page").await.status, StatusCode::SEE_OTHER);
+}
+
+#[tokio::test]
 async fn an_outage_ends_no_session_and_a_logout_does() {
     let node = ScriptedNode::start().await;
     let token = "a".repeat(32);
     know(&node, &token, "ann");
-    let mut browser = Browser::new(&node, with_login());
+    let mut browser = Browser::new(&node, Config::default());
     browser.log_in(&token).await;
     let broken = Failure::new(Reason::Membership, "broken");
     node.script(|script| script.refuses = Some(broken));
@@ -206,7 +239,11 @@ async fn an_outage_ends_no_session_and_a_logout_does() {
 #[tokio::test]
 async fn without_a_login_forms_are_protected_too_and_the_nodes_decide() {
     let node = ScriptedNode::start().await;
-    let mut browser = Browser::new(&node, Config::default());
+    let config = Config {
+        anonymous: true,
+        ..Config::default()
+    };
+    let mut browser = Browser::new(&node, config);
     let mut other = browser.clone();
     let (name, csrf) = browser.visit().await;
     assert_eq!(name, "anonymous");

@@ -15,6 +15,7 @@ use tonic::Code;
 
 use super::Session;
 use super::cookies::{CookieKind, NewCookie};
+use crate::admission;
 use crate::app::App;
 use crate::login::{self, page};
 
@@ -57,12 +58,14 @@ impl Visitor {
         &self.caller
     }
 
-    /// Returns the user's display name, or "anonymous" without a login.
+    /// Returns the user's display name, "console" for the server's own token, or "anonymous" without a login.
     pub(crate) fn name(&self) -> &str {
-        if self.is_logged_in() {
-            &self.caller.display_name
-        } else {
+        if !self.is_logged_in() {
             "anonymous"
+        } else if self.caller.identity.is_empty() {
+            ACTOR
+        } else {
+            &self.caller.display_name
         }
     }
 
@@ -146,22 +149,31 @@ impl FromRequestParts<App> for Visitor {
         if is_refresh {
             return Err(StatusCode::UNAUTHORIZED.into_response());
         }
-        let has_ended = had_login || (id.is_some() && !app.config.allows_anonymous());
+        let has_ended = had_login || (id.is_some() && !app.config.anonymous);
         Err(login::redirect(parts, has_ended))
     }
 }
 
 /// Revalidates an existing session's credentials with a node. Returns `None` if they are no longer valid.
 async fn resume(app: &App, session: Arc<Session>) -> Option<Visitor> {
-    let cluster = match &session.tokens {
-        Some(tokens) => app.cluster_as(login::current_token(app, tokens).await?),
+    let token = match &session.tokens {
+        Some(tokens) => Some(login::current_token(app, tokens).await?),
+        None => None,
+    };
+    let cluster = match &token {
+        Some(token) => app.cluster_as(token.clone()),
         None => app.anonymous_cluster()?,
     };
     match ask_caller(app, &cluster).await {
         // If the nodes do not enforce roles, they do not refuse an invalid token, but report an empty identity. A
         // changed identity therefore ends the session.
         Ok(caller) if caller.identity != session.identity => return None,
-        Ok(caller) => *session.caller.lock() = Arc::new(caller),
+        Ok(caller) => {
+            if let Some(token) = &token {
+                admission::check(&app.config, token, &caller).ok()?;
+            }
+            *session.caller.lock() = Arc::new(caller);
+        }
         Err(error) if is_unauthenticated(&error) => return None,
         // Keep the session during an outage. The page's own calls will fail too, and the page will explain the outage.
         Err(_) => {}

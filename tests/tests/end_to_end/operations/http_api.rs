@@ -1,4 +1,4 @@
-//! The HTTP API of `ordo web`, in front of a node that requires TLS and roles.
+//! The HTTP API of `ordo web`, in front of nodes with and without roles.
 
 use crate::support::shell::Shell;
 use ordo_tests::{Nodes, PATIENCE, free_addresses, listening};
@@ -7,6 +7,8 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// Starts the server with the shell's directory as the user's home.
+const WEB: &str = "env -u XDG_STATE_HOME -u STATE_DIRECTORY HOME=\"$PWD\" ordo web";
 const SEND: &str = "POST /messages?interface=lab%2F..";
 
 struct Caller {
@@ -23,7 +25,10 @@ impl Caller {
         shell
             .ok(&format!("ordo access grant token:{role} {role} --all"))
             .await;
-        let token = shell.read(&format!("{role}.token"));
+        Self::with_token(server, &shell.read(&format!("{role}.token")))
+    }
+
+    fn with_token(server: SocketAddr, token: &str) -> Self {
         Self {
             server,
             head: format!("Authorization: Bearer {}\r\n", token.trim()),
@@ -91,6 +96,69 @@ impl Caller {
     }
 }
 
+fn own_token_file(server: SocketAddr) -> String {
+    format!(".local/state/ordo/web-{}.token", server.port())
+}
+
+#[tokio::test]
+async fn by_default_nodes_without_roles_are_served_only_for_the_servers_own_token() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create lab/..").await;
+    let server = free_addresses(1)[0];
+    let file = own_token_file(server);
+    let start = format!("{WEB} --listen {server}");
+    let check = format!("{start} --check && test ! -e .local");
+    shell.says(&check, 0, "add `anonymous = true`").await;
+    let mut web = shell.start(&format!("{start} >web.log 2>&1"));
+    listening(server).await;
+
+    let nobody = Caller {
+        server,
+        head: String::new(),
+    };
+    for caller in [nobody, Caller::with_token(server, &"x".repeat(40))] {
+        for line in ["GET /interfaces", "GET /watch", SEND] {
+            caller.gets(401, line, "", "").await;
+        }
+    }
+    let token = shell.read(&file);
+    let owner = Caller::with_token(server, &token);
+    owner.ok(SEND, json!("order")).await;
+    let modes = shell
+        .ok(&format!("stat -c %a .local/state/ordo {file}"))
+        .await;
+    assert_eq!(modes, "700\n600\n");
+    shell.until(&format!("grep -F {file} web.log")).await;
+    assert!(!shell.read("web.log").contains(token.trim()));
+
+    // The token outlasts the process, and only a terminal is shown it.
+    web.kill().await.unwrap();
+    let wait = "until grep -q token= screen; do sleep 0.05; done";
+    let on_terminal = format!("script -qfc '{start} & {wait}; kill $!; wait' screen");
+    let link = format!("http://{server}/login#token={}", token.trim());
+    shell.says(&on_terminal, 0, &link).await;
+}
+
+#[tokio::test]
+async fn without_a_place_for_its_token_the_server_names_the_line_and_serves_nobody() {
+    let shell = Shell::new().await;
+    shell.write(".local", "not a directory");
+    let server = free_addresses(1)[0];
+    let check = format!("{WEB} --check");
+    shell.says(&check, 0, "add `login_token_file = ").await;
+    let _web = shell.start(&format!("{WEB} --listen {server}"));
+    listening(server).await;
+    let caller = Caller::with_token(server, &"x".repeat(40));
+    let (_, problem) = caller.gets(401, "GET /interfaces", "", "").await;
+    assert!(problem.to_string().contains("`login_token_file`"));
+
+    for (file, error) in [(".local/token", "cannot be created"), (".local", "allowed")] {
+        shell.write("web.toml", &format!("login_token_file = '{file}'"));
+        let check = format!("{check} --config web.toml");
+        shell.says(&check, 2, error).await;
+    }
+}
+
 #[tokio::test]
 async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
     let shell = Shell {
@@ -101,7 +169,7 @@ async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
     let producer = Caller::with_role(&shell, server, "producer").await;
     // It has the admin's certificate from the environment, and is offered a token.
     let _web = shell.start(&format!(
-        "ordo web --listen {server} --token-file operator.token --log debug 2>web.log"
+        "{WEB} --listen {server} --token-file operator.token --log debug 2>web.log"
     ));
     listening(server).await;
 
@@ -114,6 +182,8 @@ async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
     for line in ["GET /interfaces", "GET /watch", SEND] {
         nobody.gets(401, line, &unknown, "").await;
     }
+    let own = Caller::with_token(server, &shell.read(&own_token_file(server)));
+    own.gets(401, "GET /interfaces", "", "").await;
     let create = r#"{"name": "lab/..", "settings": {"window": 500}}"#;
     producer.gets(403, "POST /interfaces", "", create).await;
     operator.gets(201, "POST /interfaces", "", create).await;

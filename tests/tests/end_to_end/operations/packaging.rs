@@ -33,6 +33,7 @@ impl Service {
             .args(line.split(' '))
             .current_dir(directory.path())
             .env("NOTIFY_SOCKET", socket)
+            .env("STATE_DIRECTORY", directory.path())
             .env("ORDO_CONTEXTS", directory.path().join("contexts.toml"))
             .env(
                 "JOURNAL_STREAM",
@@ -105,6 +106,7 @@ async fn services_report_ready_without_a_leader_survive_a_hangup_and_report_stop
     until("it warns", || gateway.has_logged("<4>", "WARN")).await;
     let console = Service::start(&format!("web --cluster {public} --listen {web}"));
     console.expect("READY=1").await;
+    assert!(console.directory.path().join("web.token").is_file());
     console.stop().await;
     gateway.stop().await;
     node.stop().await;
