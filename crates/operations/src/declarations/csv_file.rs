@@ -12,7 +12,7 @@ use crate::settings::{self, SettingKey, identifier};
 pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Number of leading rows that are searched for the header.
 const HEAD_ROWS: usize = 20;
-/// Maximum number of columns in a header.
+/// Maximum number of columns in a row.
 const COLUMNS_MAX: usize = 16_384;
 /// A column whose heading contains one of these words, or its plural, holds comments and is ignored.
 const COMMENTS: [&str; 4] = ["comment", "description", "note", "remark"];
@@ -458,9 +458,16 @@ impl CsvHeader {
         Some(named)
     }
 
-    /// Checks that a row is long enough, and has no cell that could not be decoded or looks like a placeholder, total or
+    /// Checks a row's length, and that it has no cell that could not be decoded or looks like a placeholder, total or
     /// heading. The error is `(column label, message)`.
     fn check_row(&self, row: &StringRecord) -> Result<(), (String, String)> {
+        if row.len() > COLUMNS_MAX {
+            let text = format!(
+                "the row has {} columns; allowed: at most {COLUMNS_MAX}",
+                row.len()
+            );
+            return Err((String::new(), text));
+        }
         let needed = self
             .columns
             .iter()

@@ -507,7 +507,7 @@ fn an_unusual_name_is_read_with_a_note_unless_the_layout_shows_a_title() {
 }
 
 #[test]
-fn a_long_list_or_key_is_refused_before_it_is_parsed() {
+fn a_long_list_row_or_key_is_refused_before_it_is_parsed() {
     let list = "a ".repeat(20_000) + "a";
     let too_long = "the value has 40001 bytes; allowed: at most 32768";
     for key in ["stages", "destinations", "keep_headers", "index_headers"] {
@@ -521,6 +521,9 @@ fn a_long_list_or_key_is_refused_before_it_is_parsed() {
         let expected = format!("line 3, key {key}: {too_long}");
         assert_errors(&text, Format::Toml, &[&expected]);
     }
+    let wide = format!("name\nlab{}", ",a".repeat(20_000));
+    let expected = "line 2: the row has 20001 columns; allowed: at most 16384";
+    assert_errors(&wide, Format::Csv, &[expected]);
     // Each setting below a key gets a copy of it.
     let stage = "s".repeat(600);
     let text = format!("[template.t.stage.{stage}]\na.lease_ms = 1\nb.lease_ms = 1");
