@@ -54,6 +54,7 @@ limits: {}
 raft: {}
 # For example:
 #   to: s3://backups/ordo
+#   recipients: [age1pq1...]    # from `ordo backup keygen`; or unencrypted: true
 #   keep: 14
 #   s3:
 #     region: eu-central-1
@@ -61,7 +62,6 @@ backup: {}
 
 # Any other setting of node.toml, except the node's id, directory, addresses, peers, certificate and key. It overrides the
 # values above. For example:
-#   access: {hide_reasons: true}
 #   storage: {erase_within_ms: 24h}
 config: {}
 

@@ -128,11 +128,13 @@ class Nodes(Chart):
     def test_backups_go_to_s3_with_the_credentials_of_a_secret(self):
         # `config check` connects to nothing.
         backup = {"to": "s3://backups/ordo", "keep": 14, "s3": {"endpoint": "https://127.0.0.1:8333", "region": "here"}}
+        backup["unencrypted"] = True
         objects = self.render(backup=backup, backupSecrets={"credentials": "ordo-s3", "ca": "s3-ca"})
         self.assertEqual([node["backup"]["to"] for node in self.check_nodes(objects)], [backup["to"]] * 3)
 
     def test_s3_credentials_can_be_a_mounted_file(self) -> None:
-        objects = self.render(backup={"to": "s3://backups/ordo"}, backupSecrets={"credentialsFile": "ordo-s3"})
+        backup = {"to": "s3://backups/ordo", "unencrypted": True}
+        objects = self.render(backup=backup, backupSecrets={"credentialsFile": "ordo-s3"})
         self.assertNotIn("envFrom", objects["StatefulSet"]["spec"]["template"]["spec"]["containers"][0])
         self.assertEqual(len(self.check_nodes(objects)), 3)
 
@@ -191,9 +193,9 @@ class Nodes(Chart):
         self.assertEqual(self.upgrade([Pod(maintenance=True), Pod(), Pod(runs=False)], job="start/Job")[0], [3, 1])
 
     def test_any_setting_is_passed_through(self):
-        config = {"access": {"hide_reasons": True}, "storage": {"erase_within_ms": "24h"}, "limits": {"connections": 7}}
+        config = {"access": {"hide_reasons": False}, "storage": {"erase_within_ms": "24h"}, "limits": {"connections": 7}}
         node = self.check_nodes(self.render(config=config, limits={"connections": 5, "dead_letters": 9000}))[0]
-        self.assertEqual((node["access"]["mode"], node["access"]["hide_reasons"]), ("required", True))
+        self.assertEqual((node["access"]["mode"], node["access"]["hide_reasons"]), ("required", False))
         self.assertEqual((node["limits"]["connections"], node["limits"]["dead_letters"]), (7, 9000))
         self.assertEqual(node["storage"]["erase_within_ms"], 86_400_000)
 

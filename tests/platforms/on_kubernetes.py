@@ -53,7 +53,7 @@ def install_previous():
 def upgrade():
     step("upgrade, and evict the job that restarts the nodes")
     with ThreadPoolExecutor() as pool:
-        helm = pool.submit(run, f"{UPGRADE} --set config.access.hide_reasons=true")
+        helm = pool.submit(run, f"{UPGRADE} --set config.status.late_after_ms=10m")
         # The job cannot end while the first new pod has no machine.
         eventually("kubectl logs job/ordo-restart | grep restarting && kubectl cordon box")
         run(eviction(run("kubectl get pod -l job-name=ordo-restart -o jsonpath={.items[0].metadata.name}")))
@@ -100,6 +100,8 @@ def restore(traffic):
     step("back up")
     back_up, empty, load, add = blocks("kubernetes", "Back up and restore")
     manual.start_s3()
+    run(f"{ORDO} backup keygen --out /tmp/backup.key >backup.pub")
+    run("kubectl exec deploy/ordo-cli -- cat /tmp/backup.key >backup.key")
     run(back_up)
     manual.archive_backlog(ORDO, traffic)
     step("restore")

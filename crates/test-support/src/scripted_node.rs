@@ -397,7 +397,7 @@ unused_access! {
     set_audit_retention SetAuditRetentionRequest => SetAuditRetentionResponse;
 }
 
-/// Implements `AdminService` with the three calls that the tests use, and returns `UNIMPLEMENTED` for the calls that
+/// Implements `AdminService` with the four calls that the tests use, and returns `UNIMPLEMENTED` for the calls that
 /// are passed to the macro.
 macro_rules! unused {
     ($($name:ident $request:ty => $response:ty;)*) => {
@@ -426,6 +426,17 @@ macro_rules! unused {
                 Ok(Response::new(self.script.lock().unwrap().audit_page.clone()))
             }
 
+            async fn promote_node(
+                &self,
+                request: Request<PromoteNodeRequest>,
+            ) -> Result<Response<PromoteNodeResponse>, Status> {
+                // A node that is not asked to compare promotes where it would refuse.
+                if request.get_ref().require_comparison {
+                    self.admit_call()?;
+                }
+                Ok(self.respond(PromoteNodeResponse {}))
+            }
+
             $(async fn $name(&self, _: Request<$request>) -> Result<Response<$response>, Status> {
                 Err(Status::unimplemented("not played"))
             })*
@@ -446,7 +457,6 @@ unused! {
     init_cluster InitClusterRequest => InitClusterResponse;
     get_cluster_status GetClusterStatusRequest => GetClusterStatusResponse;
     add_node AddNodeRequest => AddNodeResponse;
-    promote_node PromoteNodeRequest => PromoteNodeResponse;
     release_interfaces ReleaseInterfacesRequest => ReleaseInterfacesResponse;
     mark_received MarkReceivedRequest => MarkReceivedResponse;
     hold_delivery HoldDeliveryRequest => HoldDeliveryResponse;

@@ -1,10 +1,9 @@
 //! The file in which `ordo web` keeps its own token, for nodes that require no roles.
 
-use std::fs::DirBuilder;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use ordo_cli_support::files::create_private_directory;
 use ordo_client::Secret;
 use ordo_web::Config;
 
@@ -80,11 +79,7 @@ pub fn read_or_create(path: &Path) -> Result<Secret> {
     if let Some(directory) = path.parent()
         && !path.exists()
     {
-        let created = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory);
-        created.with_context(|| format!("creating {directory:?}"))?;
+        create_private_directory(directory).with_context(|| format!("creating {directory:?}"))?;
         let written =
             StagedFile::create(path, false).and_then(|file| file.commit(new_secret().expose()));
         // Another server that shares the file may have been faster.
