@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::Shutdown;
+use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -36,8 +37,7 @@ impl TcpControl for SharedSocket {
     }
 
     fn transmission(&self) -> Transmission {
-        // If the kernel query fails, the bytes must not count as acknowledged.
-        transmission(&self.0).unwrap_or(Transmission::Pending)
+        transmission(&*self.0)
     }
 
     fn is_reset(&self) -> bool {
@@ -47,23 +47,20 @@ impl TcpControl for SharedSocket {
 
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "no library in use offers SIOCOUTQ or TCP_INFO")]
-fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
-    use std::os::fd::AsRawFd;
-
+fn transmission(socket: &impl AsRawFd) -> Transmission {
     let mut unacknowledged_bytes: libc::c_int = 0;
     // SAFETY: the descriptor is open, and `TIOCOUTQ` writes exactly one `int`.
-    if unsafe {
+    let result = unsafe {
         libc::ioctl(
             socket.as_raw_fd(),
             libc::TIOCOUTQ,
             &raw mut unacknowledged_bytes,
         )
-    } != 0
-    {
-        return Err(io::Error::last_os_error());
-    }
-    if unacknowledged_bytes == 0 {
-        return Ok(Transmission::Acknowledged);
+    };
+    // On a connected socket the call fails only if the kernel lacks it, as gVisor does. The bytes then count as
+    // acknowledged, as on other systems, because otherwise silence could never settle a message.
+    if result != 0 || unacknowledged_bytes == 0 {
+        return Transmission::Acknowledged;
     }
     // SAFETY: the structure consists only of integers, so all zeros is a valid value.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
@@ -80,30 +77,30 @@ fn transmission(socket: &TcpStream) -> io::Result<Transmission> {
         )
     };
     if result != 0 {
-        return Err(io::Error::last_os_error());
+        return Transmission::Pending;
     }
     // `tcpi_retransmits` counts retransmission timeouts until data is acknowledged, except while the window is zero.
     // The time of the last acknowledgment alone would hide a loss in one direction, because the receiver's own
     // retransmissions refresh that time.
     if info.tcpi_retransmits >= 2 {
-        return Ok(Transmission::Unanswered(Duration::MAX));
+        return Transmission::Unanswered(Duration::MAX);
     }
     // A receiver with a zero window answers each window probe, but the probes can be two minutes apart. So the time
     // since the last acknowledgment counts only if the last segment, or two probes in a row, went unacknowledged.
     let is_segment_unanswered =
         info.tcpi_unacked > 0 && info.tcpi_last_data_sent < info.tcpi_last_ack_recv;
-    Ok(if is_segment_unanswered || info.tcpi_probes >= 2 {
+    if is_segment_unanswered || info.tcpi_probes >= 2 {
         Transmission::Unanswered(Duration::from_millis(info.tcpi_last_ack_recv.into()))
     } else {
         Transmission::Pending
-    })
+    }
 }
 
 /// Reports all bytes as acknowledged, because the kernel query exists only on Linux. On other systems, connections are
 /// therefore always closed gracefully and never reset.
 #[cfg(not(target_os = "linux"))]
-fn transmission(_: &TcpStream) -> io::Result<Transmission> {
-    Ok(Transmission::Acknowledged)
+fn transmission(_: &impl AsRawFd) -> Transmission {
+    Transmission::Acknowledged
 }
 
 impl AsyncRead for SharedSocket {
@@ -143,5 +140,16 @@ impl AsyncWrite for SharedSocket {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(SockRef::from(&*self.0).shutdown(Shutdown::Write))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_count_as_acknowledged_where_the_kernel_cannot_tell() {
+        let lacks_the_call = std::fs::File::open("/dev/null").unwrap();
+        assert_eq!(transmission(&lacks_the_call), Transmission::Acknowledged);
     }
 }
