@@ -386,6 +386,7 @@ impl Gateway {
         };
         let per_prefix = budget::connections_per_prefix(config, sockets.descriptors_max())?;
         let mut addresses: BTreeMap<&str, Arc<AddressState>> = BTreeMap::new();
+        let mut senders: Vec<MllpSender> = Vec::new();
         for ((to, tls), files) in config.send.iter().zip(&tls.send).zip(&tls.send_webhooks) {
             tracing::info!(
                 interface = to.interface,
@@ -409,21 +410,32 @@ impl Gateway {
                 self.tasks.spawn(Arc::new(receiver).run(self.tasks.clone()));
                 continue;
             }
+            let capacity = to
+                .prefix()
+                .map_or(1, |_| to.connections.pool_size().unwrap_or(per_prefix));
+            let is_same_receiver = |sender: &&mut MllpSender| {
+                sender.tcp.address == to.address && sender.sends[0].tls == to.tls
+            };
+            if let Some(sender) = senders.iter_mut().find(is_same_receiver) {
+                sender.sends.push(Arc::new(to.clone()));
+                sender.capacity += capacity;
+                continue;
+            }
             let tcp = ReceiverDialer {
                 sockets: Arc::clone(sockets),
                 address: to.address.clone(),
                 timeout: config.outbound.connect,
                 tls: tls.clone(),
             };
-            let sender = MllpSender {
-                to: Arc::new(to.clone()),
+            senders.push(MllpSender {
+                sends: vec![Arc::new(to.clone())],
                 tcp,
-                capacity: to
-                    .prefix()
-                    .map_or(1, |_| to.connections.pool_size().unwrap_or(per_prefix)),
+                capacity,
                 address: Arc::clone(addresses.entry(&to.address).or_default()),
                 shared: shared.clone(),
-            };
+            });
+        }
+        for sender in senders {
             self.tasks.spawn(Arc::new(sender).run());
         }
         self.consumer = Some(consumer);

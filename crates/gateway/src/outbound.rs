@@ -1,6 +1,6 @@
-//! Outbound MLLP: delivers messages to receivers. Each `[[send]]` is one [state machine](machine) without I/O or
-//! clocks. A [driver](sender) feeds the machine with events from the subscriptions and the [socket tasks](socket), and
-//! carries out its decisions.
+//! Outbound MLLP: delivers messages to receivers. The `[[send]]` tables with one address and the same TLS settings
+//! share one [state machine](machine) without I/O or clocks. A [driver](sender) feeds the machine with events from the
+//! subscriptions and the [socket tasks](socket), and carries out its decisions.
 //!
 //! A message is *settled* when the receiver's reply, or its silence, decides the gateway's answer to the cluster.
 //! Replies to messages that are already settled go to [`late_replies`], which all `[[send]]` tables and listeners

@@ -1,5 +1,6 @@
-//! State that all `[[send]]` tables with the same address share about the receiver: the learned reply behavior, and
-//! recent internal errors (HL7 error codes 206 and 207). Only recording an error or new behavior takes a lock.
+//! State that all `[[send]]` tables with the same address share about the receiver, even if their TLS settings differ:
+//! the learned reply behavior, and recent internal errors (HL7 error codes 206 and 207). Only recording an error or new
+//! behavior takes a lock.
 
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::Relaxed;

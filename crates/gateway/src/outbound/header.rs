@@ -1,5 +1,7 @@
 //! Derives from the MSH header of an outgoing message which replies to expect, and how to match them.
 
+use std::sync::Arc;
+
 use ordo_hl7::ack::{AckMode, AckVerdict, asks_commit, is_final};
 use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::is_blank;
@@ -12,6 +14,8 @@ use crate::mllp::{END_OF_FRAME, START_OF_FRAME};
 /// The parts of an outgoing message's MSH that decide which replies are expected and how they are matched.
 #[derive(Clone, Debug)]
 pub(super) struct OutgoingHeader {
+    /// The `[[send]]` that delivers the message.
+    pub(super) to: Arc<SendConfig>,
     /// The message's control id (MSH-10).
     pub(super) id: Box<[u8]>,
     /// The length of the first component of MSH-10.
@@ -71,7 +75,7 @@ impl OutgoingHeader {
     }
 
     /// Parses the header of an outgoing message. The error is the reason why the message cannot be sent over MLLP.
-    pub(super) fn read(payload: &[u8], to: &SendConfig) -> Result<Self, String> {
+    pub(super) fn read(payload: &[u8], to: &Arc<SendConfig>) -> Result<Self, String> {
         let unsendable = |error| format!("the message can't be sent over MLLP: {error}");
         let message = Hl7Message::read_in(payload, to.charset).map_err(unsendable)?;
         let msh = message.msh();
@@ -131,6 +135,7 @@ impl OutgoingHeader {
             ApplicationReplyMode::Perhaps
         };
         Ok(Self {
+            to: Arc::clone(to),
             id: msh.field(10).into(),
             first_component_bytes: message
                 .field("MSH", 10)

@@ -1,5 +1,6 @@
-//! The state machine that makes all delivery decisions of one `[[send]]`. It has no I/O and no clock: the driver sets
-//! the time, passes events in, and carries out the [actions](SendAction).
+//! The state machine that makes all delivery decisions for one receiver. It has no I/O and no clock: the driver sets
+//! the time, passes events in, and carries out the [actions](SendAction). The interfaces of all its `[[send]]` tables
+//! share the connections, and each message is treated as its own `[[send]]` says.
 //!
 //! The state is a table of interfaces and a table of connections. An event changes a row and marks it.
 //! [`SendMachine::advance`] then examines the marked rows, and derives from the state of each what to do and when to
@@ -10,8 +11,8 @@ macro_rules! log {
     ($level:ident, $machine:expr, $id:expr, $($event:tt)+) => {
         tracing::$level!(
             interface = &*$machine.interfaces[$id].name,
-            destination = $machine.to.destination,
-            address = $machine.to.address,
+            destination = $machine.sends[$machine.interfaces[$id].send].to.destination,
+            address = $machine.sends[$machine.interfaces[$id].send].to.address,
             sequence = $machine.interfaces[$id].current.map(|position| position.sequence),
             $($event)+
         )
@@ -42,16 +43,18 @@ use tokio::time::Instant;
 use self::pool_limit::PoolLimit;
 use self::receiver::ReceiverProfile;
 use self::rows::RowIndex;
-use self::tables::{ConnectionRank, ConnectionRow, InterfaceDelivery};
+use self::tables::{ConnectionRank, ConnectionRow, InterfaceDelivery, SendRow};
 use super::AddressState;
 use super::header::OutgoingHeader;
 use super::late_replies::LateReply;
-use crate::config::{ConnectionUse, Connections, OutboundConfig, SendConfig};
+use crate::config::{ConnectionUse, OutboundConfig, SendConfig};
 use crate::metrics::Metrics;
 
 /// Maximum number of distinct HL7 senders (hashes of MSH-3 and MSH-4) that are remembered for a receiver.
 const SENDERS_MAX: usize = 100_000;
 
+/// The index of a `[[send]]` among those of the state machine.
+pub(super) type SendId = usize;
 /// The index of a row in the table of interfaces. An index can be reused after the interface's subscription has ended.
 pub(super) type InterfaceId = usize;
 /// Identifies a connection. Ids increase, and are never reused.
@@ -73,6 +76,7 @@ pub(super) struct DeliveryJob {
 impl DeliveryJob {
     fn is_same(&self, other: &Self) -> bool {
         (self.position, self.edits) == (other.position, other.edits)
+            && self.header.to.destination == other.header.to.destination
     }
 }
 
@@ -112,12 +116,14 @@ enum RowId {
     Connection(ConnectionId),
 }
 
-/// The delivery state of one `[[send]]`: its interfaces, its connections, and what is known about the receiver.
+/// The delivery state of one receiver: its interfaces, its connections, and what is known about it.
 pub(super) struct SendMachine {
-    to: Arc<SendConfig>,
+    sends: Vec<SendRow>,
     limits: OutboundConfig,
     /// Maximum number of concurrent connections.
     capacity: usize,
+    /// True if `connections` limits the receiver to a pool, in which a free connection is preferred to a new one.
+    pub(super) is_pool: bool,
     metrics: Metrics,
     pub(super) now: Instant,
     /// The table of interfaces. Rows are boxed, so that a vacant slot takes only the size of a pointer.
@@ -141,9 +147,6 @@ pub(super) struct SendMachine {
     pool_limit: Option<PoolLimit>,
     /// The start of the current period in which at least one interface has been waiting for a connection at all times.
     queued_since: Option<Instant>,
-    /// The interfaces whose grants this gateway holds, or held before the current reconnect to the leader.
-    owned_interfaces: BTreeSet<InterfaceId>,
-    owns_prefix: bool,
     /// The last serial number that was given to a delivery try, a connection or a lookup of an ambiguous reply. All
     /// three share this counter.
     last_number: u64,
@@ -157,25 +160,31 @@ pub(super) struct SendMachine {
 }
 
 impl SendMachine {
+    /// `capacity` is the number of file descriptors that the `sends` may use together. If any of them sets
+    /// `connections`, the largest such number limits them all.
     pub(super) fn new(
-        to: Arc<SendConfig>,
+        sends: &[Arc<SendConfig>],
         limits: OutboundConfig,
         capacity: usize,
         address: Arc<AddressState>,
         metrics: Metrics,
         now: Instant,
     ) -> Self {
+        let pool_size = sends
+            .iter()
+            .filter_map(|to| to.connections.pool_size())
+            .max();
         Self {
-            to,
+            sends: sends.iter().map(SendRow::new).collect(),
             limits,
-            capacity,
+            capacity: pool_size.map_or(capacity, |size| size.min(capacity)),
+            is_pool: pool_size.is_some(),
             metrics,
             now,
             address,
             receiver: ReceiverProfile::default(),
             interfaces: Slab::new(),
             rows: RowIndex::default(),
-            owns_prefix: false,
             connections: BTreeMap::new(),
             queue: VecDeque::new(),
             free: BTreeSet::new(),
@@ -184,7 +193,6 @@ impl SendMachine {
             lingering: BTreeSet::new(),
             pool_limit: None,
             queued_since: None,
-            owned_interfaces: BTreeSet::new(),
             last_number: 0,
             is_stopping: false,
             marked: VecDeque::new(),
@@ -245,12 +253,18 @@ impl SendMachine {
         self.connections.len() - self.lingering.len()
     }
 
-    fn is_one_per_connection(&self) -> bool {
-        self.receiver.omits_control_id || self.to.connection == ConnectionUse::PerMessage
+    /// Returns the `[[send]]` that delivers an interface.
+    pub(super) fn to(&self, id: InterfaceId) -> &Arc<SendConfig> {
+        &self.sends[self.interfaces[id].send].to
     }
 
-    fn is_pool(&self) -> bool {
-        self.to.connections != Connections::Each
+    /// Returns the `[[send]]` whose settings apply to a connection: that of the interface which used it last.
+    fn last_to(&self, connection: &ConnectionRow) -> &Arc<SendConfig> {
+        self.to(connection.last_interface)
+    }
+
+    fn is_one_per_connection(&self, to: &SendConfig) -> bool {
+        self.receiver.omits_control_id || to.connection == ConnectionUse::PerMessage
     }
 
     fn emit(&mut self, output: SendAction) {

@@ -1,4 +1,4 @@
-//! The driver of one MLLP `[[send]]`: feeds events to the state machine, and carries out the machine's decisions.
+//! The driver for one MLLP receiver: feeds events to the state machine, and carries out the machine's decisions.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -23,7 +23,7 @@ use super::directory::{
 };
 use super::header::OutgoingHeader;
 use super::late_replies::{LateReplies, retry_transient};
-use super::machine::{ConnectionId, DeliveryJob, InterfaceId, SendAction, SendMachine};
+use super::machine::{ConnectionId, DeliveryJob, InterfaceId, SendAction, SendId, SendMachine};
 use super::resubscribe::ResubscribeBackoff;
 use super::socket::{Socket, SocketEvent};
 use super::{AddressState, redelivery_timeout};
@@ -33,7 +33,7 @@ use crate::metrics::{Direction, Metrics, WaitGaugeGuard};
 
 /// Capacity of the channel from the socket tasks to the driver. The socket tasks wait while the channel is full.
 const EVENTS_MAX: usize = 256;
-/// Maximum number of concurrent calls to the cluster for one `[[send]]`.
+/// Maximum number of concurrent calls to the cluster for one receiver.
 const CALLS_MAX: usize = 32;
 
 /// The handles and settings that all `[[send]]` tasks of a gateway share.
@@ -52,8 +52,10 @@ pub(crate) struct SendContext {
 
 /// Delivers messages to one receiver.
 pub(crate) struct MllpSender {
-    pub(crate) to: Arc<SendConfig>,
+    /// The `[[send]]` tables with the receiver's address and the same TLS settings.
+    pub(crate) sends: Vec<Arc<SendConfig>>,
     pub(crate) tcp: ReceiverDialer,
+    /// The number of file descriptors for the receiver's connections.
     pub(crate) capacity: usize,
     pub(crate) address: Arc<AddressState>,
     pub(crate) shared: SendContext,
@@ -101,7 +103,7 @@ impl MllpSender {
         let (events, mut socket_events) = mpsc::channel(EVENTS_MAX);
         let call_permits = Semaphore::new(CALLS_MAX);
         let machine = SendMachine::new(
-            Arc::clone(&self.to),
+            &self.sends,
             self.shared.limits.clone(),
             self.capacity,
             Arc::clone(&self.address),
@@ -118,7 +120,14 @@ impl MllpSender {
             call_permits: &call_permits,
         };
         let mut subscriptions = SelectAll::new();
-        let mut interfaces = discover_interfaces(&self.to, shared);
+        let discover = |(send, to): (SendId, _)| {
+            discover_interfaces(Arc::as_ref(to), shared).map(move |found| (send, found))
+        };
+        let mut interfaces: SelectAll<_> = self.sends.iter().enumerate().map(discover).collect();
+        let awaits_application = self
+            .sends
+            .iter()
+            .any(|to| to.awaits == Some(SettlingReply::Application));
         let mut elsewhere = shared.late.at_listeners.subscribe();
         let mut habits = self.address.habits.subscribe();
         let mut stopped = pin!(shared.stop.cancelled().fuse());
@@ -139,11 +148,11 @@ impl MllpSender {
                         driver.machine().learn(learned);
                     }
                     if let Some(pause) = driver.on_subscription(id, event) {
-                        subscriptions.push(self.subscribe(id, &driver.source(id).name, pause));
+                        subscriptions.push(driver.subscribe(id, pause));
                     }
                 }
-                Some(found) = interfaces.next() => subscriptions.extend(driver.on_discovery(found)),
-                reply = elsewhere.recv(), if self.to.awaits == Some(SettlingReply::Application) => if let Ok(reply) = reply {
+                Some((send, found)) = interfaces.next() => subscriptions.extend(driver.on_discovery(send, found)),
+                reply = elsewhere.recv(), if awaits_application => if let Ok(reply) = reply {
                     driver.machine().on_listener_reply(reply);
                 },
                 Some(found) = driver.calls.next() => if let Some((id, question, senders)) = found {
@@ -175,23 +184,6 @@ impl MllpSender {
             driver.carry_out();
         }
     }
-
-    /// Subscribes to the interface `name` after `pause`, and returns the subscription's events.
-    fn subscribe(
-        &self,
-        id: InterfaceId,
-        name: &str,
-        pause: Duration,
-    ) -> BoxStream<'_, SubscriptionItem> {
-        let to = subscription_options(&self.to, &self.shared.limits, name);
-        let subscribed = async move {
-            if !pause.is_zero() {
-                sleep(pause).await;
-            }
-            events_of(id, self.shared.consumer.subscribe(to))
-        };
-        subscribed.flatten_stream().boxed()
-    }
 }
 
 /// Turns a subscription into a stream of events tagged with `id`. The last item carries an error or `None`.
@@ -215,24 +207,41 @@ impl<'a> SendDriver<'a> {
         self.sources.get_mut(&id).expect("each row has its source")
     }
 
+    /// Subscribes to an interface after `pause`, and returns the subscription's events.
+    fn subscribe(&self, id: InterfaceId, pause: Duration) -> BoxStream<'a, SubscriptionItem> {
+        let shared = &self.sender.shared;
+        let to = subscription_options(self.machine.to(id), &shared.limits, &self.sources[&id].name);
+        let subscribed = async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            events_of(id, shared.consumer.subscribe(to))
+        };
+        subscribed.flatten_stream().boxed()
+    }
+
     /// Handles a newly discovered interface or a change in the ownership of the interface name prefix, and returns the
     /// new subscription, if any.
-    fn on_discovery(&mut self, found: DiscoveryEvent) -> Option<BoxStream<'a, SubscriptionItem>> {
+    fn on_discovery(
+        &mut self,
+        send: SendId,
+        found: DiscoveryEvent,
+    ) -> Option<BoxStream<'a, SubscriptionItem>> {
         match found {
             DiscoveryEvent::Named(name) => {
-                let id = self.add(&name)?;
-                return Some(self.sender.subscribe(id, &name, Duration::ZERO));
+                let id = self.add(send, &name)?;
+                return Some(self.subscribe(id, Duration::ZERO));
             }
             DiscoveryEvent::Prefix(PrefixEvent::Offer(offer)) => {
-                let id = self.add(offer.interface())?;
+                let id = self.add(send, offer.interface())?;
                 return Some(events_of(id, offer.accept(None)));
             }
             DiscoveryEvent::Prefix(PrefixEvent::Owned(habits)) => {
-                self.machine().set_prefix_owned(true);
+                self.machine().set_prefix_owned(send, true);
                 self.machine().learn(habits);
             }
             DiscoveryEvent::Prefix(_) | DiscoveryEvent::PrefixEnded => {
-                self.machine().set_prefix_owned(false);
+                self.machine().set_prefix_owned(send, false);
             }
         }
         None
@@ -240,9 +249,9 @@ impl<'a> SendDriver<'a> {
 
     /// Registers an interface for a new subscription and returns its id, or `None` if the interface is already
     /// subscribed to.
-    fn add(&mut self, name: &str) -> Option<InterfaceId> {
+    fn add(&mut self, send: SendId, name: &str) -> Option<InterfaceId> {
         let name = name.into();
-        let id = self.machine().add(&name)?;
+        let id = self.machine().add(send, &name)?;
         let source = || InterfaceHandles {
             name,
             resubscribe: ResubscribeBackoff::new(self.sender.shared.denials.clone()),
@@ -269,7 +278,7 @@ impl<'a> SendDriver<'a> {
             }
             Some(Err(error)) => {
                 self.machine().remove(id);
-                let to = &self.sender.to;
+                let to = Arc::clone(self.machine.to(id));
                 let source = self.source(id);
                 let has_delivered = std::mem::take(&mut source.has_delivered);
                 let resubscribe = &mut source.resubscribe;
@@ -296,7 +305,7 @@ impl<'a> SendDriver<'a> {
             self.source(id).waiting = None;
             return answer(&delivery, Answer::Ack, reply);
         };
-        let header = match OutgoingHeader::read(&message.payload, &self.sender.to) {
+        let header = match OutgoingHeader::read(&message.payload, self.machine.to(id)) {
             Ok(header) => header,
             Err(reason) => {
                 tracing::warn!(interface, destination, sequence, %reason, "a message can't be sent over MLLP");
@@ -347,7 +356,9 @@ impl<'a> SendDriver<'a> {
     }
 
     fn carry_out(&mut self) {
-        let MllpSender { to, shared, .. } = &**self.sender;
+        let MllpSender {
+            sends, tcp, shared, ..
+        } = &**self.sender;
         while let Some(output) = self.machine.outputs.pop_front() {
             match output {
                 SendAction::Dial(id, interface) => self.dial(id, interface),
@@ -394,8 +405,10 @@ impl<'a> SendDriver<'a> {
                     }
                 }
                 SendAction::Resume => {
-                    let resuming = resume_suspended(&shared.admin, to);
-                    self.call("resume suspended interfaces", resuming);
+                    for to in sends {
+                        let resuming = resume_suspended(&shared.admin, to);
+                        self.call("resume suspended interfaces", resuming);
+                    }
                 }
                 SendAction::Track(request) => {
                     let track = move || shared.admin.track_replies(request.clone());
@@ -403,9 +416,10 @@ impl<'a> SendDriver<'a> {
                 }
                 SendAction::FindRivals(id, question, query) => {
                     let permit = self.call_permits.acquire();
-                    let senders = shared
-                        .late
-                        .find_rival_senders(&shared.admin, &to.address, query);
+                    let senders =
+                        shared
+                            .late
+                            .find_rival_senders(&shared.admin, &tcp.address, query);
                     self.calls.push(Box::pin(async move {
                         let _permit = permit.await;
                         Some((id, question, senders.await))
@@ -422,25 +436,25 @@ impl<'a> SendDriver<'a> {
         call: impl Future<Output = ClusterCallResult> + Send + 'a,
     ) {
         let permit = self.call_permits.acquire();
-        let to = &self.sender.to;
+        let address = &self.sender.tcp.address;
         self.calls.push(Box::pin(async move {
             let _permit = permit.await;
             if let Err(error) = call.await {
-                tracing::warn!(interface = to.interface, %error, "could not {purpose}");
+                tracing::warn!(address, %error, "could not {purpose}");
             }
             None
         }));
     }
 
     fn dial(&mut self, id: ConnectionId, interface: InterfaceId) {
-        let to = &self.sender.to;
         // The channel can be unbounded, because the send state machine has at most one write outstanding on a
         // connection.
         let (writes, written) = mpsc::unbounded_channel();
         let close = CancellationToken::new();
-        let label = match to.connections.pool_size() {
-            Some(_) => to.interface.as_str().into(),
-            None => Arc::clone(&self.sources[&interface].name),
+        let label = if self.machine.is_pool {
+            self.machine.to(interface).interface.as_str().into()
+        } else {
+            Arc::clone(&self.sources[&interface].name)
         };
         let link = SocketHandles {
             writes: Some(writes),

@@ -61,6 +61,36 @@ async fn retries_find_the_only_connection_of_a_pool_that_the_receiver_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tables_with_one_address_share_the_only_connection_that_the_receiver_accepts() {
+    let nodes = Nodes::stable().await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let sites = ["A", "B", "C"].map(str::to_owned);
+    create_all(&cluster.admin(), &sites, &InterfaceConfig::default()).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let tables =
+        ["A", "B", "C*"].map(|it| format!("[[send]]\ninterface = '{it}'\naddress = '{address}'\n"));
+    let _gateway = gateway(&nodes, &tables.concat()).await.unwrap();
+    let producer = cluster.producer().start().unwrap();
+    let send = async |site: &str| {
+        let message = Message::new(order(site, site));
+        producer.send(site, message).await.unwrap();
+    };
+    send("A").await;
+    let (mut stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
+    drop(listener);
+    let mut unread = BytesMut::new();
+    for site in &sites {
+        if site != "A" {
+            send(site).await;
+        }
+        let frame = timeout(PATIENCE, next_frame(&mut stream, &mut unread)).await;
+        assert_eq!(field(&frame.unwrap().unwrap().unwrap(), "PID", 3), *site);
+        stream.write_all(&reply("AA", site)).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_commit_binds_an_interface_to_its_connection_and_a_silent_one_delays_no_other() {
     let nodes = Nodes::stable().await.unwrap();
     let cluster = nodes.cluster().unwrap();

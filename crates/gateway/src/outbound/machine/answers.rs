@@ -60,7 +60,9 @@ impl SendMachine {
             .acknowledged(&interface.name, self.now - flight.begun_at);
         let outcome = match &reply {
             None => WriteOutcome::Silent,
-            Some(reply) if reply.verdict(&self.to) != AckVerdict::Accept => WriteOutcome::Refused,
+            Some(reply) if reply.verdict(&job.header.to) != AckVerdict::Accept => {
+                WriteOutcome::Refused
+            }
             Some(reply) if reply.only_commits() => WriteOutcome::Committed,
             Some(_) => WriteOutcome::Processed,
         };
@@ -87,7 +89,7 @@ impl SendMachine {
             return;
         }
         let is_requested = awaited.is_some_and(|awaited| awaited.due_after_ms > 0);
-        let expects = if is_requested && self.replies_later() {
+        let expects = if is_requested && self.replies_later(&job.header.to) {
             self.interfaces[id].replies_due_at = Some(self.now + self.limits.ack_max);
             ReplyExpectation::Owed
         } else if outcome == WriteOutcome::Committed
@@ -119,9 +121,11 @@ impl SendMachine {
             due_after_ms: 0,
             ..self.awaited_reply_for(id, &header, None)?
         };
-        (self.commits() && self.interfaces[id].current == Some(position)).then(|| ReceiverReply {
-            awaited: Some(awaited),
-            ..Default::default()
+        (self.commits(&header.to) && self.interfaces[id].current == Some(position)).then(|| {
+            ReceiverReply {
+                awaited: Some(awaited),
+                ..Default::default()
+            }
         })
     }
 
@@ -133,11 +137,14 @@ impl SendMachine {
         header: &OutgoingHeader,
         commit: Option<&MllpReply>,
     ) -> Option<AwaitedReply> {
+        let to = &header.to;
         let may_come = match header.forwarded {
             Some(_) => self.usually_answers(header),
             None if header.is_ack_asking_commit => commit.is_none(),
-            None if commit.is_some() && self.to.application_replies == Some(false) => false,
-            None => header.application_reply != ApplicationReplyMode::Never || self.replies_later(),
+            None if commit.is_some() && to.application_replies == Some(false) => false,
+            None => {
+                header.application_reply != ApplicationReplyMode::Never || self.replies_later(to)
+            }
         };
         let due_after_ms = match header.application_reply {
             ApplicationReplyMode::Requested => millis(self.limits.ack_max),
@@ -157,16 +164,14 @@ impl SendMachine {
                     && !self.receiver.addressed.is_empty()
             }
         };
-        (may_come
-            && self.to.replies != Some(ReplyPolicy::Never)
-            && self.interfaces[id].is_tracked())
-        .then(|| AwaitedReply {
-            id_hash: id_hash(id_written),
-            sender_hash: header.sender_hash,
-            replier_hash: commit.map_or(0, |commit| commit.replier),
-            is_addressed: header.sender_hash != 0 && is_addressed,
-            due_after_ms,
-        })
+        (may_come && to.replies != Some(ReplyPolicy::Never) && self.interfaces[id].is_tracked())
+            .then(|| AwaitedReply {
+                id_hash: id_hash(id_written),
+                sender_hash: header.sender_hash,
+                replier_hash: commit.map_or(0, |commit| commit.replier),
+                is_addressed: header.sender_hash != 0 && is_addressed,
+                due_after_ms,
+            })
     }
 
     /// Records a delivery try's outcome in the connection's list of recent messages, and removes the interface from
@@ -229,8 +234,8 @@ impl SendMachine {
             // If the final reply is a plain AA, any additional content of the earlier commit (CA) is stored instead.
             let mut said = std::iter::once(reply).chain(&flight.commit);
             if let Some(remarked) = said.find(|said| !said.body.is_empty()) {
-                kept = remarked.to_proto(&self.to);
-                kept.code = reply.to_proto(&self.to).code;
+                kept = remarked.to_proto(&header.to);
+                kept.code = reply.to_proto(&header.to).code;
                 kept.is_rejection = reply.ack.refuses_order;
                 note = (kept.code.clone(), remarked.ack.text.clone());
             } else if reply.only_commits() {
@@ -256,7 +261,8 @@ impl SendMachine {
     /// and AE and CE retry it, unless error code 206 or 207 indicates an outage.
     fn refuse(&mut self, id: InterfaceId, job: &DeliveryJob, reply: &MllpReply, flight: &Flight) {
         let mut pause_max = self.limits.pause_max;
-        let meaning = match (reply.verdict(&self.to), self.to.on_ae, self.to.on_ar) {
+        let to = &job.header.to;
+        let meaning = match (reply.verdict(to), to.on_ae, to.on_ar) {
             (AckVerdict::Reject, _, Some(meaning)) => meaning,
             (AckVerdict::Reject, ..) if reply.ack.is_outage && !job.needs_evidence => {
                 OnReply::Unavailable
@@ -280,7 +286,7 @@ impl SendMachine {
         log!(warn, self, id, code = %reply.ack.code, ?meaning, "the receiver did not accept a message");
         let answer = match meaning {
             OnReply::Unavailable => {
-                let address = &self.to.address;
+                let address = &to.address;
                 let reason = format!(
                     "{address}: {MESSAGE_NUMBER}{sequence}: {}",
                     reply.describe()
@@ -298,7 +304,7 @@ impl SendMachine {
             self.interfaces[id].is_refusing = true;
             self.note_receiver_available(id);
         }
-        let mut kept = reply.to_proto(&self.to);
+        let mut kept = reply.to_proto(to);
         kept.is_late = flight.is_reported();
         self.emit(SendAction::Answer(id, answer, Some(kept)));
     }
@@ -357,7 +363,7 @@ impl SendMachine {
                 failure = TryFailure::Held;
             }
         }
-        self.answer_unavailable(id, with_address(&self.to.address, reason), failure);
+        self.answer_unavailable(id, with_address(&self.to(id).address, reason), failure);
     }
 
     /// Holds the destination for a message that the receiver has committed, but whose awaited application reply has not
@@ -378,7 +384,7 @@ impl SendMachine {
         let has_breaker = job.is_some_and(|job| job.has_breaker);
         let after = self.answer_unavailable(
             id,
-            with_address(&self.to.address, reason),
+            with_address(&self.to(id).address, reason),
             TryFailure::Unsent,
         );
         // With the circuit breaker, the leader resumes the interface after the outage. Otherwise the gateway has to.

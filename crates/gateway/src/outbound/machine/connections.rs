@@ -14,8 +14,8 @@ use super::answers::TryFailure;
 use super::flights::SHORT_WAIT_FACTOR;
 use super::receiver::ClosesAfter;
 use super::tables::{
-    ConnectionPhase, ConnectionRank, ConnectionRow, Flight, FlightPhase, TryHistory, WriteOutcome,
-    WrittenMessage,
+    ConnectionPhase, ConnectionRank, ConnectionRow, Flight, FlightPhase, SendRow, TryHistory,
+    WriteOutcome, WrittenMessage,
 };
 use super::{ConnectionId, DeliveryJob, InterfaceId, RowId, SendAction, SendMachine};
 use crate::config::ReplyPolicy;
@@ -300,9 +300,10 @@ impl SendMachine {
         // Some receivers reply on their newest connection, whichever connection brought the message.
         let awaits_reply =
             |(other, row): (&ConnectionId, &ConnectionRow)| *other != id && !row.bound.is_empty();
-        let may_get_stray = self.commits()
-            && !self.habits().replies_at_listener()
-            && self.to.application_replies != Some(false)
+        let to = self.last_to(&self.connections[&id]);
+        let may_get_stray = self.commits(to)
+            && !self.habits(to).replies_at_listener()
+            && to.application_replies != Some(false)
             && self.connections.iter().any(awaits_reply);
         let until = if let Some(until) = self.withdrawn_reply_due_at(id) {
             self.lingering.insert(id);
@@ -437,7 +438,7 @@ impl SendMachine {
             let connection = &self.connections[&free];
             rank < ConnectionRank::Spent
                 && (connection.messages_written == 0
-                    || (self.is_pool() && !needs_new && connection.bound.is_empty()))
+                    || (self.is_pool && !needs_new && connection.bound.is_empty()))
         });
         let trial = if !is_repeat || is_suspect {
             self.unused_trial()
@@ -455,7 +456,7 @@ impl SendMachine {
         if prefers_new
             && has_timed_out
             && let Some((.., idle)) = free
-            && self.is_pool()
+            && self.is_pool
             && self.may_be_dead(&self.connections[&idle])
         {
             self.drain(idle);
@@ -484,9 +485,10 @@ impl SendMachine {
             return self.examine_half_closed(id, until);
         }
         let last = connection.recent.back().map(|sent| sent.outcome);
+        let takes_one = self.is_one_per_connection(self.last_to(connection));
         self.end_probation_if_due(id);
         let is_last_awaited = last == Some(WriteOutcome::Unanswered);
-        let is_used_up = self.is_one_per_connection() && last.is_some() && !is_last_awaited;
+        let is_used_up = takes_one && last.is_some() && !is_last_awaited;
         if self.is_stopping || is_used_up {
             self.drain(id);
         }
@@ -578,7 +580,7 @@ impl SendMachine {
         let is_unfiled =
             |sent: &WrittenMessage| sent.may_get_late_reply() || connection.may_be_unread(sent);
         !connection.bound.is_empty()
-            && !self.habits().replies_at_listener()
+            && !self.habits(self.last_to(connection)).replies_at_listener()
             && connection.recent.iter().any(is_unfiled)
     }
 
@@ -592,19 +594,21 @@ impl SendMachine {
     /// `affinity_ms`.
     fn drained_at(&self, connection: &ConnectionRow) -> Instant {
         let limits = &self.limits;
+        let to = self.last_to(connection);
         let since = |bound: &InterfaceId| Some(self.interfaces[*bound].binding?.since);
         let last_bound = connection.bound.iter().filter_map(since).max();
         let mut patience = if !self.may_bring_reply(connection) {
             Duration::ZERO
-        } else if self.replies_later() {
+        } else if self.replies_later(to) {
             limits.affinity.max(limits.silence)
         } else if self.is_stopping || self.receiver.has_reply_wait_expired {
             limits.silence
         } else {
             limits.silence * SHORT_WAIT_FACTOR
         };
-        let is_reusable = !self.is_one_per_connection() && !connection.is_spent();
-        if is_reusable && !self.is_stopping && !self.owned_interfaces.is_empty() {
+        let is_reusable = !self.is_one_per_connection(to) && !connection.is_spent();
+        let has_grant = |send: &SendRow| !send.owned_interfaces.is_empty();
+        if is_reusable && !self.is_stopping && self.sends.iter().any(has_grant) {
             patience = patience.max(limits.affinity);
         }
         last_bound.map_or(self.now, |since| connection.quiet_since(since) + patience)
@@ -615,7 +619,7 @@ impl SendMachine {
     fn may_be_dead(&self, connection: &ConnectionRow) -> bool {
         connection.replied_at.max(connection.used_at) < self.receiver.silent_since
             && connection.awaiting.is_empty()
-            && !(self.replies_later() && self.may_bring_reply(connection))
+            && !(self.replies_later(self.last_to(connection)) && self.may_bring_reply(connection))
             && self.drained_at(connection) <= self.now
     }
 
@@ -672,7 +676,8 @@ impl SendMachine {
         } else {
             ConnectionFit::Busy
         };
-        if self.is_one_per_connection()
+        if self.is_one_per_connection(&header.to)
+            || self.is_one_per_connection(&last.job.header.to)
             || is_blank(&header.id)
             || tries.timed_out_at > connection.replied_at
             || (rank == ConnectionRank::Stalled && self.is_settled_by_silence(header))
@@ -698,7 +703,7 @@ impl SendMachine {
             // The receiver may still reply to a message that asked for no reply.
             let may_be_answered = twin.outcome == WriteOutcome::Silent
                 && twin.flight > connection.answered_through
-                && matches!(self.to.replies, None | Some(ReplyPolicy::Always));
+                && matches!(twin.job.header.to.replies, None | Some(ReplyPolicy::Always));
             let is_open = twin.outcome == WriteOutcome::Unanswered
                 || (may_be_answered && !self.is_settled_by_silence(header))
                 || (twin.may_get_late_reply() && self.may_get_rival_reply(twin, job));
@@ -717,13 +722,14 @@ impl SendMachine {
     /// Returns true if a late reply to the delivered message `settled` could be mistaken for the first reply to `job`,
     /// which has the same control id.
     fn may_get_rival_reply(&self, settled: &WrittenMessage, job: &DeliveryJob) -> bool {
+        let to = &settled.job.header.to;
         if settled.outcome != WriteOutcome::Committed {
-            return self.to.replies != Some(ReplyPolicy::Never);
+            return to.replies != Some(ReplyPolicy::Never);
         }
         // There is no confusion if the first reply to `job` will be a commit: because `job` asks for one, or because it
         // resends a message that got one.
         let is_resend = settled.job.position.interface_id == job.position.interface_id;
-        !job.header.asks_commit && !is_resend && self.to.application_replies != Some(false)
+        !job.header.asks_commit && !is_resend && to.application_replies != Some(false)
     }
 
     /// Starts a new delivery try (a `Flight`): asks the I/O driver to write `job`, the message of interface `owner`, to

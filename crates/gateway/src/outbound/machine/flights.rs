@@ -31,7 +31,7 @@ impl SendMachine {
     /// Returns true if a connection has carried enough messages to expect that the receiver will also read further
     /// ones.
     fn is_proven(&self, connection: &ConnectionRow) -> bool {
-        let needed = u64::from(!self.is_one_per_connection());
+        let needed = u64::from(!self.is_one_per_connection(self.last_to(connection)));
         connection.messages_written > needed.max(self.receiver.dropped_after)
     }
 
@@ -67,7 +67,7 @@ impl SendMachine {
             Writing | Held | Failed => return,
             Answered(reply) => return self.settle(id, Some(reply.clone())),
             Committed if needs_application && !self.is_stopping => limits.ack,
-            Doubted { .. } if !(header.asks_commit && self.commits()) => Duration::ZERO,
+            Doubted { .. } if !(header.asks_commit && self.commits(&header.to)) => Duration::ZERO,
             Committed | Doubted { .. } => limits.silence,
             Written { .. } if is_consent && self.usually_answers(header) => {
                 limits.silence * SHORT_WAIT_FACTOR

@@ -31,17 +31,18 @@ impl SendMachine {
         };
         let is_granted = interface.epoch.is_some();
         let is_switched_back = update.is_switched_back && interface.epoch == Some(update.epoch);
+        let owned = &mut self.sends[interface.send].owned_interfaces;
         let is_ours = match grant {
-            GrantState::Connecting => self.owned_interfaces.contains(&id),
+            GrantState::Connecting => owned.contains(&id),
             _ => is_granted && !is_switched_back,
         };
         if is_ours {
-            self.owned_interfaces.insert(id);
-        } else if self.owned_interfaces.remove(&id) || (is_granted && !before.is_switched_back) {
+            owned.insert(id);
+        } else if owned.remove(&id) || (is_granted && !before.is_switched_back) {
             self.give_up_interface(id, is_granted);
         }
         let stored = update.habits.unwrap_or_default();
-        self.learn(learned_habits(stored, receiver_hash(&self.to.address)));
+        self.learn(learned_habits(stored, receiver_hash(&self.to(id).address)));
         if before != update {
             self.update_owed_replies(id, before);
         }
@@ -85,11 +86,13 @@ impl SendMachine {
     /// The connections are drained if `may_drain` is set, and closed at once otherwise.
     fn give_up_interface(&mut self, id: InterfaceId, may_drain: bool) {
         self.withdraw(id);
-        // When the gateway gives up its last interface, all connections are closed. But the owner of a prefix keeps
-        // shared connections for future interfaces, unless another system is taking over.
+        // When the gateway gives up the last interface of a `[[send]]`, all its connections are closed. But the owner of
+        // a prefix keeps shared connections for future interfaces, unless another system is taking over.
+        let send = self.interfaces[id].send;
+        let row = &self.sends[send];
         let unneeded: Vec<ConnectionId> =
-            if self.owned_interfaces.is_empty() && (may_drain || !self.owns_prefix) {
-                self.connections.keys().copied().collect()
+            if row.owned_interfaces.is_empty() && (may_drain || !row.owns_prefix) {
+                self.connections_only_of(send)
             } else {
                 self.own_connection(id).into_iter().collect()
             };
@@ -221,7 +224,7 @@ impl SendMachine {
         let cause = self.cause_of_delay(id, sequence);
         self.emit(SendAction::Delay(
             id,
-            with_address(&self.to.address, &cause),
+            with_address(&self.to(id).address, &cause),
         ));
     }
 
@@ -290,7 +293,7 @@ impl SendMachine {
         match own {
             // With `connections = "each"`, an interface reuses its own connection, unless others are waiting and no new
             // connection may be opened.
-            Some((home, _)) if !self.is_pool() && (self.queue.is_empty() || self.may_dial()) => {
+            Some((home, _)) if !self.is_pool && (self.queue.is_empty() || self.may_dial()) => {
                 self.assign(id, home)
             }
             _ => self.queue.push_back(id),
@@ -339,7 +342,8 @@ impl SendMachine {
     fn is_order_per_connection(&self, id: InterfaceId) -> bool {
         let is_untied = self.interfaces[id].was_closed_after_reply
             || self.receiver.learned.replies_at_listener();
-        self.replies_later() && !self.to.files_in_commit_order.unwrap_or(is_untied)
+        let to = self.to(id);
+        self.replies_later(to) && !to.files_in_commit_order.unwrap_or(is_untied)
     }
 
     /// Returns the time until which an interface's next message must not be sent on another connection, because it
@@ -355,16 +359,15 @@ impl SendMachine {
     /// application reply arrives first, message 8 waits until 30 s in the first case, and until 10 s in the last.
     fn may_overtake_until(&self, id: InterfaceId) -> Option<Instant> {
         let interface = &self.interfaces[id];
+        let to = self.to(id);
         let patience = if self.is_order_per_connection(id) {
             self.limits.affinity
-        } else if self.receiver.has_reply_wait_expired
-            || self.to.files_in_commit_order == Some(true)
-        {
+        } else if self.receiver.has_reply_wait_expired || to.files_in_commit_order == Some(true) {
             Duration::ZERO
         } else {
             self.short_wait()
         };
-        let is_owed = interface.is_owed_reply(self.now) && self.replies_later();
+        let is_owed = interface.is_owed_reply(self.now) && self.replies_later(to);
         let due_at = if is_owed {
             interface.replies_due_at
         } else {
@@ -375,14 +378,14 @@ impl SendMachine {
             self.now + (due_at - self.now).saturating_sub(rest)
         });
         let is_learned = interface.update.habits.map(|stored| stored.replies_later());
-        let is_unknown = self.to.application_replies.is_none() && is_learned == Some(false);
+        let is_unknown = to.application_replies.is_none() && is_learned == Some(false);
         let first = interface
             .binding
             .filter(|binding| is_unknown && binding.expects == ReplyExpectation::Requested)
             .map(|binding| binding.since + patience.min(self.short_wait()));
         let tries = &interface.tries;
         let has_copy =
-            self.replies_later() && interface.job.as_ref()?.repeats > tries.repeats_waited;
+            self.replies_later(to) && interface.job.as_ref()?.repeats > tries.repeats_waited;
         let copy = has_copy.then(|| tries.orphaned_at.unwrap_or(self.now) + patience);
         owed.max(first).max(copy).filter(|until| *until > self.now)
     }
@@ -414,7 +417,8 @@ impl SendMachine {
             self.is_due_or_wake_at(until, RowId::Interface(id));
             // Some receivers send the outstanding replies on any connection that they have, so a connection is opened
             // for that purpose.
-            let needs_one = self.is_order_per_connection(id) && !self.is_one_per_connection();
+            let needs_one =
+                self.is_order_per_connection(id) && !self.is_one_per_connection(self.to(id));
             if needs_one && self.pool_size() == 0 && self.may_dial() {
                 self.dial(id);
             }
@@ -431,7 +435,7 @@ impl SendMachine {
         let expects = interface.binding.map(|binding| binding.expects);
         self.receiver.has_reply_wait_expired |= match expects {
             Some(ReplyExpectation::Owed) => interface.is_owed_reply(self.now),
-            Some(ReplyExpectation::Requested) => !self.replies_later(),
+            Some(ReplyExpectation::Requested) => !self.replies_later(self.to(id)),
             Some(ReplyExpectation::Nothing) | None => false,
         };
         false

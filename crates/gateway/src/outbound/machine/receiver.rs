@@ -7,7 +7,7 @@ use ordo_wire::awaited::{habits_need_reporting, merged_habits, receiver_hash};
 use tokio::time::Instant;
 
 use super::{ConnectionId, InterfaceId, SendAction, SendMachine};
-use crate::config::ReplyPolicy;
+use crate::config::{ReplyPolicy, SendConfig};
 use crate::outbound::header::{ForwardedKind, OutgoingHeader};
 
 /// The behavior that the gateway has observed of a receiver. Only `learned` is also stored in the cluster.
@@ -103,15 +103,14 @@ impl SendMachine {
 
     /// Returns the receiver's effective reply behavior: the configured values, and the learned ones where nothing is
     /// configured.
-    pub(super) fn habits(&self) -> ReceiverHabits {
-        let to = &self.to;
+    pub(super) fn habits(&self, to: &SendConfig) -> ReceiverHabits {
         let learned = self.receiver.learned;
         let guesses_answers = to.answers.is_none() && to.replies != Some(ReplyPolicy::Never);
         let is_answering_set = to.replies.map(|set| set == ReplyPolicy::Always);
         let is_untied = learned.replies_at_listener() && to.files_in_commit_order != Some(false);
         ReceiverHabits {
             answers_unasked: Some(is_answering_set.unwrap_or(learned.answers_unasked())),
-            replies_later: Some(self.replies_later()),
+            replies_later: Some(self.replies_later(to)),
             receiver_hash: Some(receiver_hash(&to.address)),
             is_answering_set: Some(is_answering_set == Some(true)),
             is_replying_set: Some(to.application_replies.is_some()),
@@ -122,14 +121,14 @@ impl SendMachine {
     }
 
     /// Returns true if the receiver follows its commits with application replies, as configured or learned.
-    pub(super) fn replies_later(&self) -> bool {
+    pub(super) fn replies_later(&self, to: &SendConfig) -> bool {
         let learned = self.receiver.learned.replies_later();
-        self.to.application_replies.unwrap_or(learned)
+        to.application_replies.unwrap_or(learned)
     }
 
     /// Returns true if the receiver is expected to send a commit (CA) as its first reply.
-    pub(super) fn commits(&self) -> bool {
-        self.receiver.commits.unwrap_or(self.replies_later())
+    pub(super) fn commits(&self, to: &SendConfig) -> bool {
+        self.receiver.commits.unwrap_or(self.replies_later(to))
     }
 
     /// Returns true if the message is a forwarded ACK or response, the receiver has answered that kind before, and no
@@ -137,17 +136,17 @@ impl SendMachine {
     pub(super) fn usually_answers(&self, header: &OutgoingHeader) -> bool {
         match header.forwarded {
             None => false,
-            Some(ForwardedKind::Ack) => self.habits().answers_acks(),
-            Some(ForwardedKind::Response) => self.habits().answers_responses(),
+            Some(ForwardedKind::Ack) => self.habits(&header.to).answers_acks(),
+            Some(ForwardedKind::Response) => self.habits(&header.to).answers_responses(),
         }
     }
 
     /// Returns true for an outgoing ACK that asks for a commit, if the receiver is not known to answer ACKs.
     pub(super) fn may_go_unanswered(&self, header: &OutgoingHeader) -> bool {
         header.is_ack_asking_commit
-            && self.to.replies != Some(ReplyPolicy::Never)
+            && header.to.replies != Some(ReplyPolicy::Never)
             && self.receiver.ack_handling != AckHandling::Answered
-            && !self.habits().answers_acks()
+            && !self.habits(&header.to).answers_acks()
     }
 
     /// Returns true if a reply to this message was expected although silence counts as delivery. The cluster is then
@@ -160,8 +159,8 @@ impl SendMachine {
     pub(super) fn is_settled_by_silence(&self, header: &OutgoingHeader) -> bool {
         header.forwarded.is_some()
             || self.may_go_unanswered(header)
-            || self.to.replies == Some(ReplyPolicy::Never)
-            || (header.declines_reply && !self.habits().answers_unasked())
+            || header.to.replies == Some(ReplyPolicy::Never)
+            || (header.declines_reply && !self.habits(&header.to).answers_unasked())
     }
 
     /// Returns the receiver's effective reply behavior if the cluster's record for this interface needs an update.
@@ -172,7 +171,7 @@ impl SendMachine {
         awaits: bool,
     ) -> Option<ReceiverHabits> {
         let stored = self.interfaces[id].update.habits?;
-        Some(self.habits()).filter(|known| habits_need_reporting(*known, stored, awaits))
+        Some(self.habits(self.to(id))).filter(|known| habits_need_reporting(*known, stored, awaits))
     }
 
     /// Reports to the cluster the `change` to an interface's awaited replies, together with any newly learned reply
@@ -184,7 +183,7 @@ impl SendMachine {
         if changes != ReplyChanges::default() {
             self.emit(SendAction::Track(TrackRepliesRequest {
                 interface: self.interfaces[id].name.to_string(),
-                destination: self.to.destination.clone(),
+                destination: self.to(id).destination.clone(),
                 epoch: self.interfaces[id].update.epoch,
                 changes: Some(changes),
                 ..Default::default()

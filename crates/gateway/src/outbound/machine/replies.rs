@@ -10,7 +10,7 @@ use ordo_hl7::msh::is_blank;
 
 use super::tables::{ConnectionPhase, FlightPhase, WriteOutcome, WrittenMessage};
 use super::{ConnectionId, InterfaceId, RowId, SENDERS_MAX, SendAction, SendMachine};
-use crate::config::ReplyMatching;
+use crate::config::{ReplyMatching, SettlingReply};
 use crate::outbound::header::{CommitEffect, OutgoingHeader};
 use crate::outbound::late_replies::{LateReply, MatchEvidence, MatchHint, ReplySource};
 use crate::outbound::reply::{
@@ -30,12 +30,15 @@ impl SendMachine {
     /// For example, messages 7 and 8 have the same control id. Message 7 was delivered by a CA, and message 8 is in
     /// flight. An AA then belongs to message 7, and a CA to message 8.
     pub fn on_frame(&mut self, id: ConnectionId, frame: &[u8]) {
-        let reply = match MllpReply::read(frame, self.to.charset) {
+        let to = self.last_to(&self.connections[&id]);
+        let matching = to.matching;
+        let commits = self.commits(to);
+        let reply = match MllpReply::read(frame, to.charset) {
             Ok(reply) => reply,
             Err(error) => return self.ignore_frame(id, error.to_string()),
         };
         self.connection(id).replied_at = Some(self.now);
-        if reply.is_lower_case && self.to.matching == ReplyMatching::Strict {
+        if reply.is_lower_case && matching == ReplyMatching::Strict {
             self.ignore_frame(id, format!("{}; {LENIENT}", AckError::CodeInLowerCase));
             return self.pass_on(id, reply, None);
         }
@@ -68,10 +71,10 @@ impl SendMachine {
         } else if let [place] = places[..] {
             self.on_late_reply(id, place, evidence(place), reply);
         } else {
-            let is_expected = !places.is_empty() || (self.commits() && reply.is_of_application());
+            let is_expected = !places.is_empty() || (commits && reply.is_of_application());
             if !is_expected {
                 let why = match recent.back() {
-                    Some(last) => describe_mismatch(&reply, &last.job.header, self.to.matching),
+                    Some(last) => describe_mismatch(&reply, &last.job.header, matching),
                     None => "the receiver sent a reply before any message".to_owned(),
                 };
                 self.ignore_frame(id, why);
@@ -86,17 +89,18 @@ impl SendMachine {
         let connection = &self.connections[&id];
         if let Some(sent) = &connection.writing
             && self.interfaces[sent.interface].is_current_flight(sent)
-            && let Ok(reply) = MllpReply::read(frame, self.to.charset)
-            && reply.verdict(&self.to) != AckVerdict::Accept
+            && let to = &sent.job.header.to
+            && let Ok(reply) = MllpReply::read(frame, to.charset)
+            && reply.verdict(to) != AckVerdict::Accept
         {
             let is_named = |sent: &WrittenMessage| {
                 matches_leniently(&reply.ack.control_id, &sent.job.header.id)
             };
             let is_rival =
                 |earlier: &WrittenMessage| earlier.may_get_late_reply() && is_named(earlier);
-            let is_cut = self.to.matching != ReplyMatching::Strict
+            let is_cut = to.matching != ReplyMatching::Strict
                 && sent.job.header.first_component() == reply.ack.control_id.trim_ascii();
-            let is_meant = is_named(sent) || is_cut || self.to.matching == ReplyMatching::Any;
+            let is_meant = is_named(sent) || is_cut || to.matching == ReplyMatching::Any;
             if is_meant && !connection.recent.iter().any(is_rival) {
                 let owner = sent.interface;
                 self.connection(id).answered_through = sent.flight;
@@ -106,21 +110,24 @@ impl SendMachine {
         self.on_frame(id, frame);
     }
 
-    /// Handles an application reply that arrived at a listener. The reply settles a waiting message if exactly one such
-    /// message got a commit (CA) from the same system, with the same control id and addressee.
+    /// Handles an application reply that arrived at a listener. With `await = "application"`, the reply settles a
+    /// waiting message if exactly one such message got a commit (CA) from the same system, with the same control id and
+    /// addressee.
     pub fn on_listener_reply(&mut self, reply: MllpReply) {
         let meant = self.interfaces.iter().filter_map(|(id, interface)| {
             let commit = interface.flight.as_ref()?.commit.as_ref()?;
             (commit.query() == reply.query() && commit.replier == reply.replier).then_some(id)
         });
-        if let [id] = meant.take(2).collect::<Vec<_>>()[..] {
+        if let [id] = meant.take(2).collect::<Vec<_>>()[..]
+            && self.to(id).awaits == Some(SettlingReply::Application)
+        {
             self.settle_or_keep_reply(id, reply);
         }
     }
 
     /// Returns true if the receiver may put the same control id into its replies to two messages.
     pub(super) fn have_confusable_ids(&self, one: &OutgoingHeader, other: &OutgoingHeader) -> bool {
-        let matching = self.to.matching;
+        let matching = other.to.matching;
         let is_whole = |header: &OutgoingHeader| header.first_component() == header.id.trim_ascii();
         // Until the receiver is seen to truncate control ids to their first component, `A^1` and `A^2` count as
         // different. But `A` and `A^1` never do, because a reply with `A` could refer to either.
@@ -142,7 +149,7 @@ impl SendMachine {
     fn candidates(&mut self, id: ConnectionId, reply: &MllpReply) -> (Vec<usize>, bool) {
         let connection = &self.connections[&id];
         let msa_2 = &reply.ack.control_id[..];
-        let matching = self.to.matching;
+        let matching = self.last_to(connection).matching;
         let recent = &connection.recent;
         let named = |means: fn(&[u8], &[u8]) -> bool| -> Vec<usize> {
             let is_meant =
@@ -168,7 +175,7 @@ impl SendMachine {
                 return (Vec::new(), false);
             }
         }
-        let may_be_stray = self.commits() && reply.is_of_application();
+        let may_be_stray = self.commits(self.last_to(connection)) && reply.is_of_application();
         let needs_no_id = matching == ReplyMatching::Any
             || (matching == ReplyMatching::Lenient && is_blank(msa_2));
         if places.is_empty() && needs_no_id {
@@ -206,8 +213,9 @@ impl SendMachine {
     /// reply may or must follow. An application reply is treated as ambiguous if a commit should have come first, or if
     /// it is addressed to another sender, because it may be a late reply to another message with the same control id.
     fn on_reply_in_flight(&mut self, id: ConnectionId, place: usize, reply: MllpReply) {
-        let commits = self.commits();
-        let replies_later = self.replies_later();
+        let to = &self.connections[&id].recent[place].job.header.to;
+        let commits = self.commits(to);
+        let replies_later = self.replies_later(to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let sent = &mut connection.recent[place];
         let owner = sent.interface;
@@ -260,10 +268,11 @@ impl SendMachine {
     /// The reply settles the message in flight unless there is evidence that it belongs to another message. In that
     /// case it is passed on as a late reply, and the message keeps waiting.
     pub fn on_rivals_found(&mut self, id: InterfaceId, asked: u64, senders: &[u32]) {
-        let replies_later = self.replies_later();
-        let Some(interface) = self.interfaces.get_mut(id).map(Box::as_mut) else {
+        if !self.interfaces.contains(id) {
             return;
-        };
+        }
+        let replies_later = self.replies_later(self.to(id));
+        let interface = &mut *self.interfaces[id];
         let Some(flight) = &interface.flight else {
             return;
         };
@@ -275,7 +284,7 @@ impl SendMachine {
         // The reply may be a second acceptance of another sender's message, which the cluster no longer lists as
         // awaiting a reply.
         let is_repeated = header.asks_commit
-            && !reply.is_rejection(&self.to)
+            && !reply.is_rejection(&header.to)
             && self.receiver.addressed.contains(&reply.addressee);
         let is_for_other = reply.addressee != header.sender_hash
             && (is_repeated || senders.contains(&reply.addressee));
@@ -370,9 +379,9 @@ impl SendMachine {
         evidence: MatchEvidence,
         reply: MllpReply,
     ) {
-        let is_rejection = reply.is_rejection(&self.to);
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let sent = &mut connection.recent[place];
+        let is_rejection = reply.is_rejection(&sent.job.header.to);
         let before = sent.outcome;
         let is_news = sent.digest != Some(reply.ack.digest)
             && match before {
@@ -389,7 +398,7 @@ impl SendMachine {
             message: AwaitingMessage {
                 interface: self.interfaces[owner].name.to_string(),
                 interface_id: position.interface_id.as_bytes().to_vec().into(),
-                destination: self.to.destination.clone(),
+                destination: sent.job.header.to.destination.clone(),
                 sequence: position.sequence,
                 epoch: sent.job.epoch,
                 awaited: if is_last { sent.awaited.take() } else { None },
@@ -403,7 +412,7 @@ impl SendMachine {
         };
         if !is_news {
             self.metrics.surplus_replies(&hint.message.interface, 1);
-            if self.commits() && reply.is_of_application() {
+            if self.commits(self.to(owner)) && reply.is_of_application() {
                 self.pass_on(id, reply, Some(hint));
             }
             return;
@@ -454,7 +463,7 @@ impl SendMachine {
         }
         if hint.is_some() || !late.reply.only_commits() {
             late.source = Some(ReplySource {
-                to: Arc::clone(&self.to),
+                to: Arc::clone(self.to(id)),
                 interface: Arc::clone(&self.interfaces[id].name),
             });
             self.emit(SendAction::Late(Box::new(late)));

@@ -9,16 +9,16 @@ use ordo_client::proto::RelayUpdate;
 use ordo_wire::phrases::gateway::REVOKED;
 
 use super::tables::WrittenMessage;
-use super::{InterfaceId, SendAction, SendMachine};
+use super::{ConnectionId, InterfaceId, SendAction, SendId, SendMachine};
 
 /// Minimum number of idle rows in the table of interfaces before a sweep frees them. A sweep has to scan all
 /// connections, so rows are freed in batches.
 const SWEEP_ROWS_MIN: usize = 64;
 
-/// Finds a row in the gateway's table of interfaces by name, and tracks the rows that may be freed.
+/// Finds a row in the gateway's table of interfaces by `[[send]]` and name, and tracks the rows that may be freed.
 #[derive(Default)]
 pub(super) struct RowIndex {
-    ids: BTreeMap<Arc<str>, InterfaceId>,
+    ids: BTreeMap<(SendId, Arc<str>), InterfaceId>,
     /// The interfaces whose subscription has ended, and whose rows in the table of interfaces may be freed. A
     /// connection may still refer to those rows.
     idle: BTreeSet<InterfaceId>,
@@ -29,13 +29,15 @@ pub(super) struct RowIndex {
 impl SendMachine {
     /// Returns the interface's row in the table of interfaces for a new subscription, or `None` if the interface is
     /// already subscribed to.
-    pub fn add(&mut self, name: &Arc<str>) -> Option<InterfaceId> {
-        if let Some(id) = self.rows.ids.get(name) {
+    pub fn add(&mut self, send: SendId, name: &Arc<str>) -> Option<InterfaceId> {
+        let key = (send, Arc::clone(name));
+        if let Some(id) = self.rows.ids.get(&key) {
             return self.rows.idle.take(id);
         }
         let id = self.interfaces.insert(Box::default());
         self.interfaces[id].name = Arc::clone(name);
-        self.rows.ids.insert(Arc::clone(name), id);
+        self.interfaces[id].send = send;
+        self.rows.ids.insert(key, id);
         Some(id)
     }
 
@@ -51,15 +53,16 @@ impl SendMachine {
     /// come.
     pub fn on_subscription_idle(&mut self, id: InterfaceId) {
         let interface = &mut self.interfaces[id];
-        if !self.owns_prefix || interface.job.is_some() {
+        let send = &mut self.sends[interface.send];
+        if !send.owns_prefix || interface.job.is_some() {
             return self.remove(id);
         }
         interface.epoch = None;
-        self.owned_interfaces.remove(&id);
+        send.owned_interfaces.remove(&id);
         self.withdraw(id);
         self.rows.idle.insert(id);
         if let Some(own) = self.own_connection(id)
-            && !self.is_pool()
+            && !self.is_pool
             && !self.connections[&own]
                 .recent
                 .iter()
@@ -70,12 +73,32 @@ impl SendMachine {
     }
 
     /// Records whether this gateway owns the prefix of interface names to which it subscribed. A gateway that loses the
-    /// prefix and holds no grant closes all its connections.
-    pub fn set_prefix_owned(&mut self, is_owned: bool) {
-        let was_owned = std::mem::replace(&mut self.owns_prefix, is_owned);
-        if was_owned && !is_owned && self.owned_interfaces.is_empty() {
-            self.close_all(REVOKED);
+    /// prefix and holds no grant under it closes the prefix's connections.
+    pub fn set_prefix_owned(&mut self, send: SendId, is_owned: bool) {
+        let was_owned = std::mem::replace(&mut self.sends[send].owns_prefix, is_owned);
+        if was_owned && !self.sends[send].is_served() {
+            for connection in self.connections_only_of(send) {
+                self.close(connection, REVOKED);
+            }
         }
+    }
+
+    /// Returns the connections that no other `[[send]]` uses for which this gateway holds a grant or the prefix.
+    pub(super) fn connections_only_of(&self, send: SendId) -> Vec<ConnectionId> {
+        let is_other = |user: &InterfaceId| {
+            let other = self.interfaces[*user].send;
+            other != send && self.sends[other].is_served()
+        };
+        let unshared = self.connections.iter().filter(|(_, connection)| {
+            let writer = connection.writing.iter().map(|sent| &sent.interface);
+            let mut users = writer
+                .chain([&connection.last_interface])
+                .chain(&connection.queue)
+                .chain(&connection.awaiting)
+                .chain(&connection.bound);
+            !users.any(is_other)
+        });
+        unshared.map(|(id, _)| *id).collect()
     }
 
     pub(super) fn is_sweep_due(&self) -> bool {
@@ -99,7 +122,8 @@ impl SendMachine {
         for id in &self.rows.idle - &needed {
             if !self.interfaces[id].is_queued && self.bound_connection(id).is_none() {
                 self.unbind(id);
-                self.rows.ids.remove(&self.interfaces.remove(id).name);
+                let freed = self.interfaces.remove(id);
+                self.rows.ids.remove(&(freed.send, freed.name));
                 self.rows.idle.remove(&id);
                 self.emit(SendAction::Forget(id));
             }

@@ -1,4 +1,4 @@
-//! The rows of the two tables of the gateway's sending state machine: interfaces and connections.
+//! The rows of the gateway's sending state machine: `[[send]]` tables, interfaces and connections.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -7,14 +7,38 @@ use ordo_client::Position;
 use ordo_client::proto::{AwaitedReply, RelayUpdate};
 use tokio::time::Instant;
 
-use super::{ConnectionId, DeliveryJob, InterfaceId};
+use super::{ConnectionId, DeliveryJob, InterfaceId, SendId};
+use crate::config::SendConfig;
 use crate::outbound::header::{ApplicationReplyMode, OutgoingHeader};
 use crate::outbound::reply::MllpReply;
+
+/// A `[[send]]`, and the part of it that this gateway delivers.
+pub(super) struct SendRow {
+    pub(super) to: Arc<SendConfig>,
+    /// The interfaces whose grants this gateway holds, or held before the current reconnect to the leader.
+    pub(super) owned_interfaces: BTreeSet<InterfaceId>,
+    pub(super) owns_prefix: bool,
+}
+
+impl SendRow {
+    pub(super) fn new(to: &Arc<SendConfig>) -> Self {
+        Self {
+            to: Arc::clone(to),
+            owned_interfaces: BTreeSet::new(),
+            owns_prefix: false,
+        }
+    }
+
+    pub(super) fn is_served(&self) -> bool {
+        self.owns_prefix || !self.owned_interfaces.is_empty()
+    }
+}
 
 /// The delivery state of one interface.
 #[derive(Default)]
 pub(super) struct InterfaceDelivery {
     pub(super) name: Arc<str>,
+    pub(super) send: SendId,
     /// The epoch of the interface's grant; `None` without a grant, or while the stream to the leader is down.
     pub(super) epoch: Option<u64>,
     pub(super) update: RelayUpdate,

@@ -6,6 +6,7 @@ use ordo_client::proto::{ReceiverHabits, RelayUpdate};
 use ordo_client::{GrantState, Uuid};
 
 mod pool_limit;
+mod sends;
 mod waits;
 
 use super::*;
@@ -46,13 +47,16 @@ fn config(settings: &str) -> GatewayConfig {
 
 impl Script {
     fn new(settings: &str) -> Self {
-        let mut config = config(settings);
-        let to = Arc::new(config.send.remove(0));
-        let capacity = to.connections.pool_size().unwrap_or(10);
+        Self::with_sends(&[settings])
+    }
+
+    /// The interfaces are dealt out to one `[[send]]` for each of the `settings`.
+    fn with_sends(settings: &[&str]) -> Self {
+        let send = |settings: &&str| Arc::new(config(settings).send.remove(0));
         let machine = SendMachine::new(
-            to,
-            config.outbound,
-            capacity,
+            &settings.iter().map(send).collect::<Vec<_>>(),
+            config(settings[0]).outbound,
+            10,
             Arc::default(),
             Metrics::new(),
             Instant::now(),
@@ -70,7 +74,9 @@ impl Script {
             delay: String::new(),
         };
         for id in 0..3 {
-            script.machine.add(&format!("W{id}").into());
+            script
+                .machine
+                .add(id % settings.len(), &format!("W{id}").into());
             script.update(id, RelayUpdate::default());
         }
         script
@@ -176,7 +182,7 @@ impl Script {
             repeats: 0,
             has_breaker: self.has_breaker,
             needs_evidence: self.needs_evidence,
-            header: OutgoingHeader::read(payload.as_bytes(), &self.machine.to).unwrap(),
+            header: OutgoingHeader::read(payload.as_bytes(), self.machine.to(id)).unwrap(),
         }
     }
 
@@ -188,7 +194,7 @@ impl Script {
     /// Delivers a reply for the first interface. `kind` is its header from MSH-9 on.
     fn forward(&mut self, sequence: u64, kind: &str) -> String {
         let payload = format!("MSH|^~\\&|LIS|LAB|HIS|W0|1||{kind}{FORWARDED}\r");
-        let header = OutgoingHeader::read(payload.as_bytes(), &self.machine.to).unwrap();
+        let header = OutgoingHeader::read(payload.as_bytes(), self.machine.to(0)).unwrap();
         let job = self.job(0, sequence, "");
         self.machine.deliver(0, DeliveryJob { header, ..job });
         self.outputs()
@@ -767,13 +773,13 @@ fn an_idle_interface_keeps_only_a_connection_that_is_shared_or_may_bring_a_reply
         ("connections = 'shared'", "", "AA|1", "", "close"),
     ] {
         let mut script = Script::new(settings);
-        script.machine.set_prefix_owned(true);
+        script.machine.set_prefix_owned(0, true);
         script.deliver(0, 1, modes);
         script.reply(0, reply);
         script.wait(60);
         (0..3).for_each(|id| script.machine.on_subscription_idle(id));
         assert_eq!(script.outputs(), when_idle, "{settings} {modes}");
-        script.machine.set_prefix_owned(false);
+        script.machine.set_prefix_owned(0, false);
         assert_eq!(script.outputs(), as_standby, "{settings} {modes}");
     }
 }
@@ -781,33 +787,33 @@ fn an_idle_interface_keeps_only_a_connection_that_is_shared_or_may_bring_a_reply
 #[test]
 fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
     let mut script = Script::new("connections = 'shared'");
-    script.machine.set_prefix_owned(true);
+    script.machine.set_prefix_owned(0, true);
     script.deliver(0, 1, "");
     script.reply(0, "AA|1");
     script.machine.on_subscription_idle(0);
     for ward in 3..1_000 {
-        let id = script.machine.add(&format!("W{ward}").into()).unwrap();
+        let id = script.machine.add(0, &format!("W{ward}").into()).unwrap();
         assert!((3..100).contains(&id), "{id}");
         script.machine.on_subscription_idle(id);
         script.outputs();
     }
     let burst: Vec<_> = (1_000..2_000)
-        .filter_map(|ward| script.machine.add(&format!("W{ward}").into()))
+        .filter_map(|ward| script.machine.add(0, &format!("W{ward}").into()))
         .collect();
     burst
         .into_iter()
         .for_each(|id| script.machine.on_subscription_idle(id));
     script.outputs();
     assert_eq!(script.machine.interfaces.len(), 3);
-    assert_eq!(script.machine.add(&"W0".into()), Some(0));
-    assert_eq!(script.machine.add(&"W0".into()), None);
+    assert_eq!(script.machine.add(0, &"W0".into()), Some(0));
+    assert_eq!(script.machine.add(0, &"W0".into()), None);
 }
 
 #[test]
 fn a_control_id_that_is_cut_at_its_first_component_counts_if_it_can_mean_only_one_message() {
     let deliver = |script: &mut Script, id: InterfaceId, sequence: u64, control_id: &str| {
         let payload = format!("MSH|^~\\&|HIS|W|LIS|LAB|1||ORM^O01|{control_id}|P|2.5\r");
-        let header = OutgoingHeader::read(payload.as_bytes(), &script.machine.to).unwrap();
+        let header = OutgoingHeader::read(payload.as_bytes(), script.machine.to(id)).unwrap();
         script.machine.deliver(
             id,
             DeliveryJob {

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Script {
-    fn close_newest(&mut self) -> String {
+    pub(super) fn close_newest(&mut self) -> String {
         self.machine
             .on_connection_ended(self.dialed, SocketEnd::Closed, None);
         self.outputs()
@@ -162,7 +162,7 @@ fn an_ignored_message_is_no_limit_if_a_newer_connection_works() {
     script.reply(2, "AA|1");
     assert_eq!(script.wait(30), "delay");
     assert!(script.delay.contains("message #1"), "{}", script.delay);
-    let id = script.machine.add(&"W3".into()).unwrap();
+    let id = script.machine.add(0, &"W3".into()).unwrap();
     script.update(id, RelayUpdate::default());
     assert_eq!(script.deliver(id, 31, ""), "dial write");
 }
