@@ -79,7 +79,10 @@ impl OutgoingHeader {
         let unsendable = |error| format!("the message can't be sent over MLLP: {error}");
         let message = Hl7Message::read_in(payload, to.charset).map_err(unsendable)?;
         let msh = message.msh();
-        if to.matching == ReplyMatching::Strict {
+        if matches!(
+            to.matching,
+            ReplyMatching::Unambiguous | ReplyMatching::Strict
+        ) {
             msh.check_alignment()
                 .and(msh.control_id())
                 .map_err(unsendable)?;

@@ -142,12 +142,9 @@ pub(super) fn id_hash(id: &[u8]) -> u64 {
     xxh3_64(id.trim_ascii())
 }
 
-/// Returns the part of a control id that even a truncating receiver echoes: the whole id for strict matching, and
-/// otherwise the first 20 bytes without surrounding blanks.
-pub(super) fn significant_part(id: &[u8], matching: ReplyMatching) -> &[u8] {
-    if matching == ReplyMatching::Strict {
-        return id;
-    }
+/// Returns the part of a control id that even a truncating receiver echoes: the first 20 bytes without surrounding
+/// blanks.
+pub(super) fn significant_part(id: &[u8]) -> &[u8] {
     let id = id.trim_ascii();
     id[..id.len().min(TRUNCATED_ID_CHARACTERS)].trim_ascii()
 }
@@ -177,13 +174,14 @@ pub(super) fn describe_mismatch(
     let several = "it may refer to another message sent on this connection";
     match matching {
         _ if msa_2 == id => "the reply is addressed to another sender".to_owned(),
-        ReplyMatching::Strict if is_blank(msa_2) => format!("MSA-2 of the reply is empty; {LENIENT}"),
+        ReplyMatching::Unambiguous | ReplyMatching::Strict if is_blank(msa_2) => format!("MSA-2 of the reply is empty; {LENIENT}"),
         ReplyMatching::Lenient if is_blank(msa_2) => format!("MSA-2 of the reply is empty, and {several}"),
         ReplyMatching::Strict if msa_2.trim_ascii() == id.trim_ascii() => format!("MSA-2 of the reply is MSH-10 with different surrounding spaces; {LENIENT}"),
         ReplyMatching::Strict if matches_leniently(msa_2, id) => format!("MSA-2 of the reply is MSH-10 cut to {TRUNCATED_ID_CHARACTERS} characters; {LENIENT}"),
         ReplyMatching::Strict if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10; {LENIENT}"),
-        ReplyMatching::Lenient if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10, and {several}"),
-        ReplyMatching::Strict | ReplyMatching::Lenient => "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it".to_owned(),
+        ReplyMatching::Unambiguous if matches_leniently(msa_2, id) => format!("MSA-2 of the reply is not exactly MSH-10, and {several}"),
+        ReplyMatching::Unambiguous | ReplyMatching::Lenient if msa_2.trim_ascii() == header.first_component() => format!("MSA-2 of the reply is only the first component of MSH-10, and {several}"),
+        ReplyMatching::Unambiguous | ReplyMatching::Strict | ReplyMatching::Lenient => "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it".to_owned(),
         ReplyMatching::Any => format!("MSA-2 of the reply is not MSH-10, and {several}"),
     }
 }

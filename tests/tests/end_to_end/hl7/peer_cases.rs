@@ -169,15 +169,14 @@ static TABLE: &[Case] = &[
     ),
     becomes("ack-06", ORIGINAL, Fate::Delivered),
     becomes("ack-08", ORIGINAL, Fate::Delivered),
-    becomes(
-        "ack-09",
-        LONG,
-        Fate::Waits(&["MSA-2", "lenient"], "no acknowledgement"),
-    ),
+    becomes("ack-09", LONG, Fate::DeliveredOnce),
     row(
         "ack-09",
-        "match = \"lenient\"\n",
-        Right::Becomes(LONG, Fate::DeliveredOnce),
+        "match = \"strict\"\n",
+        Right::Becomes(
+            LONG,
+            Fate::Waits(&["MSA-2", "lenient"], "no acknowledgement"),
+        ),
     ),
     becomes("ack-11", ORIGINAL, Fate::DeadLetter("Prüfung: Größe 検査")),
 ];

@@ -23,6 +23,8 @@ pub(super) struct ReceiverProfile {
     pub(super) omits_control_id: bool,
     /// True if the receiver has echoed only the first component of a control id.
     pub(super) truncates_to_component: bool,
+    /// True if the receiver has echoed only the first 20 characters of a control id.
+    pub(super) truncates_to_length: bool,
     /// Set if the receiver has closed a connection shortly after a reply.
     pub(super) closes_after: Option<ClosesAfter>,
     /// The number of messages, capped at `PROVEN_AFTER`, that were written to the last connection which the receiver

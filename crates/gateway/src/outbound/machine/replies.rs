@@ -2,6 +2,7 @@
 //! refer to another message. All other replies go to [`late_replies`](crate::outbound::late_replies), with the evidence
 //! that the connection provides.
 
+use std::mem::replace;
 use std::sync::Arc;
 
 use ordo_client::proto::{AwaitingMessage, ReceiverHabits};
@@ -128,13 +129,23 @@ impl SendMachine {
     /// Returns true if the receiver may put the same control id into its replies to two messages.
     pub(super) fn have_confusable_ids(&self, one: &OutgoingHeader, other: &OutgoingHeader) -> bool {
         let matching = other.to.matching;
-        let is_whole = |header: &OutgoingHeader| header.first_component() == header.id.trim_ascii();
+        if matching == ReplyMatching::Strict {
+            return one.id == other.id;
+        }
         // Until the receiver is seen to truncate control ids to their first component, `A^1` and `A^2` count as
-        // different. But `A` and `A^1` never do, because a reply with `A` could refer to either.
-        let may_be_cut = matching != ReplyMatching::Strict
-            && (self.receiver.truncates_to_component || is_whole(one) || is_whole(other));
-        significant_part(&one.id, matching) == significant_part(&other.id, matching)
-            || (may_be_cut && one.first_component() == other.first_component())
+        // different. But `A` and `A^1` never do, because a reply with `A` could refer to either. Unless `match` is set,
+        // the same goes for a truncation to 20 characters.
+        let may_share = |part: fn(&OutgoingHeader) -> &[u8], is_truncating: bool| {
+            let is_whole = |header: &OutgoingHeader| part(header) == header.id.trim_ascii();
+            part(one) == part(other) && (is_truncating || is_whole(one) || is_whole(other))
+        };
+        let receiver = &self.receiver;
+        let cuts_length = receiver.truncates_to_length || matching != ReplyMatching::Unambiguous;
+        may_share(|header| significant_part(&header.id), cuts_length)
+            || may_share(
+                OutgoingHeader::first_component,
+                receiver.truncates_to_component,
+            )
     }
 
     /// Returns true if two sender hashes differ and the receiver has addressed replies to both, so that a reply shows
@@ -157,21 +168,28 @@ impl SendMachine {
             (0..recent.len()).filter(is_meant).collect()
         };
         let mut places = named(|msa_2, id| msa_2 == id);
-        if places.is_empty() && matching != ReplyMatching::Strict {
+        let is_inexact = places.is_empty() && matching != ReplyMatching::Strict && !is_blank(msa_2);
+        // Set if MSA-2 is a truncated control id: whether the receiver was known to truncate in that way. From now on,
+        // the choice of a connection (`fit`) treats control ids that it would truncate alike as confusable.
+        let mut was_cut_expected = None;
+        if is_inexact {
             places = named(matches_leniently);
+            let is_padded =
+                |place: &usize| recent[*place].job.header.id.trim_ascii() == msa_2.trim_ascii();
+            if !places.is_empty() && !places.iter().any(is_padded) {
+                was_cut_expected = Some(replace(&mut self.receiver.truncates_to_length, true));
+            }
         }
-        if places.is_empty() && matching != ReplyMatching::Strict && !is_blank(msa_2) {
+        if is_inexact && places.is_empty() {
             let is_cut =
                 |place: &usize| recent[*place].job.header.first_component() == msa_2.trim_ascii();
             places = (0..recent.len()).filter(is_cut).collect();
+            if !places.is_empty() {
+                was_cut_expected = Some(replace(&mut self.receiver.truncates_to_component, true));
+            }
             let is_unanswered =
                 |place: &&usize| recent[**place].outcome == WriteOutcome::Unanswered;
-            let is_ambiguous = !self.receiver.truncates_to_component
-                && places.iter().filter(is_unanswered).count() > 1;
-            // From now on, the choice of a connection (`fit`) treats control ids with the same first component as
-            // confusable.
-            self.receiver.truncates_to_component |= !places.is_empty();
-            if is_ambiguous {
+            if was_cut_expected == Some(false) && places.iter().filter(is_unanswered).count() > 1 {
                 return (Vec::new(), false);
             }
         }
@@ -193,6 +211,18 @@ impl SendMachine {
                     || (differs && sent.is_addressed && names_sender)
             };
             places.retain(|place| !is_for_other(&recent[*place]));
+        }
+        // A truncated id must fit only one message. Once the truncation is expected, messages that have had a reply do
+        // not count, because `fit` has waited for any duplicate of that reply.
+        if let Some(was_expected) = was_cut_expected
+            && matching == ReplyMatching::Unambiguous
+        {
+            let is_rival = |place: &&usize| {
+                !was_expected || recent[**place].flight > connection.answered_through
+            };
+            if places.iter().filter(is_rival).count() > 1 {
+                return (Vec::new(), false);
+            }
         }
         // If a message was resent because its application reply is overdue, only the copy remains a candidate for this
         // reply.
@@ -326,7 +356,7 @@ impl SendMachine {
         if interface.job.is_some() {
             self.settle(id, Some(reply));
         } else if let Some(flight) = &mut interface.flight {
-            let before = std::mem::replace(&mut flight.progress, FlightPhase::Answered(reply));
+            let before = replace(&mut flight.progress, FlightPhase::Answered(reply));
             if let FlightPhase::Held = before {
                 self.emit(SendAction::EndHold(id));
             }

@@ -191,6 +191,15 @@ impl Script {
         self.outputs()
     }
 
+    /// Delivers a message of one sender, with this control id.
+    fn deliver_as(&mut self, id: InterfaceId, sequence: u64, control_id: &str) -> String {
+        let payload = format!("MSH|^~\\&|HIS|W|LIS|LAB|1||ORM^O01|{control_id}|P|2.5\r");
+        let header = OutgoingHeader::read(payload.as_bytes(), self.machine.to(id)).unwrap();
+        let job = self.job(id, sequence, "");
+        self.machine.deliver(id, DeliveryJob { header, ..job });
+        self.outputs()
+    }
+
     /// Delivers a reply for the first interface. `kind` is its header from MSH-9 on.
     fn forward(&mut self, sequence: u64, kind: &str) -> String {
         let payload = format!("MSH|^~\\&|LIS|LAB|HIS|W0|1||{kind}{FORWARDED}\r");
@@ -249,7 +258,10 @@ fn the_reply_and_the_settings_decide_the_answer() {
         ("on_ar = 'reject'", "AR|1\rERR|||207|E", "reject"),
         ("on_ar = 'unavailable'", "AR|1", "unavailable"),
         ("", "AA|2", "late"),
-        ("", "aa|1", "late"),
+        ("", "aa| 1 ", "accept"),
+        ("", "AA|", "late"),
+        ("match = 'strict'", "aa|1", "late"),
+        ("match = 'strict'", "AA| 1 ", "late"),
         ("match = 'lenient'", "aa| 1 ", "accept"),
         ("match = 'lenient'", "AA|", "accept close"),
         ("match = 'any'", "AA|2", "accept close"),
@@ -811,34 +823,49 @@ fn idle_rows_are_reused_unless_a_late_reply_may_need_them() {
 
 #[test]
 fn a_control_id_that_is_cut_at_its_first_component_counts_if_it_can_mean_only_one_message() {
-    let deliver = |script: &mut Script, id: InterfaceId, sequence: u64, control_id: &str| {
-        let payload = format!("MSH|^~\\&|HIS|W|LIS|LAB|1||ORM^O01|{control_id}|P|2.5\r");
-        let header = OutgoingHeader::read(payload.as_bytes(), script.machine.to(id)).unwrap();
-        script.machine.deliver(
-            id,
-            DeliveryJob {
-                header,
-                ..script.job(id, sequence, "")
-            },
-        );
-        script.outputs()
-    };
-    let mut strict = Script::new("");
-    deliver(&mut strict, 0, 1, "7^1");
+    let mut strict = Script::new("match = 'strict'");
+    strict.deliver_as(0, 1, "7^1");
     assert_eq!(strict.reply(0, "AA|7"), "late");
-    for first in ["7", "7^1"] {
-        let mut script = Script::new("match = 'lenient'");
-        deliver(&mut script, 0, 1, first);
+    for (settings, first) in [
+        ("", "7"),
+        ("", "7^1"),
+        ("match = 'lenient'", "7"),
+        ("match = 'lenient'", "7^1"),
+    ] {
+        let mut script = Script::new(settings);
+        script.deliver_as(0, 1, first);
         assert_eq!(script.reply(0, "AA|7"), "accept");
-        assert_eq!(deliver(&mut script, 0, 2, "7^2"), "close dial write");
+        assert_eq!(script.deliver_as(0, 2, "7^2"), "close dial write");
         assert_eq!(script.reply(0, "AA|7"), "accept");
     }
     // A receiver that names whole ids keeps its connection.
     let mut script = Script::new("match = 'lenient'\nconnections = 1");
-    deliver(&mut script, 0, 1, "7^1");
+    script.deliver_as(0, 1, "7^1");
     script.reply(0, "AA|7^1");
-    assert_eq!(deliver(&mut script, 0, 2, "7^2"), "write");
+    assert_eq!(script.deliver_as(0, 2, "7^2"), "write");
     script.wait(30);
-    assert_eq!(deliver(&mut script, 1, 1, "7^3"), "write");
+    assert_eq!(script.deliver_as(1, 1, "7^3"), "write");
     assert_eq!(script.reply(0, "AA|7"), "late");
+}
+
+#[test]
+fn a_control_id_that_is_cut_to_20_characters_counts_if_it_fits_only_one_message() {
+    const CUT: &str = "AA|ORDER-OF-WARD-7-0000";
+    let id = |number: u64| format!("ORDER-OF-WARD-7-0000-{number}");
+    let mut script = Script::new("");
+    script.deliver_as(0, 1, &id(1));
+    assert_eq!(script.reply(0, CUT), "accept");
+    assert_eq!(script.deliver_as(0, 2, &id(2)), "close dial write");
+    assert_eq!(script.reply(0, CUT), "accept");
+    assert_eq!(script.deliver_as(0, 3, "ORDER-OF-WARD-7-0001-3"), "write");
+    assert_eq!(script.reply(0, CUT), "");
+    assert_eq!(script.reply(0, "AA|ORDER-OF-WARD-7-0001"), "accept");
+
+    // A receiver that names whole ids keeps its connection, so a cut id may mean the previous message.
+    let mut script = Script::new("");
+    script.deliver_as(0, 1, &id(1));
+    script.reply(0, &format!("AA|{}", id(1)));
+    assert_eq!(script.deliver_as(0, 2, &id(2)), "write");
+    assert_eq!(script.reply(0, CUT), "late");
+    assert_eq!(script.wait(30), "repeat");
 }

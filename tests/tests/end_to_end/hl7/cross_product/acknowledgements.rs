@@ -12,6 +12,7 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Match {
+    Unset,
     Strict,
     Lenient,
     Any,
@@ -38,7 +39,7 @@ impl Settings {
         uses.flat_map(|per_message| {
             let awaits = [Await::AsSent, Await::Commit, Await::Application].into_iter();
             awaits.flat_map(move |awaits| {
-                [Match::Strict, Match::Lenient, Match::Any].map(|matching| Self {
+                [Match::Unset, Match::Strict, Match::Lenient, Match::Any].map(|matching| Self {
                     matching,
                     awaits,
                     per_message,
@@ -50,7 +51,8 @@ impl Settings {
     /// Text for a `[[send]]`; empty for the default.
     fn text(self) -> String {
         let matching = match self.matching {
-            Match::Strict => "",
+            Match::Unset => "",
+            Match::Strict => "match = \"strict\"\n",
             Match::Lenient => "match = \"lenient\"\n",
             Match::Any => "match = \"any\"\n",
         };
@@ -232,9 +234,10 @@ impl Manner {
     fn repeats_max(self, settings: Settings) -> usize {
         let again = match self {
             Self::Unframed | Self::ClosedInstead | Self::Error => true,
-            Self::Cut | Self::CutAlike | Self::Padded | Self::LowerCase | Self::WithoutId => {
+            Self::Cut | Self::CutAlike | Self::Padded | Self::LowerCase => {
                 settings.matching == Match::Strict
             }
+            Self::WithoutId => matches!(settings.matching, Match::Unset | Match::Strict),
             Self::AnothersId => settings.matching != Match::Any,
             Self::CommitThenError => settings.awaits == Await::Application,
             _ => false,
