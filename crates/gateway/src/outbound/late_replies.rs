@@ -11,7 +11,9 @@ mod reporter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ordo_client::proto::{AwaitingMessage, ReplyQuery};
+use ordo_client::proto::{
+    AwaitingMessage, AwaitingMessages, ReplyChanges, ReplyQuery, TrackRepliesRequest,
+};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_hl7::charset::Charset;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot};
@@ -183,6 +185,49 @@ impl LateReplies {
             .filter_map(|message| Some(message.awaited?.sender_hash))
             .collect()
     }
+}
+
+/// Records in the cluster that the reply to a delivered message is overdue.
+///
+/// If the cluster was told to await that reply, it may have arrived at a listener or at another gateway. The message is
+/// then left alone unless the cluster still lists it. An owed reply is left alone too, because it has its own deadline.
+pub(super) async fn mark_overdue(admin: &Admin, message: AwaitingMessage) -> Result<(), CallError> {
+    if let Some(awaited) = message.awaited {
+        let query = ReplyQuery {
+            id_hash: awaited.id_hash,
+            sender_hash: awaited.sender_hash,
+        };
+        let found = retry_transient(|| admin.find_awaited_replies(vec![query])).await?;
+        let is_missing = |found: &AwaitingMessages| {
+            let mut listed = found.messages.iter();
+            let own = listed.find(|other| matching::is_same(other, &message));
+            own.map_or(found.more, |own| !own.is_owed && !own.is_doubtful)
+        };
+        if !found.iter().any(is_missing) {
+            return Ok(());
+        }
+    }
+    let changes = ReplyChanges {
+        missing: message.sequence,
+        ..Default::default()
+    };
+    track(admin, &message, changes).await
+}
+
+/// Applies `changes` to the replies that the destination of `message` awaits.
+async fn track(
+    admin: &Admin,
+    message: &AwaitingMessage,
+    changes: ReplyChanges,
+) -> Result<(), CallError> {
+    let request = TrackRepliesRequest {
+        interface: message.interface.clone(),
+        destination: message.destination.clone(),
+        interface_id: message.interface_id.clone(),
+        epoch: message.epoch,
+        changes: Some(changes),
+    };
+    retry_transient(|| admin.track_replies(request.clone())).await
 }
 
 /// Retries a call with backoff until it succeeds or is refused permanently. A quarantine counts as permanent, and a

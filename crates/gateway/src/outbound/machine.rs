@@ -25,6 +25,7 @@ mod flights;
 mod interfaces;
 mod invariants;
 mod pool_limit;
+mod presumed;
 mod receiver;
 mod replies;
 mod rows;
@@ -35,12 +36,13 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use ordo_client::proto::{ReplyQuery, TrackRepliesRequest};
+use ordo_client::proto::{AwaitedReply, AwaitingMessage, ReplyQuery, TrackRepliesRequest};
 use ordo_client::{Answer, Position, ReceiverReply};
 use slab::Slab;
 use tokio::time::Instant;
 
 use self::pool_limit::PoolLimit;
+use self::presumed::PresumedDeliveries;
 use self::receiver::ReceiverProfile;
 use self::rows::RowIndex;
 use self::tables::{ConnectionRank, ConnectionRow, InterfaceDelivery, SendRow};
@@ -78,6 +80,19 @@ impl DeliveryJob {
         (self.position, self.edits) == (other.position, other.edits)
             && self.header.to.destination == other.header.to.destination
     }
+
+    /// Describes the message as the cluster lists it while it awaits a reply.
+    fn awaiting(&self, interface: &str, awaited: Option<AwaitedReply>) -> AwaitingMessage {
+        AwaitingMessage {
+            interface: interface.to_owned(),
+            interface_id: self.position.interface_id.as_bytes().to_vec().into(),
+            destination: self.header.to.destination.clone(),
+            sequence: self.position.sequence,
+            epoch: self.epoch,
+            awaited,
+            ..Default::default()
+        }
+    }
 }
 
 /// An action that the state machine asks its driver to carry out.
@@ -103,6 +118,8 @@ pub(super) enum SendAction {
     /// Drop the driver's handles for the interface, which the state machine has removed from its table.
     Forget(InterfaceId),
     Track(TrackRepliesRequest),
+    /// Tell the cluster that the reply to a delivered message is overdue, unless that reply has arrived elsewhere.
+    Overdue(AwaitingMessage),
     Late(Box<LateReply>),
     /// Ask the cluster to which other messages an ambiguous reply may refer. The number identifies the lookup, so that
     /// a stale result can be ignored.
@@ -114,6 +131,8 @@ pub(super) enum SendAction {
 enum RowId {
     Interface(InterfaceId),
     Connection(ConnectionId),
+    /// The list of [presumed] deliveries, which is examined as a whole.
+    Presumed,
 }
 
 /// The delivery state of one receiver: its interfaces, its connections, and what is known about it.
@@ -131,6 +150,7 @@ pub(super) struct SendMachine {
     rows: RowIndex,
     connections: BTreeMap<ConnectionId, ConnectionRow>,
     receiver: ReceiverProfile,
+    presumed: PresumedDeliveries,
     address: Arc<AddressState>,
     /// The interfaces that wait for any connection.
     queue: VecDeque<InterfaceId>,
@@ -183,6 +203,7 @@ impl SendMachine {
             now,
             address,
             receiver: ReceiverProfile::default(),
+            presumed: PresumedDeliveries::default(),
             interfaces: Slab::new(),
             rows: RowIndex::default(),
             connections: BTreeMap::new(),
@@ -218,10 +239,14 @@ impl SendMachine {
                 Some(RowId::Interface(id)) if !self.interfaces.contains(id) => {}
                 Some(RowId::Interface(id)) => self.examine_interface(id),
                 Some(RowId::Connection(id)) => self.examine_connection(id),
+                Some(RowId::Presumed) => self.examine_presumed(),
                 None if self.dispatch() => {}
                 None if self.is_sweep_due() => self.sweep(),
                 None => break,
             }
+        }
+        if self.has_stopped() {
+            self.examine_presumed();
         }
         if cfg!(debug_assertions) {
             self.check_invariants();

@@ -14,7 +14,7 @@ use ordo_client::{
 };
 use ordo_wire::phrases::gateway::{CUT_OFF, REVOKED};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::dial::ReceiverDialer;
@@ -22,7 +22,7 @@ use super::directory::{
     DiscoveryEvent, discover_interfaces, resume_suspended, subscription_options,
 };
 use super::header::OutgoingHeader;
-use super::late_replies::{LateReplies, retry_transient};
+use super::late_replies::{LateReplies, mark_overdue, retry_transient};
 use super::machine::{ConnectionId, DeliveryJob, InterfaceId, SendAction, SendId, SendMachine};
 use super::resubscribe::ResubscribeBackoff;
 use super::socket::{Socket, SocketEvent};
@@ -35,6 +35,8 @@ use crate::metrics::{Direction, Metrics, WaitGaugeGuard};
 const EVENTS_MAX: usize = 256;
 /// Maximum number of concurrent calls to the cluster for one receiver.
 const CALLS_MAX: usize = 32;
+/// Time for which a gateway that has closed its connections waits for the next of its remaining calls to the cluster.
+const LAST_CALL_WAIT: Duration = Duration::from_secs(1);
 
 /// The handles and settings that all `[[send]]` tasks of a gateway share.
 #[derive(Clone)]
@@ -182,6 +184,16 @@ impl MllpSender {
                 timer.set(sleep_until(at).fuse());
             }
             driver.carry_out();
+        }
+        while let Ok(Some(_)) = timeout(LAST_CALL_WAIT, driver.calls.next()).await
+            && !shared.abort.is_cancelled()
+        {}
+        if !driver.calls.is_empty() {
+            tracing::warn!(
+                address = self.tcp.address,
+                calls = driver.calls.len(),
+                "stopping with unfinished calls to the cluster; a missing reply may not be listed as overdue"
+            );
         }
     }
 }
@@ -413,6 +425,12 @@ impl<'a> SendDriver<'a> {
                 SendAction::Track(request) => {
                     let track = move || shared.admin.track_replies(request.clone());
                     self.call("record what a receiver owes", retry_transient(track));
+                }
+                SendAction::Overdue(message) => {
+                    self.call(
+                        "record an overdue reply",
+                        mark_overdue(&shared.admin, message),
+                    );
                 }
                 SendAction::FindRivals(id, question, query) => {
                     let permit = self.call_permits.acquire();

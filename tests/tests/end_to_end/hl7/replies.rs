@@ -429,3 +429,57 @@ async fn a_message_that_is_too_large_for_either_limit_shows_in_the_status() {
     assert_eq!(send("A", 2_000).await, "AA");
     gateway.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_from_before_a_receiver_first_replies_are_overdue_unless_they_had_a_reply() {
+    let shell = Shell::new().await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    let producer = cluster.producer().start().unwrap();
+    let lab = ScriptedLab::start(|order| match order.control_id.as_str() {
+        "unasked-1" => vec![],
+        id if id.starts_with("committed") => vec![reply_to(id, "CA", "")],
+        id => vec![reply_to(id, "AA", "")],
+    });
+    let lab = lab.await.unwrap();
+    shell.ok("ordo interface create RAD").await;
+    let settings = format!(
+        "[[listen]]\naddress = '127.0.0.1:0'\ninterface = 'replies'\n[[send]]\ninterface = 'RAD'\naddress = '{}'\n",
+        lab.address()
+    );
+    shell.ok("ordo interface create replies").await;
+    let gateway = gateway(&shell.nodes, &settings).await.unwrap();
+    let deliver = async |id: &str, modes: &str| {
+        let order = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|{id}|P|2.5|||{modes}\r");
+        let sequence = producer
+            .send("RAD", Message::new(order))
+            .await
+            .unwrap()
+            .sequence;
+        eventually(id, async || {
+            let interface = admin.get_interface("RAD").await.ok()?;
+            (interface.destinations[0].checkpoint == sequence).then_some(())
+        })
+        .await;
+    };
+    deliver("unasked-1", "NE|NE").await;
+    deliver("committed-1", "AL|AL").await;
+    deliver("committed-2", "AL|AL").await;
+    let reply = "MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ACK|A|P|2.5|||AL|NE\rMSA|AA|committed-2\r";
+    let mut sender = Sender::connect(gateway.listening()[0]).await.unwrap();
+    sender.send(&reply.into()).await.unwrap();
+    // The habit reaches the cluster with the first delivery after a reply, which may come after the silence.
+    let sent = std::cell::Cell::new(1);
+    eventually("both habits to be learned", async || {
+        sent.update(|count| count + 1);
+        deliver(&format!("unasked-{}", sent.get()), "NE|NE").await;
+        let habits = admin.get_interface("RAD").await.ok()?.destinations[0].habits?;
+        habits.answers_unasked.and(habits.replies_later)
+    })
+    .await;
+    // A gateway that stops does not wait for the deadlines.
+    gateway.shutdown().await;
+    shell
+        .until("ordo why RAD | grep 'replies are overdue: #1, #2$'")
+        .await;
+}

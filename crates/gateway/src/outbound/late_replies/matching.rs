@@ -42,7 +42,7 @@ fn awaited_reply_of(message: &AwaitingMessage) -> AwaitedReply {
     message.awaited.unwrap_or_default()
 }
 
-fn is_same(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
+pub(super) fn is_same(one: &AwaitingMessage, other: &AwaitingMessage) -> bool {
     is_same_destination(one, other) && one.sequence == other.sequence
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ordo_client::proto::{
     AwaitingMessage, AwaitingMessages, NoteDeliveryRequest, ReceiverHabits, ReplyChanges,
-    TrackRepliesRequest,
 };
 use ordo_client::{CallError, Cluster, Reason};
 use tokio::sync::{Semaphore, broadcast, mpsc};
@@ -17,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::matching::{LOOKUPS_MAX, LOOKUPS_SETTLED, MatchResult, WaitChange, count_reply, covers};
 use super::{
     BROADCAST_MAX, LateReplies, LateReply, PAUSE_MAX, PAUSE_MIN, QUEUED_BYTES_MAX, QueuedReply,
-    ReplySource, retry_transient,
+    ReplySource, retry_transient, track,
 };
 use crate::backoff::Backoff;
 use crate::config::SendConfig;
@@ -264,7 +263,9 @@ impl Reporter {
                 }
                 WaitChange::Closed | WaitChange::Unchanged => continue,
             }
-            self.track(message, changes).await;
+            if let Err(error) = track(&self.cluster.admin(), message, changes).await {
+                tracing::warn!(interface = message.interface, sequence = message.sequence, %error, "could not record that a reply has come");
+            }
         }
     }
 
@@ -298,20 +299,6 @@ impl Reporter {
             );
         }
         Ok(())
-    }
-
-    async fn track(&self, message: &AwaitingMessage, changes: ReplyChanges) {
-        let request = TrackRepliesRequest {
-            interface: message.interface.clone(),
-            destination: message.destination.clone(),
-            interface_id: message.interface_id.clone(),
-            epoch: message.epoch,
-            changes: Some(changes),
-        };
-        let admin = self.cluster.admin();
-        if let Err(error) = retry_transient(|| admin.track_replies(request.clone())).await {
-            tracing::warn!(interface = message.interface, sequence = message.sequence, %error, "could not record that a reply has come");
-        }
     }
 
     /// Logs a rejection that could not be recorded for any message, counts it at the destination, and stores the reply

@@ -88,6 +88,7 @@ impl SendMachine {
         if !may_be_unfiled {
             return;
         }
+        self.remember_if_presumed(id, &flight, outcome, awaited);
         let is_requested = awaited.is_some_and(|awaited| awaited.due_after_ms > 0);
         let expects = if is_requested && self.replies_later(&job.header.to) {
             self.interfaces[id].replies_due_at = Some(self.now + self.limits.ack_max);

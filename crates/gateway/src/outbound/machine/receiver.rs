@@ -86,6 +86,7 @@ impl SendMachine {
             self.receiver.has_reply_wait_expired &= before.replies_later == learned.replies_later;
             let shared = &self.address.habits;
             shared.send_modify(|shared| *shared = merged_habits(*shared, learned));
+            self.postpone_presumed();
         }
     }
 

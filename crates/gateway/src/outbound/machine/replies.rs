@@ -5,7 +5,7 @@
 use std::mem::replace;
 use std::sync::Arc;
 
-use ordo_client::proto::{AwaitingMessage, ReceiverHabits};
+use ordo_client::proto::ReceiverHabits;
 use ordo_hl7::ack::{AckError, AckVerdict};
 use ordo_hl7::msh::is_blank;
 
@@ -79,6 +79,9 @@ impl SendMachine {
                     None => "the receiver sent a reply before any message".to_owned(),
                 };
                 self.ignore_frame(id, why);
+            }
+            if places.is_empty() {
+                self.confirm_presumed_by_id(id, &reply);
             }
             self.pass_on(id, reply, None);
         }
@@ -424,16 +427,10 @@ impl SendMachine {
         let owner = sent.interface;
         let is_last = is_news && !reply.only_commits();
         let position = sent.job.position;
+        let flight = sent.flight;
+        let awaited = if is_last { sent.awaited.take() } else { None };
         let hint = MatchHint {
-            message: AwaitingMessage {
-                interface: self.interfaces[owner].name.to_string(),
-                interface_id: position.interface_id.as_bytes().to_vec().into(),
-                destination: sent.job.header.to.destination.clone(),
-                sequence: position.sequence,
-                epoch: sent.job.epoch,
-                awaited: if is_last { sent.awaited.take() } else { None },
-                ..Default::default()
-            },
+            message: sent.job.awaiting(&self.interfaces[owner].name, awaited),
             addressee: sent.is_addressed.then_some(sent.job.header.sender_hash),
             evidence,
             adds_to_history: is_news,
@@ -466,6 +463,7 @@ impl SendMachine {
                 ..Default::default()
             });
         }
+        self.confirm_presumed(flight);
         let binding = self.interfaces[owner].binding;
         if is_last && binding.is_some_and(|binding| binding.sequence == position.sequence) {
             self.unbind(owner);

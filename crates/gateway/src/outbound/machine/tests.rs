@@ -6,6 +6,7 @@ use ordo_client::proto::{ReceiverHabits, RelayUpdate};
 use ordo_client::{GrantState, Uuid};
 
 mod pool_limit;
+mod presumed;
 mod sends;
 mod waits;
 
@@ -33,6 +34,8 @@ struct Script {
     is_network_up: bool,
     /// The seconds of each `unavailable`.
     pauses: Vec<u64>,
+    /// The sequences of the presumed deliveries whose replies were reported as overdue.
+    overdue: Vec<u64>,
     /// The last connection that was dialed, and the last reason for a delay.
     dialed: ConnectionId,
     delay: String,
@@ -70,6 +73,7 @@ impl Script {
             needs_evidence: false,
             is_network_up: true,
             pauses: Vec::new(),
+            overdue: Vec::new(),
             dialed: 0,
             delay: String::new(),
         };
@@ -140,6 +144,10 @@ impl Script {
                     "missing"
                 }
                 SendAction::Track(..) => continue,
+                SendAction::Overdue(message) => {
+                    self.overdue.push(message.sequence);
+                    continue;
+                }
                 SendAction::FindRivals(id, question, _) => {
                     self.machine.on_rivals_found(id, question, &self.rivals);
                     continue;
