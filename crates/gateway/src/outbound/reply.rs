@@ -72,6 +72,13 @@ impl MllpReply {
         }
     }
 
+    /// Returns true if MSA-2 is the message's control id, perhaps padded or truncated.
+    pub(super) fn may_name(&self, header: &OutgoingHeader) -> bool {
+        let msa_2 = self.ack.control_id.trim_ascii();
+        matches_leniently(msa_2, &header.id)
+            || (header.to.matching != ReplyMatching::Strict && msa_2 == header.first_component())
+    }
+
     pub(super) fn is_of_application(&self) -> bool {
         self.ack.code.as_str().starts_with('A')
     }

@@ -15,7 +15,7 @@ use super::tables::{Flight, WriteOutcome};
 use super::{ConnectionId, DeliveryJob, InterfaceId, RowId, SendAction, SendMachine};
 use crate::config::ReplyPolicy;
 use crate::outbound::header::{ApplicationReplyMode, OutgoingHeader};
-use crate::outbound::reply::{MllpReply, matches_leniently};
+use crate::outbound::reply::MllpReply;
 
 /// Maximum number of presumed deliveries that are remembered for a receiver. A receiver that really sends no such
 /// replies keeps the list full.
@@ -103,12 +103,10 @@ impl SendMachine {
     /// Handles a reply that matches none of a connection's recent messages. A receiver that has hung may be answering
     /// an older one, which its silence had settled.
     pub(super) fn confirm_presumed_by_id(&mut self, id: ConnectionId, reply: &MllpReply) {
-        let msa_2 = reply.ack.control_id.trim_ascii();
         let found = self.presumed.by_flight.iter().find(|(_, delivery)| {
-            let header = &delivery.job.header;
             delivery.connection == id
                 && delivery.outcome == WriteOutcome::Silent
-                && (matches_leniently(msa_2, &header.id) || msa_2 == header.first_component())
+                && reply.may_name(&delivery.job.header)
         });
         if let Some((&flight, delivery)) = found {
             let header = delivery.job.header.clone();

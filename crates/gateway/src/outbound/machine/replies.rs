@@ -97,14 +97,10 @@ impl SendMachine {
             && let Ok(reply) = MllpReply::read(frame, to.charset)
             && reply.verdict(to) != AckVerdict::Accept
         {
-            let is_named = |sent: &WrittenMessage| {
-                matches_leniently(&reply.ack.control_id, &sent.job.header.id)
-            };
+            let is_named = |sent: &WrittenMessage| reply.may_name(&sent.job.header);
             let is_rival =
                 |earlier: &WrittenMessage| earlier.may_get_late_reply() && is_named(earlier);
-            let is_cut = to.matching != ReplyMatching::Strict
-                && sent.job.header.first_component() == reply.ack.control_id.trim_ascii();
-            let is_meant = is_named(sent) || is_cut || to.matching == ReplyMatching::Any;
+            let is_meant = is_named(sent) || to.matching == ReplyMatching::Any;
             if is_meant && !connection.recent.iter().any(is_rival) {
                 let owner = sent.interface;
                 self.connection(id).answered_through = sent.flight;
