@@ -32,3 +32,4 @@ mod tls;
 mod webhook;
 
 pub use inbound::{control_id_of, patient_of};
+pub use tcp::has_queued_output;

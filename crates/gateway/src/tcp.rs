@@ -45,21 +45,22 @@ impl TcpControl for SharedSocket {
     }
 }
 
-#[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "no library in use offers SIOCOUTQ or TCP_INFO")]
-fn transmission(socket: &impl AsRawFd) -> Transmission {
-    let mut unacknowledged_bytes: libc::c_int = 0;
+/// Returns true if a socket holds written bytes that its TCP peer has not acknowledged, or that its local peer has not
+/// read. Returns false where the kernel cannot tell, as under gVisor and on other systems than Linux.
+#[allow(unsafe_code, reason = "no library in use offers SIOCOUTQ")]
+pub fn has_queued_output(socket: &impl AsRawFd) -> bool {
+    let mut bytes: libc::c_int = 0;
     // SAFETY: the descriptor is open, and `TIOCOUTQ` writes exactly one `int`.
-    let result = unsafe {
-        libc::ioctl(
-            socket.as_raw_fd(),
-            libc::TIOCOUTQ,
-            &raw mut unacknowledged_bytes,
-        )
-    };
-    // On a connected socket the call fails only if the kernel lacks it, as gVisor does. The bytes then count as
-    // acknowledged, as on other systems, because otherwise silence could never settle a message.
-    if result != 0 || unacknowledged_bytes == 0 {
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    result == 0 && bytes > 0
+}
+
+#[cfg(target_os = "linux")]
+#[allow(unsafe_code, reason = "no library in use offers TCP_INFO")]
+fn transmission(socket: &impl AsRawFd) -> Transmission {
+    // Where the kernel cannot tell, the bytes count as acknowledged, because otherwise silence could never settle a
+    // message.
+    if !has_queued_output(socket) {
         return Transmission::Acknowledged;
     }
     // SAFETY: the structure consists only of integers, so all zeros is a valid value.

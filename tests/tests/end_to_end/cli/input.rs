@@ -72,6 +72,11 @@ async fn what_the_reader_of_a_pipe_has_not_taken_goes_to_the_next_consumer() {
     for _ in 0..4 {
         shell.ok("ordo consume I | sleep 0.2").await;
     }
+    let into_socket = r#"python3 -c 'import socket, subprocess
+ours, its = socket.socketpair()
+child = subprocess.Popen(["ordo", "consume", "I"], stdout=its)
+ours.recv(1, socket.MSG_PEEK); ours.close(); print(child.wait())'"#;
+    assert_eq!(shell.ok(into_socket).await, "1\n");
     for order in 1..=5 {
         let taken = shell
             .ok("ordo consume I | { read -r first; echo $first; }")

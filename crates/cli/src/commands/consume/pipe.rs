@@ -3,8 +3,10 @@
 
 use std::io;
 use std::os::fd::AsFd as _;
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
+use ordo_gateway::has_queued_output;
 use rustix::fs::{FileType, fstat};
 use rustix::io::ioctl_fionread;
 use tokio::io::Interest;
@@ -15,25 +17,30 @@ const YIELD_FOR: Duration = Duration::from_micros(500);
 /// Maximum pause between two checks. No event announces that a pipe is empty.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// Standard output, if that is a pipe.
-pub(super) struct OutputPipe(Sender);
+/// Standard output, if another process reads it.
+pub(super) enum OutputPipe {
+    Pipe(Sender),
+    /// A Unix socket, which Node.js and some shells give a child process as its pipe.
+    Socket(UnixStream),
+}
 
 impl OutputPipe {
-    /// Returns `None` if standard output is not a pipe.
+    /// Returns `None` if standard output is neither a pipe nor a Unix socket.
     pub(super) fn open() -> io::Result<Option<Self>> {
-        if FileType::from_raw_mode(fstat(io::stdout())?.st_mode) != FileType::Fifo {
-            return Ok(None);
+        // The descriptor stays blocking, because nothing is written through this handle.
+        let output = io::stdout().as_fd().try_clone_to_owned()?;
+        if FileType::from_raw_mode(fstat(&output)?.st_mode) == FileType::Fifo {
+            return Ok(Some(Self::Pipe(Sender::from_owned_fd_unchecked(output)?)));
         }
-        // The pipe stays blocking, because nothing is written through this handle.
-        let pipe = Sender::from_owned_fd_unchecked(io::stdout().as_fd().try_clone_to_owned()?)?;
-        Ok(Some(Self(pipe)))
+        let socket = UnixStream::from(output);
+        Ok(socket.local_addr().is_ok().then_some(Self::Socket(socket)))
     }
 
-    /// Waits until the pipe is empty. Fails with a broken pipe if its reader ends before that.
+    /// Waits until the reader has taken everything. Fails with a broken pipe if it ends before that.
     pub(super) async fn drained(&self) -> io::Result<()> {
         let began = Instant::now();
         let mut has_ended = false;
-        while ioctl_fionread(&self.0)? > 0 {
+        while self.has_unread_bytes()? {
             let waited = began.elapsed();
             if has_ended {
                 return Err(io::ErrorKind::BrokenPipe.into());
@@ -41,10 +48,30 @@ impl OutputPipe {
                 std::thread::yield_now();
             } else {
                 let pause = (waited / 4).min(PAUSE_MAX);
-                let ended = tokio::time::timeout(pause, self.0.ready(Interest::ERROR));
-                has_ended = ended.await.is_ok();
+                has_ended = tokio::time::timeout(pause, self.reader_ended())
+                    .await
+                    .is_ok();
             }
         }
         Ok(())
+    }
+
+    fn has_unread_bytes(&self) -> io::Result<bool> {
+        match self {
+            Self::Pipe(pipe) => Ok(ioctl_fionread(pipe)? > 0),
+            Self::Socket(socket) if has_queued_output(socket) => Ok(true),
+            // When the reader ends, the kernel sets this error and drops the bytes that it has left.
+            Self::Socket(socket) => match socket.take_error()? {
+                Some(_) => Err(io::ErrorKind::BrokenPipe.into()),
+                None => Ok(false),
+            },
+        }
+    }
+
+    async fn reader_ended(&self) {
+        match self {
+            Self::Pipe(pipe) => drop(pipe.ready(Interest::ERROR).await),
+            Self::Socket(_) => std::future::pending().await,
+        }
     }
 }
