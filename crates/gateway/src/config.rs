@@ -20,8 +20,8 @@
 //! interface = "RAD"                # or "in/*": every interface with that prefix
 //! destination = "default"
 //! address = "127.0.0.1:2576"
-//! match = "strict"                 # MSA-2 is MSH-10; "lenient": cut to 20 characters, blanks around it, empty where
-//!                                  # unambiguous, MSA-1 in lower case; "any": only MSA-1 is checked
+//! # match = "lenient"              # MSA-2 may be empty; "any": only MSA-1 is checked; "strict": MSA-2 is MSH-10.
+//!                                  # Default: it may be padded, or cut if that fits only one message
 //! # await = "commit"               # CA completes a delivery; "application": AA, AE or AR. Default: per MSH-15/16
 //! # on_ae = "retry"                # what AE and CE mean: "retry", "reject" or "unavailable"
 //! # on_ar = "reject"               # same for AR and CR; default "unavailable" for error 206 or 207, else "reject"
@@ -386,7 +386,7 @@ pub struct SendConfig {
     pub on_ar: Option<OnReply>,
     /// Whether a connection stays open between messages.
     pub connection: ConnectionUse,
-    /// How the interfaces that match this receiver's name prefix share connections to the receiver.
+    /// How interfaces share connections to the receiver.
     pub connections: Connections,
     /// TLS settings for the connections to the receiver; `None` for plaintext.
     pub tls: Option<SendTls>,
@@ -396,26 +396,6 @@ pub struct SendConfig {
 }
 
 impl SendConfig {
-    /// Returns the configuration keys about the receiver's reply behavior that apply but are not set, so that the
-    /// gateway has to learn or guess their values.
-    #[must_use]
-    pub fn guessed_keys(&self) -> Vec<&'static str> {
-        let may_commit = self.application_replies != Some(false);
-        let may_reply = self.webhook.is_none() && self.replies != Some(ReplyPolicy::Never);
-        [
-            ("replies", self.replies.is_none()),
-            ("application_replies", self.application_replies.is_none()),
-            (
-                "files_in_commit_order",
-                may_commit && self.files_in_commit_order.is_none(),
-            ),
-            ("answers", self.answers.is_none()),
-        ]
-        .into_iter()
-        .filter_map(|(key, is_guessed)| (may_reply && is_guessed).then_some(key))
-        .collect()
-    }
-
     /// Returns the prefix if `interface` ends in `*`, and `None` for a single interface.
     #[must_use]
     pub fn prefix(&self) -> Option<&str> {
@@ -427,11 +407,15 @@ impl SendConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplyMatching {
-    /// The reply's MSA-2 must equal the message's MSH-10, byte for byte.
+    /// The reply's MSA-2 may be MSH-10 padded differently, or truncated to 20 characters or to its first component if
+    /// that fits only one message. MSA-1 may be in lower case. This applies if `match` is not set.
     #[default]
+    #[serde(skip)]
+    Unambiguous,
+    /// The reply's MSA-2 must equal the message's MSH-10, byte for byte.
     Strict,
-    /// The reply's MSA-2 may also be MSH-10 truncated to 20 characters or to its first component, or padded
-    /// differently, or empty if the reply can refer to only one message. MSA-1 may be in lower case.
+    /// The reply's MSA-2 may also be empty if the reply can refer to only one message, and the receiver is expected to
+    /// truncate control ids from the start.
     Lenient,
     /// The reply's MSA-2 need not match the message's MSH-10. A reply that names no message is accepted if it can refer
     /// to only one message.
@@ -486,7 +470,8 @@ pub enum ConnectionUse {
     PerMessage,
 }
 
-/// How the interfaces of one `[[send]]` share connections to the receiver.
+/// How interfaces share connections to a receiver. The largest pool of any `[[send]]` with the same address and TLS
+/// settings applies to them all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Connections {

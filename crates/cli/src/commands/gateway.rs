@@ -134,17 +134,6 @@ async fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     }
     let endpoints = config.endpoints();
     text.extend(endpoints.iter().map(|endpoint| format!("\n  {endpoint}")));
-    let mut guessed = Vec::new();
-    for (index, table) in config.send.iter().enumerate() {
-        let keys = table.guessed_keys();
-        if !keys.is_empty() {
-            text += &format!(
-                "\nnote: send[{index}] leaves these to guessing: {}",
-                keys.join(", ")
-            );
-        }
-        guessed.extend(keys.iter().map(|key| format!("send[{index}].{key}")));
-    }
     text.extend(
         warnings
             .iter()
@@ -165,7 +154,6 @@ async fn check(global: &Global, args: &CheckArgs) -> Result<()> {
         "send": send,
         "stage": stage,
         "endpoints": endpoints,
-        "guessed": guessed,
         "warnings": warnings,
     });
     Output::new(global.output).done(&text, &object)

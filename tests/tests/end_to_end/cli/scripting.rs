@@ -162,18 +162,6 @@ async fn a_gateways_configuration_is_checked_without_a_gateway() {
     fails(&shell, check, 2, &[wrong]).await;
     shell.write("gateway.toml", &fine);
     shell.ok(check).await;
-    let send = "[[send]]\ninterface = 'X'\naddress = '127.0.0.1:1'\nreplies = 'always'\napplication_replies = false";
-    shell.write(
-        "guessing.toml",
-        &format!("cluster = ['127.0.0.1:2']\n{send}"),
-    );
-    shell
-        .says(
-            "ordo gateway check --config guessing.toml",
-            0,
-            "send[0] leaves these to guessing: answers",
-        )
-        .await;
     assert!(!state.exists(), "nothing is changed");
 }
 
