@@ -8,7 +8,7 @@
 //! interface = "RAD"
 //! batch = "refuse"                 # several messages in one frame: "refuse" or "split"
 //! identity = "control_id"          # the fields by which a duplicate is recognized
-//! ignored = []                     # fields that may differ in a duplicate, such as "MSH-7"
+//! # ignored = ["MSH-7"]            # fields that may differ in a duplicate
 //! sequence_numbers = false         # MSH-13 is ignored
 //! reply_codes = "common"           # AE: send it again, AR: change it; "standard": the other way round, as HL7 defines
 //! # headers = ["MSH-10"]            # fields that are copied into message headers, for searching
@@ -30,7 +30,7 @@
 //! # charset = "ISO IR87"           # for messages whose MSH-18 names none, like the listener's `charset`
 //!
 //! [inbound]                        # all values from here on are the defaults
-//! connections = 100                # on each address
+//! # connections = 1000             # on each address; by default fewer if file descriptors are scarce
 //! payload_bytes = 1048576
 //! idle_ms = 3600000                # a connection is closed if no frame begins for this long
 //! frame_ms = 30000                 # time limit for receiving one frame
@@ -96,7 +96,8 @@
 //! - `identity`: how a message is recognized when it is sent again: `"control_id"` (MSH-3, MSH-4 and MSH-10),
 //!   `"control_id_and_time"` (MSH-7, too), `"content"` (the whole message except the ignored fields) or `"none"` (every
 //!   message is new). A message without MSH-10 is always refused, because no reply could refer to it.
-//! - `ignored`: fields in which a duplicate may differ from the first message without being a conflict.
+//! - `ignored`: fields in which a duplicate may differ from the first message without being a conflict. Default:
+//!   MSH-7 if `identity` is `"control_id"`, and otherwise none.
 //! - `sequence_numbers`: whether HL7's sequence number protocol is used. Enable this only if the sender uses the
 //!   protocol too: a message whose MSH-13 is 0 or -1 is then not stored, and a message with an unexpected number is
 //!   refused.
@@ -218,8 +219,9 @@ pub struct MessageConfig {
     pub batch: BatchPolicy,
     /// The parts of a message by which a duplicate is recognized.
     pub identity: MessageIdentity,
-    /// Fields that may differ between a message and its duplicate without causing a conflict.
-    pub ignored: Vec<FieldName>,
+    /// Fields that may differ between a message and its duplicate without causing a conflict. With `None`, MSH-7 may
+    /// differ if the identity is the control id.
+    pub ignored: Option<Vec<FieldName>>,
     /// Whether HL7's sequence number protocol (MSH-13 and MSA-4) is used.
     pub sequence_numbers: bool,
     /// Where a message's key comes from.
@@ -248,8 +250,11 @@ pub enum KeySource {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListenerReplies {
-    /// The listener replies only to messages whose MSH-15, MSH-16 and message type ask for a reply.
+    /// The listener replies to messages that ask for it, and to a sender that repeats a message and then waits.
     #[default]
+    #[serde(skip)]
+    AsAwaited,
+    /// The listener replies only to messages whose MSH-15, MSH-16 and message type ask for a reply.
     AsRequested,
     /// The listener replies to every message. A message that asks for no reply gets AA, AE or AR.
     Always,
@@ -499,12 +504,12 @@ impl Connections {
 /// Limits and timeouts for incoming MLLP connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboundConfig {
-    /// Maximum number of concurrent connections to one listening address. At the limit, an idle connection is closed to
-    /// make room for a new one.
-    pub connections: usize,
+    /// Maximum number of concurrent connections to one listening address; `None` to derive it from the limit of file
+    /// descriptors.
+    pub connections: Option<usize>,
     /// Maximum size of a message, in bytes.
     pub payload_bytes: usize,
-    /// Idle timeout of a connection.
+    /// Idle timeout of a connection, unless its sender has asked for no reply.
     pub idle: Duration,
     /// Timeout for receiving a frame, from the first byte to the last.
     pub frame: Duration,
@@ -590,7 +595,7 @@ impl Default for GatewayConfig {
 impl Default for InboundConfig {
     fn default() -> Self {
         Self {
-            connections: 100,
+            connections: None,
             payload_bytes: PAYLOAD_BYTES_MAX,
             idle: Duration::from_secs(60 * 60),
             frame: Duration::from_secs(30),

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::mllp::{FrameError, MllpCodec, MllpError};
+use crate::mllp::{FrameError, MllpCodec, MllpError, START_OF_FRAME};
 
 /// Space reserved in the buffer for one read, in bytes.
 const READ_BYTES: usize = 8 * 1024;
@@ -245,13 +245,32 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
     /// the future never completes.
     pub(crate) async fn wait_for_eof(&mut self) -> io::Result<()> {
         while !self.is_eof {
-            if self.buffer.len() >= PREFETCH_BYTES_MAX {
-                return std::future::pending().await;
-            }
-            self.buffer.reserve(READ_BYTES);
-            self.is_eof = read_some(&mut self.stream, &mut self.buffer).await? == 0;
-            self.received_at = Instant::now();
+            self.prefetch().await?;
         }
+        Ok(())
+    }
+
+    /// Returns true if another frame has begun, or begins within `limit`.
+    pub(crate) async fn begins_frame_within(&mut self, limit: Duration) -> bool {
+        let begins = async {
+            while !self.buffer.contains(&START_OF_FRAME) {
+                if self.is_eof || self.prefetch().await.is_err() {
+                    return false;
+                }
+            }
+            true
+        };
+        timeout(limit, begins).await.unwrap_or(false)
+    }
+
+    /// Reads more bytes into the buffer without decoding them. Never completes if the buffer is at its limit.
+    async fn prefetch(&mut self) -> io::Result<()> {
+        if self.buffer.len() >= PREFETCH_BYTES_MAX {
+            return std::future::pending().await;
+        }
+        self.buffer.reserve(READ_BYTES);
+        self.is_eof = read_some(&mut self.stream, &mut self.buffer).await? == 0;
+        self.received_at = Instant::now();
         Ok(())
     }
 

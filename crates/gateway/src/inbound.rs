@@ -22,7 +22,8 @@
 //! the message has had to wait and a later message has overtaken it.
 //!
 //! The replies to a frame also wait for a stage with `on_reject = final` (see [`stage_wait`]). A
-//! duplicate is refused as long as the first copy's final rejection stands (see [`verdicts`]).
+//! duplicate is refused as long as the first copy's final rejection stands (see [`verdicts`]). A sender that waits for
+//! a reply without requesting one gets it too (see [`unrequested`]).
 //!
 //! # Refusals
 //! A well-framed payload is rejected if it is not an HL7 message, or if it contains several messages and the listener
@@ -37,9 +38,9 @@
 //!   is complete.
 //! - A frame does not end in time.
 //! - The connection has been idle for an hour, or for a second if another connection needs its slot (see
-//!   [`connection_limiter`]).
+//!   [`connection_limiter`]), and all its messages have asked for replies.
 //! - The peer does not read its reply.
-//! - The connection is new and exceeds the limit, and no other connection is idle.
+//! - The connection is new and exceeds the limit, and all others are busy with messages that ask for replies.
 
 mod answer;
 mod arrival;
@@ -54,6 +55,7 @@ mod route;
 mod stage_wait;
 mod stall;
 mod troubles;
+mod unrequested;
 mod verdicts;
 
 use std::net::SocketAddr;
@@ -83,6 +85,7 @@ pub(crate) use self::stage_wait::{StageWait, WAITING_CALLS_MAX};
 use self::connection_limiter::ConnectionSlot;
 
 use self::arrival::FrameArrival;
+use self::unrequested::UnrequestedReplies;
 use crate::config::{InboundConfig, MessageConfig};
 use crate::connection::{MllpConnection, ReadError, WriteError};
 use crate::denials::DenialTracker;
@@ -99,6 +102,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Interval at which a full listener polls for a free connection slot.
 const FULL_PAUSE: Duration = Duration::from_millis(2);
+/// Interval at which a connection that waits for a slot is reported as refused.
+const FULL_REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum number of warnings about peers that each listener logs in a [`WARNINGS_PERIOD`]. Further warnings are only
 /// counted, and the count is logged.
@@ -194,15 +199,10 @@ impl<K: IngestSink> InboundListener<K> {
                     continue;
                 }
             };
-            // Wait for a free connection slot instead of closing the new connection, because a sender that asks for no
-            // replies would not notice the close. Further connections wait in the kernel's accept queue, which keeps
-            // their order.
-            while self.limiter.is_full_with_no_reply_sender() && !self.stop.is_cancelled() {
-                sleep(FULL_PAUSE).await;
-            }
+            self.wait_for_slot(peer).await;
             let Some(slot) = self.limiter.acquire() else {
                 self.metrics.refused(&self.interface, "CONNECTIONS");
-                let limit = self.limits.connections;
+                let limit = self.limiter.max;
                 let reason =
                     format!("the listener has {limit} busy connections (inbound.connections)");
                 self.report_refused_connection(peer, None, &reason);
@@ -219,6 +219,27 @@ impl<K: IngestSink> InboundListener<K> {
                     () = inbound.open(stream, peer, &slot) => {}
                 }
             });
+        }
+    }
+
+    /// Waits for a free connection slot if the new connection's sender may be one that asks for no replies, because it
+    /// would not notice a close. Further connections wait in the kernel's accept queue, which keeps their order.
+    async fn wait_for_slot(&self, peer: SocketAddr) {
+        let mut reported_at = Instant::now();
+        while self.limiter.is_full_with_no_reply_sender() && !self.stop.is_cancelled() {
+            sleep(FULL_PAUSE).await;
+            if reported_at.elapsed() >= FULL_REPORT_EVERY {
+                reported_at = Instant::now();
+                let limit = self.limiter.max;
+                let reason = format!(
+                    "none of the listener's {limit} connections can be closed safely, so new ones wait unread; raise \
+                     inbound.connections, and have their messages sent again after the restart"
+                );
+                self.report_refused_connection(peer, None, &reason);
+                if self.warnings.may_warn(&self.interface) {
+                    tracing::warn!(interface = self.interface, %peer, "{reason}");
+                }
+            }
         }
     }
 
@@ -264,6 +285,7 @@ impl<K: IngestSink> InboundListener<K> {
         let mut is_first = true;
         let mut is_unanswered = false;
         let mut idle_max = self.limits.idle;
+        let mut unrequested = UnrequestedReplies::default();
         loop {
             let read = tokio::select! {
                 biased;
@@ -272,11 +294,15 @@ impl<K: IngestSink> InboundListener<K> {
                 () = self.stop.cancelled(), if !(is_unanswered && connection.has_partial_frame()) => break,
                 read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
-            let arrival = FrameArrival::now(peer);
+            let mut arrival = FrameArrival::now(peer);
+            arrival.has_waited = unrequested == UnrequestedReplies::Awaited;
             let replies = match read {
                 Ok(Some(payload)) => {
                     let unanswered = self.no_reply_interface(&payload);
                     is_unanswered = unanswered.is_some();
+                    if is_unanswered {
+                        idle_max = Duration::MAX;
+                    }
                     slot.record_frame(unanswered.as_deref(), payload.len());
                     if std::mem::take(&mut is_first)
                         && let Some(interface) = &unanswered
@@ -307,13 +333,10 @@ impl<K: IngestSink> InboundListener<K> {
                     }
                 }
                 Ok(None) => break,
-                Err(ReadError::Idle) if is_unanswered => {
+                Err(ReadError::Idle) if is_first => {
                     self.metrics.unread_close();
-                    if self.warnings.may_warn(interface) {
-                        tracing::warn!(interface, %peer, "closing an idle connection whose sender asks for no replies; unless it notices that, its next message can be lost: raise inbound.idle_ms and inbound.connections");
-                    }
-                    // Only half-close, so that whatever the sender writes without noticing the close is still read,
-                    // until the listener evicts this connection to make room for another.
+                    // The sender may be one that never reads. Only half-close, so that whatever it writes without
+                    // noticing the close is still read, until the listener evicts this connection.
                     if slot.is_evicted() || !connection.end_writing().await {
                         break;
                     }
@@ -329,7 +352,13 @@ impl<K: IngestSink> InboundListener<K> {
                     return;
                 }
             };
-            for reply in replies {
+            if replies.are_unrequested {
+                unrequested
+                    .offer(&mut connection, &replies.frames, self.limits.frame)
+                    .await;
+                continue;
+            }
+            for reply in replies.frames {
                 if let Err(error) = connection.write(&reply, self.limits.frame).await {
                     self.log_unwritten(peer, &error);
                     return;

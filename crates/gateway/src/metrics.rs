@@ -88,7 +88,7 @@ ordo_server::metrics! {
             "Number of inbound messages whose replies depend on a stage's verdict, by the result of the wait for the stage")]
         stage_waits: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("unread_closes",
-            "Number of idle connections that were closed although their senders ask for no replies, and so may not notice")]
+            "Number of idle connections that were closed before their first message, so that their senders may not notice")]
         unread_closes: Counter,
         #[metric("duplicates", "Number of inbound messages that the cluster recognized as duplicates")]
         duplicates: Family<InterfaceLabel, Counter>,
@@ -257,7 +257,7 @@ impl Metrics {
         self.0.stage_rejections.get_or_create(&labels).inc();
     }
 
-    /// Counts the close of an idle connection whose sender asks for no replies, and so may not notice the close.
+    /// Counts the close of an idle connection whose sender has sent no message yet, and so may not notice the close.
     pub(crate) fn unread_close(&self) {
         self.0.unread_closes.inc();
     }

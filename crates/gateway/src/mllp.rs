@@ -49,6 +49,8 @@ pub const PAYLOAD_BYTES_MAX: usize = ordo_wire::limits::PAYLOAD_BYTES_DEFAULT as
 pub const PADDING_BYTES_MAX: usize = 64;
 /// Maximum number of bytes of a broken frame that are kept for the error reply: many times the size of an MSH segment.
 const REJECTED_BYTES_MAX: usize = 8 * 1024;
+/// The first bytes of a TLS connection: the record type of a handshake, and the major version.
+const TLS_HANDSHAKE: &[u8] = &[0x16, 0x03];
 
 /// Reasons why a stream of bytes is not a sequence of MLLP frames. Offsets count from the first byte of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +65,11 @@ pub enum FrameError {
         /// The offset of the unexpected byte in the connection.
         offset: u64,
     },
+    /// The connection begins like a TLS handshake.
+    #[error(
+        "the peer has begun a TLS handshake, but this end expects plaintext; give the listener a [listen.tls] table, or turn TLS off at the sender"
+    )]
+    Tls,
     /// There are more line ends, blanks and NUL bytes between two frames than allowed.
     #[error("more than {PADDING_BYTES_MAX} bytes of padding between MLLP frames, at byte {offset}")]
     Padding {
@@ -452,6 +459,13 @@ impl Decoder for MllpCodec {
                 return Ok(None);
             }
             self.padding = 0;
+            if self.offset == 0 && src.starts_with(TLS_HANDSHAKE) {
+                self.frame.scanned = TLS_HANDSHAKE.len();
+                return Err(self.fail_permanently(src, FrameError::Tls));
+            }
+            if self.offset == 0 && TLS_HANDSHAKE.starts_with(src) {
+                return Ok(None);
+            }
             match src[0] {
                 START_OF_FRAME => {
                     self.frame.start = Some(0);
@@ -484,7 +498,7 @@ impl Decoder for MllpCodec {
         let start = self.frame.start.unwrap_or_default();
         let error = match (self.frame.fault, self.frame.start) {
             (Some(fault), _) => fault,
-            // The buffer holds only an incomplete byte order mark.
+            // The buffer holds only the first bytes of a byte order mark or of a TLS handshake.
             (None, None) => FrameError::StartExpected {
                 found: src[0],
                 offset: self.offset,

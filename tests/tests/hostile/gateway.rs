@@ -19,7 +19,7 @@ async fn silent_senders_do_not_keep_others_from_a_gateway() {
     let config = GatewayConfig {
         listen: vec![listen],
         inbound: InboundConfig {
-            connections: 20,
+            connections: Some(20),
             ..InboundConfig::default()
         },
         ..GatewayConfig::default()

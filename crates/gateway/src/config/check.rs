@@ -213,7 +213,9 @@ impl GatewayConfig {
         };
         let inbound = &self.inbound;
         let outbound = &self.outbound;
-        number("inbound.connections", inbound.connections, &CONNECTIONS);
+        if let Some(connections) = inbound.connections {
+            number("inbound.connections", connections, &CONNECTIONS);
+        }
         for (i, send) in self.send.iter().enumerate() {
             number(
                 &format!("send[{i}].connections"),

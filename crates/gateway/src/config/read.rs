@@ -257,13 +257,13 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
             None => table.invalid("headers", format!("{name:?}"), HEADERS_ALLOWED),
         }
     }
-    let mut ignored: Vec<String> = Vec::new();
-    table.set("ignored", &mut ignored, IGNORED_ALLOWED);
-    for name in ignored {
+    let ignored: Option<Vec<String>> = table.get("ignored", IGNORED_ALLOWED);
+    messages.ignored = ignored.is_some().then(Vec::new);
+    for name in ignored.into_iter().flatten() {
         match FieldName::parse(&name) {
             // MSH-1 and MSH-2 cannot be ignored, because they define how all other fields are read.
             Some(field) if field.segment != "MSH" || field.number > 2 => {
-                messages.ignored.push(field);
+                messages.ignored.get_or_insert_default().push(field);
             }
             _ => table.invalid("ignored", format!("{name:?}"), IGNORED_ALLOWED),
         }

@@ -100,7 +100,7 @@ fn every_key_is_read() {
         charset: Charset::named(b"ISO IR87"),
         batch: BatchPolicy::Split,
         identity: MessageIdentity::ControlIdAndTime,
-        ignored: names.into(),
+        ignored: Some(names.into()),
         sequence_numbers: true,
         key: KeySource::Field(KeyField::parse("PID-3.1").unwrap()),
         headers: vec![KeyField::parse("MSH-10").unwrap()],
@@ -149,7 +149,7 @@ fn every_key_is_read() {
     assert_eq!(config.send[2].connections, Connections::Shared);
     assert_eq!(config.send[1].connections, Connections::Each);
     let inbound = InboundConfig {
-        connections: 3,
+        connections: Some(3),
         payload_bytes: 4096,
         idle: Duration::from_secs(1),
         frame: Duration::from_millis(200),

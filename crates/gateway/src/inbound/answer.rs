@@ -16,10 +16,9 @@ use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::{Msh, MshError, from_header, is_segment_end};
 use ordo_hl7::time::Hl7Time;
 use tokio::time::{Instant, timeout};
-use uuid::Uuid;
 
 use super::arrival::FrameArrival;
-use super::identity::{canonical, message_id};
+use super::identity::Identity;
 use super::intake::IngestResult;
 use super::key::{headers_of, key_of};
 use super::verdicts::InboundMessageResult;
@@ -33,10 +32,26 @@ use crate::refusals::Refused;
 /// Timeout for reporting an oversized message to the cluster. The reply to the sender waits for that report.
 const OVERSIZE_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The replies to one frame, in order.
+pub(super) struct FrameReplies {
+    pub(super) frames: Vec<Bytes>,
+    /// True if the sender has requested none of them, so that they are written only if it waits.
+    pub(super) are_unrequested: bool,
+}
+
+impl FrameReplies {
+    const fn requested(frames: Vec<Bytes>) -> Self {
+        Self {
+            frames,
+            are_unrequested: false,
+        }
+    }
+}
+
 impl<K: IngestSink> InboundListener<K> {
     /// Submits the messages of a frame to the cluster, and returns the replies in order. If the future is dropped, no
     /// further message is submitted.
-    pub(super) async fn answer(&self, payload: &Bytes, arrival: &FrameArrival) -> Vec<Bytes> {
+    pub(super) async fn answer(&self, payload: &Bytes, arrival: &FrameArrival) -> FrameReplies {
         let peer = arrival.peer;
         let Some(frame) = BatchFrame::open(payload) else {
             return self
@@ -45,7 +60,8 @@ impl<K: IngestSink> InboundListener<K> {
         };
         let Some(text) = frame.refusal(self.messages.batch) else {
             let replies = self.answer_messages(&frame.messages, arrival).await;
-            return self.wrap_replies(&frame, replies);
+            let frames = self.wrap_replies(&frame, replies.frames);
+            return FrameReplies { frames, ..replies };
         };
         self.metrics.frame(&self.interface);
         self.metrics.refused(&self.interface, "BATCH");
@@ -72,7 +88,7 @@ impl<K: IngestSink> InboundListener<K> {
             reply(addressed).into_iter().collect()
         };
         self.store_refused_frame(payload, refused, replies.first());
-        replies
+        FrameReplies::requested(replies)
     }
 
     /// Returns the interface of a frame whose sender expects no reply on success. Returns `None` if the sender expects
@@ -105,7 +121,7 @@ impl<K: IngestSink> InboundListener<K> {
 
     /// Submits the messages of one frame and returns their replies. All messages are submitted before the wait for a
     /// stage begins, so that the stage can process them in parallel.
-    async fn answer_messages(&self, payloads: &[Bytes], arrival: &FrameArrival) -> Vec<Bytes> {
+    async fn answer_messages(&self, payloads: &[Bytes], arrival: &FrameArrival) -> FrameReplies {
         let peer = arrival.peer;
         let mut messages = Vec::with_capacity(payloads.len());
         let mut replies = Vec::with_capacity(payloads.len());
@@ -130,12 +146,33 @@ impl<K: IngestSink> InboundListener<K> {
             }
         }
         self.await_verdicts(payloads, &mut messages).await;
-        for (at, message) in messages.iter().enumerate() {
+        for (at, message) in messages.iter_mut().enumerate() {
             if let Some(outcome) = self.refusal_by_stage(message) {
                 replies[at] = self.reply(&payloads[at], &outcome, message.expected);
+                message.outcome = outcome;
             }
         }
-        replies.into_iter().flatten().collect()
+        let requested: Vec<_> = replies.into_iter().flatten().collect();
+        let may_wait = arrival.has_waited || messages.iter().any(|message| message.is_duplicate);
+        if self.messages.replies != ListenerReplies::AsAwaited || !requested.is_empty() || !may_wait
+        {
+            return FrameReplies::requested(requested);
+        }
+        let unrequested = payloads
+            .iter()
+            .zip(&messages)
+            .filter_map(|(payload, message)| {
+                self.reply_as(
+                    ListenerReplies::Always,
+                    payload,
+                    &message.outcome,
+                    message.expected,
+                )
+            });
+        FrameReplies {
+            frames: unrequested.collect(),
+            are_unrequested: true,
+        }
     }
 
     /// Parses one message, finds its interface and submits it to the cluster. If a routed interface turns out to have
@@ -147,7 +184,7 @@ impl<K: IngestSink> InboundListener<K> {
     ) -> InboundMessageResult {
         let peer = arrival.peer;
         let begin = Instant::now();
-        let read = match self.parse_message(payload) {
+        let mut read = match self.parse_message(payload) {
             Ok(read) => read,
             Err(refusal) => {
                 self.metrics.frame(&self.interface);
@@ -170,10 +207,10 @@ impl<K: IngestSink> InboundListener<K> {
                 self.metrics.frame(interface);
             }
             let _waiting = self.metrics.waiting(Direction::In, interface);
-            let Some(answer) = self.submit(payload, &read, &target, arrival).await else {
+            let Some(answer) = self.submit(payload, &mut read, &target, arrival).await else {
                 return InboundMessageResult::new(AckOutcome::Accepted, Some(interface));
             };
-            if is_unknown_interface(&answer)
+            if is_refused_for(&answer, Reason::UnknownInterface)
                 && std::mem::take(&mut again)
                 && self.router.forget(interface)
             {
@@ -192,7 +229,7 @@ impl<K: IngestSink> InboundListener<K> {
                             .await;
                     }
                     InboundMessageResult {
-                        stored_as: Some((read.id, sequence)),
+                        stored_as: Some((read.identity.id, sequence)),
                         is_duplicate: accepted.duplicate,
                         verdict: accepted.verdict,
                         ..InboundMessageResult::new(AckOutcome::Accepted, Some(interface))
@@ -214,23 +251,36 @@ impl<K: IngestSink> InboundListener<K> {
 
     /// Submits a message to the cluster, retrying for as long as the cluster refuses the gateway's credentials. Returns
     /// `None` for a control message of the sequence number protocol, which is not stored.
+    ///
+    /// A sender that gets no replies cannot learn that it has reused a control id, so its message then gets another id.
     async fn submit(
         &self,
         payload: &[u8],
-        read: &ParsedInboundMessage<'_>,
+        read: &mut ParsedInboundMessage<'_>,
         target: &Arc<IngestTarget<K>>,
         arrival: &FrameArrival,
     ) -> Option<IngestResult> {
+        let mut numbered = self.numbered_submission(&read.msh, target);
+        let mut may_change_id = read.is_never_answered;
         loop {
-            let answer = match self.numbered_submission(&read.msh, target) {
+            let id = read.identity.id;
+            let answer = match &numbered {
                 None => {
                     target
                         .intake
-                        .submit(read.id, read.message.clone(), arrival)
+                        .submit(id, read.message.clone(), arrival)
                         .await
                 }
-                Some(link) => link.submit(read.id, &read.message, arrival).await?,
+                Some(link) => link.submit(id, &read.message, arrival).await?,
             };
+            if is_refused_for(&answer, Reason::ConflictingPayload)
+                && std::mem::take(&mut may_change_id)
+            {
+                read.identity.id = read.identity.substitute_id();
+                // The conflict has consumed the message's sequence number.
+                numbered = None;
+                continue;
+            }
             if let Err(
                 SendError::Refused(refusal)
                 | SendError::Unsent(refusal)
@@ -253,12 +303,14 @@ impl<K: IngestSink> InboundListener<K> {
         let read = Hl7Message::read_in(payload, self.messages.charset)?;
         read.msh().check_alignment()?;
         check_controls(payload)?;
-        let known_by = canonical(payload, &read, &self.messages.ignored);
-        let id = message_id(self.messages.identity, &read.msh(), &known_by)?;
+        let identity = Identity::of(payload, &read, &self.messages)?;
         let key = payload.slice_ref(key_of(&self.messages.key, &read)?);
         let mut message = ordo_client::Message::new(payload.clone())
-            .known_by(&known_by)
+            .known_by(&identity.contents)
             .with_key(key);
+        if let Some(contents) = &identity.lenient_contents {
+            message = message.leniently_known_by(contents);
+        }
         message.headers = headers_of(&self.messages.headers, &read);
         message.awaits_verdict = self.tells_verdict(&read);
         let msh = read.msh();
@@ -270,9 +322,10 @@ impl<K: IngestSink> InboundListener<K> {
             .is_some_and(|segment| segment.name() == b"MSA");
         Ok(ParsedInboundMessage {
             msh,
-            id,
+            identity,
             message,
             is_reply,
+            is_never_answered: !self.may_get_reply(&read),
         })
     }
 
@@ -300,6 +353,16 @@ impl<K: IngestSink> InboundListener<K> {
         outcome: &AckOutcome,
         expected: Option<i64>,
     ) -> Option<Bytes> {
+        self.reply_as(self.messages.replies, payload, outcome, expected)
+    }
+
+    fn reply_as(
+        &self,
+        replies: ListenerReplies,
+        payload: &[u8],
+        outcome: &AckOutcome,
+        expected: Option<i64>,
+    ) -> Option<Bytes> {
         let time = Hl7Time::now();
         let id = self.reply_ids.next();
         let codes = self.messages.reply_codes;
@@ -307,7 +370,7 @@ impl<K: IngestSink> InboundListener<K> {
             Ok(message) if asks_reply(&message, outcome.verdict()) => {
                 acknowledge_with(codes, &message.msh(), outcome, expected, time, &id)
             }
-            Ok(message) if self.messages.replies == ListenerReplies::Always => {
+            Ok(message) if replies == ListenerReplies::Always => {
                 acknowledge_unasked(codes, &message.msh(), outcome, expected, time, &id)
             }
             Ok(_) => None,
@@ -326,7 +389,7 @@ impl<K: IngestSink> InboundListener<K> {
         broken: Option<Bytes>,
         peer: SocketAddr,
         error: &ReadError,
-    ) -> Vec<Bytes> {
+    ) -> FrameReplies {
         self.metrics.refused(&self.interface, "FRAMING");
         let outcome = replies::of_broken_frame(error);
         let broken = broken.unwrap_or_default();
@@ -346,7 +409,7 @@ impl<K: IngestSink> InboundListener<K> {
         };
         let reply = self.reply(header, &outcome, expected);
         self.store_refused_frame(&broken, refused, reply.as_ref());
-        reply.into_iter().collect()
+        FrameReplies::requested(reply.into_iter().collect())
     }
 
     /// Builds the reply to a frame whose error forces the connection to close. Returns `None` if the frame's header
@@ -455,9 +518,11 @@ impl<K: IngestSink> InboundListener<K> {
 /// A parsed and validated inbound message, ready to be submitted to the cluster.
 struct ParsedInboundMessage<'a> {
     msh: Msh<'a>,
-    id: Uuid,
+    identity: Identity<'a>,
     message: ordo_client::Message,
     is_reply: bool,
+    /// True if neither an acceptance nor a refusal is due to the sender.
+    is_never_answered: bool,
 }
 
 /// Returns true if a message asks for a reply with this verdict.
@@ -469,9 +534,8 @@ pub(super) fn asks_reply(message: &Hl7Message<'_>, verdict: AckVerdict) -> bool 
     }
 }
 
-/// Returns true if the cluster refused the message because the interface does not exist.
-fn is_unknown_interface(answer: &IngestResult) -> bool {
-    matches!(answer, Err(SendError::Refused(refusal)) if refusal.reason == Reason::UnknownInterface)
+fn is_refused_for(answer: &IngestResult, reason: Reason) -> bool {
+    matches!(answer, Err(SendError::Refused(refusal)) if refusal.reason == reason)
 }
 
 /// Refuses a payload that contains control bytes. Allowed are segment terminators, the ISO 2022 escape and shift bytes

@@ -9,6 +9,8 @@ pub(crate) struct FrameArrival {
     /// The sender's address.
     pub(super) peer: SocketAddr,
     pub(super) at: Instant,
+    /// True if the sender has waited for a reply on this connection that it had not requested.
+    pub(super) has_waited: bool,
     /// True if the sender has closed its sending side, and so may have given up on the reply that it asked for.
     has_left: AtomicBool,
 }
@@ -18,6 +20,7 @@ impl FrameArrival {
         Self {
             peer,
             at: Instant::now(),
+            has_waited: false,
             has_left: AtomicBool::new(false),
         }
     }

@@ -3,7 +3,8 @@
 //! A site can have more senders than the gateway has connection slots, and many senders are silent for hours. So if all
 //! slots are taken and another sender connects, the connection that has been idle longest is closed. Idle means that no
 //! frame has begun and no reply is pending, so nothing is cut off. The evicted sender reconnects when it has something
-//! to send. A sender that asks for no replies may not notice the close, so such connections are evicted last.
+//! to send. A sender that asks for no replies may not notice the close, and would lose its next message. Its connection
+//! is therefore never evicted, and TCP's keepalive ends it if the sender is gone.
 
 mod succession;
 
@@ -27,7 +28,7 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 /// Tracks and limits the open connections of one listener.
 pub(crate) struct ConnectionLimiter {
     /// Maximum number of concurrent connections.
-    max: usize,
+    pub(super) max: usize,
     state: Mutex<LimiterState>,
 }
 
@@ -40,10 +41,24 @@ struct LimiterState {
 struct TrackedConnection {
     /// When the connection became idle. `None` while a frame is being read or answered.
     idle_since: Option<Instant>,
+    /// When the connection was accepted, or bytes were last read from it.
+    read_at: Instant,
+    reading: SenderReading,
     /// Cancelled to evict the connection. It is also cancelled when the connection ends, which wakes the connections
     /// that are waiting for this one.
     closed: CancellationToken,
     sender: succession::SenderObservations,
+}
+
+/// Whether a connection's sender would notice a close. Connections are evicted in the order of the variants.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum SenderReading {
+    /// Every message has asked for a reply.
+    Reads,
+    /// No message has arrived yet.
+    Unknown,
+    /// Some message has asked for no reply.
+    MayNotRead,
 }
 
 impl ConnectionLimiter {
@@ -53,7 +68,7 @@ impl ConnectionLimiter {
     }
 
     /// Takes a slot for a new connection. If none is free, evicts the connection that has been idle longest. Returns
-    /// `None` if all connections are busy or have been idle for less than a second.
+    /// `None` if no connection may be evicted.
     pub(super) fn acquire(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let mut state = self.state();
         if state.members.len() >= self.max {
@@ -67,6 +82,8 @@ impl ConnectionLimiter {
         let leave = CancellationToken::new();
         let member = TrackedConnection {
             idle_since: None,
+            read_at: Instant::now(),
+            reading: SenderReading::Unknown,
             closed: leave.clone(),
             sender: succession::SenderObservations::default(),
         };
@@ -92,10 +109,13 @@ impl LimiterState {
     /// thousand connections.
     fn eviction_candidate(&self) -> Option<u64> {
         let idle = |(number, member): (&u64, &TrackedConnection)| {
+            if member.reading == SenderReading::MayNotRead {
+                return None;
+            }
             let since = member
                 .idle_since
                 .filter(|since| since.elapsed() >= IDLE_MIN)?;
-            Some((member.sender.asks_for_no_reply(), since, *number))
+            Some((member.reading, since, *number))
         };
         Some(self.members.iter().filter_map(idle).min()?.2)
     }
@@ -141,7 +161,10 @@ impl ConnectionSlot {
 
     /// Marks the connection as busy, which protects it from eviction and resets its idle time.
     pub(super) fn mark_busy(&self) {
-        self.change(|member| member.idle_since = None);
+        self.change(|member| {
+            member.idle_since = None;
+            member.read_at = Instant::now();
+        });
     }
 
     fn change(&self, change: impl FnOnce(&mut TrackedConnection)) {

@@ -6,10 +6,57 @@ use ordo_hl7::message::Hl7Message;
 use ordo_hl7::msh::{MESSAGE_ID_NAMESPACE, Msh, MshError, is_segment_end};
 use uuid::Uuid;
 
-use crate::config::{FieldName, MessageIdentity};
+use crate::config::{MessageConfig, MessageIdentity};
+
+/// A field, as the name of its segment and its number.
+type Field<'a> = (&'a str, u16);
+
+const TIME: Field<'_> = ("MSH", 7);
+/// After a sender resets its numbering, it resends a message under another number.
+const SEQUENCE_NUMBER: Field<'_> = ("MSH", 13);
+
+/// What the cluster compares to recognize a message's duplicates.
+pub(super) struct Identity<'a> {
+    pub(super) id: Uuid,
+    pub(super) contents: Cow<'a, [u8]>,
+    /// The contents without MSH-7, if that is ignored by default. The cluster needs both, because messages that it has
+    /// stored below feature level 10 are known by `contents`.
+    pub(super) lenient_contents: Option<Cow<'a, [u8]>>,
+}
+
+impl<'a> Identity<'a> {
+    pub(super) fn of(
+        payload: &'a [u8],
+        message: &Hl7Message<'a>,
+        config: &MessageConfig,
+    ) -> Result<Self, MshError> {
+        let named = config.ignored.iter().flatten();
+        let mut ignored: Vec<_> = named.map(|it| (it.segment.as_str(), it.number)).collect();
+        ignored.extend(config.sequence_numbers.then_some(SEQUENCE_NUMBER));
+        let contents = canonical(payload, message, &ignored);
+        let ignores_time =
+            config.ignored.is_none() && config.identity == MessageIdentity::ControlId;
+        Ok(Self {
+            id: message_id(config.identity, &message.msh(), &contents)?,
+            contents,
+            lenient_contents: ignores_time.then(|| {
+                ignored.push(TIME);
+                canonical(payload, message, &ignored)
+            }),
+        })
+    }
+
+    /// Returns the id under which the message is stored if another message has its own. Every repeat gets the same.
+    pub(super) fn substitute_id(&self) -> Uuid {
+        Uuid::new_v5(
+            &self.id,
+            self.lenient_contents.as_ref().unwrap_or(&self.contents),
+        )
+    }
+}
 
 /// Derives a message's id according to the listener's `identity` setting. `canonical` is the result of [`canonical`].
-pub(super) fn message_id(
+fn message_id(
     identity: MessageIdentity,
     msh: &Msh<'_>,
     canonical: &[u8],
@@ -25,10 +72,10 @@ pub(super) fn message_id(
 
 /// Returns the bytes that are compared to recognize a duplicate: the message without the contents of the `ignored`
 /// fields, and with a terminator after the last segment.
-pub(super) fn canonical<'a>(
+fn canonical<'a>(
     payload: &'a [u8],
     message: &Hl7Message<'a>,
-    ignored: &[FieldName],
+    ignored: &[Field<'_>],
 ) -> Cow<'a, [u8]> {
     let is_ended = payload.last().is_some_and(|byte| is_segment_end(*byte));
     if ignored.is_empty() && is_ended {
@@ -39,13 +86,13 @@ pub(super) fn canonical<'a>(
     for segment in message.segments() {
         let mut left_out: Vec<_> = ignored
             .iter()
-            .filter(|field| field.segment.as_bytes() == segment.name())
-            .map(|field| {
-                if field.segment == "MSH" {
+            .filter(|(name, _)| name.as_bytes() == segment.name())
+            .map(|&(name, number)| {
+                if name == "MSH" {
                     // MSH numbers its fields differently from other segments: the field separator itself is MSH-1.
-                    message.msh().field(usize::from(field.number))
+                    message.msh().field(usize::from(number))
                 } else {
-                    segment.field(usize::from(field.number)).raw()
+                    segment.field(usize::from(number)).raw()
                 }
             })
             .filter(|value| !value.is_empty())
@@ -82,7 +129,7 @@ mod tests {
     fn known_by(text: &str, ignored: &[&str]) -> Vec<u8> {
         let ignored: Vec<_> = ignored
             .iter()
-            .map(|name| FieldName::parse(name).unwrap())
+            .map(|name| (&name[..3], name[4..].parse().unwrap()))
             .collect();
         let message = Hl7Message::read(text.as_bytes()).unwrap();
         canonical(text.as_bytes(), &message, &ignored).into_owned()
@@ -117,6 +164,28 @@ mod tests {
         let open = text.trim_end_matches('\r');
         assert_eq!(known_by(open, &[]), text.as_bytes());
         assert_eq!(known_by(open, &["MSH-7"]), known_by(&text, &["MSH-7"]));
+    }
+
+    #[test]
+    fn the_time_is_ignored_by_default_only_where_no_id_depends_on_it() {
+        let text = order("1", "x");
+        let message = Hl7Message::read(text.as_bytes()).unwrap();
+        let lenient = |identity, ignored| {
+            let config = MessageConfig {
+                identity,
+                ignored,
+                ..MessageConfig::default()
+            };
+            let found = Identity::of(text.as_bytes(), &message, &config).unwrap();
+            assert_eq!(found.contents, text.as_bytes());
+            found.lenient_contents.map(Cow::into_owned)
+        };
+        assert_eq!(
+            lenient(MessageIdentity::default(), None),
+            Some(order("", "x").into())
+        );
+        assert_eq!(lenient(MessageIdentity::ControlId, Some(Vec::new())), None);
+        assert_eq!(lenient(MessageIdentity::Content, None), None);
     }
 
     #[test]

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
 use ordo_client::{Cluster, Message, Producer, ProducerBuilder, Receipt, SendError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -152,8 +151,15 @@ struct InFlightMessages {
 }
 
 struct InFlightMessage {
-    payload: Bytes,
+    contents: Contents,
     answer: watch::Receiver<Option<IngestResult>>,
+}
+
+/// What a retry must have in common with a message in flight, besides the id, in order to share its result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Contents {
+    digest: Option<[u8; 16]>,
+    number: Option<u64>,
 }
 
 impl<K: IngestSink> Intake<K> {
@@ -212,7 +218,10 @@ impl<K: IngestSink> Intake<K> {
         message: Message,
         arrival: &FrameArrival,
     ) -> IngestResult {
-        let payload = &message.payload.clone();
+        let contents = Contents {
+            digest: message.lenient_digest.or(message.digest),
+            number: message.producer_sequence,
+        };
         let turn = if arrival.at.elapsed() >= DELAYED_AFTER {
             Some(self.delayed_message_lock.lock().await)
         } else {
@@ -224,7 +233,7 @@ impl<K: IngestSink> Intake<K> {
             let underway = all
                 .by_id
                 .get(&id)
-                .filter(|underway| underway.payload == payload);
+                .filter(|underway| underway.contents == contents);
             (
                 underway.map(|underway| underway.answer.clone()),
                 all.newest_arrival > Some(arrival.at),
@@ -239,7 +248,7 @@ impl<K: IngestSink> Intake<K> {
             }
             None => {
                 let receipt = self.sink.enqueue(message.with_id(id)).await?;
-                self.track_in_flight(id, payload, receipt)
+                self.track_in_flight(id, contents, receipt)
             }
         };
         drop(turn);
@@ -255,7 +264,7 @@ impl<K: IngestSink> Intake<K> {
     fn track_in_flight(
         &self,
         id: Uuid,
-        payload: &Bytes,
+        contents: Contents,
         receipt: K::Receipt,
     ) -> watch::Receiver<Option<IngestResult>> {
         let (sender, answer) = watch::channel(None);
@@ -266,7 +275,7 @@ impl<K: IngestSink> Intake<K> {
             let vacant = !all.by_id.contains_key(&id);
             if vacant {
                 let underway = InFlightMessage {
-                    payload: payload.clone(),
+                    contents,
                     answer: answer.clone(),
                 };
                 all.by_id.insert(id, underway);

@@ -6,6 +6,7 @@ mod cluster;
 mod limits;
 mod many;
 mod numbers;
+mod unanswered;
 mod verdicts;
 
 use std::future::Future;
@@ -124,7 +125,7 @@ impl Bench {
                 interface: "RAD".to_owned(),
                 intake: Intake::new(sink, tasks.clone(), abort.clone()),
             })),
-            limiter: ConnectionLimiter::new(limits.connections),
+            limiter: ConnectionLimiter::new(limits.connections.unwrap_or(100)),
             metrics: Metrics::new(),
             limits,
             messages,

@@ -30,7 +30,7 @@ pub(super) enum StageVerdict {
 
 /// The result of handling one inbound message, which was either stored or refused. The HL7 reply is built from this.
 pub(super) struct InboundMessageResult {
-    /// The outcome of ingest, before any rejection by a stage is applied.
+    /// The outcome of ingest, until a rejection by a stage replaces it.
     pub(super) outcome: AckOutcome,
     /// The message's interface. `None` if the message could not be parsed or routed.
     pub(super) interface: Option<String>,
@@ -82,7 +82,8 @@ impl<K: IngestSink> InboundListener<K> {
                 && (message.verdict == StageVerdict::Awaited
                     || message.verdict == StageVerdict::NotRejected
                         && stage_wait.names_stage()
-                        && self.may_get_reply(&payloads[at]))
+                        && (self.parse_for_reply(&payloads[at]))
+                            .is_ok_and(|read| self.may_get_reply(&read)))
             {
                 awaited.push(AwaitedInboundMessage {
                     index: at,
@@ -98,12 +99,10 @@ impl<K: IngestSink> InboundListener<K> {
         }
     }
 
-    fn may_get_reply(&self, payload: &[u8]) -> bool {
-        self.parse_for_reply(payload).is_ok_and(|read| {
-            self.messages.replies == ListenerReplies::Always
-                || asks_reply(&read, AckVerdict::Reject)
-                || asks_reply(&read, AckVerdict::Accept)
-        })
+    pub(super) fn may_get_reply(&self, message: &Hl7Message<'_>) -> bool {
+        self.messages.replies == ListenerReplies::Always
+            || asks_reply(message, AckVerdict::Reject)
+            || asks_reply(message, AckVerdict::Accept)
     }
 
     /// Returns the refusal that replaces a stored message's acceptance because of a stage's verdict, and counts the

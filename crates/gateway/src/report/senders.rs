@@ -150,7 +150,7 @@ impl SenderProblems {
 
     /// Drops expired entries. Returns the current warnings, and the latest success of each sender about which the
     /// leader is warning.
-    pub(super) fn report(&self) -> (Vec<GatewayWarning>, Vec<SenderPass>) {
+    pub(crate) fn report(&self) -> (Vec<GatewayWarning>, Vec<SenderPass>) {
         let table = &mut *self.table();
         (table.problems).retain(|_, trouble| trouble.last_at.elapsed() < SENDER_WARNING_LASTS);
         let warned = &table.warned_by_leader;

@@ -216,10 +216,12 @@ async fn a_repetition_that_may_differ_is_the_same_for_the_cluster() {
     for ignored in [&[][..], &["MSH-7"]] {
         let mut node = ScriptedNode::start().await;
         let mut config = listening();
-        config.listen[0].messages.ignored = ignored
-            .iter()
-            .map(|name| FieldName::parse(name).unwrap())
-            .collect();
+        config.listen[0].messages.ignored = Some(
+            ignored
+                .iter()
+                .map(|name| FieldName::parse(name).unwrap())
+                .collect(),
+        );
         let gateway = start(config, &node).await;
         let mut sender = connect(&gateway).await;
         let mut stream = None;
@@ -304,7 +306,7 @@ async fn what_cannot_be_listened_on_or_is_configured_wrongly_is_named() {
     assert!(error.to_string().starts_with(&expected), "{error}");
 
     let mut config = listening();
-    config.inbound.connections = 0;
+    config.inbound.connections = Some(0);
     let error = Gateway::start(config, &node.cluster()).await.unwrap_err();
     let expected = "inbound.connections is 0; allowed: a number from 1 to 10000";
     assert_eq!(error.to_string(), expected);

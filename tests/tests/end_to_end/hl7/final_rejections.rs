@@ -63,8 +63,9 @@ async fn a_sender_is_told_of_an_invalid_order_also_by_a_new_leader_and_may_corre
     let (open, is_open) = watch::channel(true);
     let (_worker, mut assigned) = validator(&cluster, is_open);
     let (_consumer, _) = consume(&cluster, &["LAB"]).unwrap();
-    let settings =
-        format!("{LISTEN}{WAITING}{LISTEN}reply_within_ms = '60s'\nignored = ['MSH-13']\n");
+    let settings = format!(
+        "{LISTEN}{WAITING}{LISTEN}reply_within_ms = '60s'\nignored = ['MSH-7', 'MSH-13']\n"
+    );
     let gateway = gateway(&nodes, &settings).await.unwrap();
     let mut waiting = RawSender::connect(gateway.listening()[0]).await.unwrap();
     let mut plain = RawSender::connect(gateway.listening()[1]).await.unwrap();

@@ -327,9 +327,12 @@ async fn the_next_sender_is_not_kept_waiting_by_a_hundred_that_say_nothing() {
     create(&cluster, "RAD", &[]).await;
     let config = GatewayConfig {
         listen: vec![ListenConfig::new("127.0.0.1:0".parse().unwrap(), "RAD")],
+        inbound: InboundConfig {
+            connections: Some(100),
+            ..InboundConfig::default()
+        },
         ..GatewayConfig::default()
     };
-    assert_eq!(InboundConfig::default().connections, 100);
     let gateway = Gateway::start(config, &cluster).await.unwrap();
     let address = gateway.listening()[0];
     let mut silent = Vec::new();
@@ -342,6 +345,23 @@ async fn the_next_sender_is_not_kept_waiting_by_a_hundred_that_say_nothing() {
     })
     .await;
     assert_eq!(code, "AA");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeat_of_an_order_that_was_stored_with_its_time_stays_a_duplicate() {
+    let nodes = Nodes::running(1, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    create(&cluster, "RAD", &[]).await;
+    // With `ignored = []`, a listener stores messages as every listener does below feature level 10.
+    let listen = "[[listen]]\ninterface = 'RAD'\naddress = '127.0.0.1:0'\n";
+    let settings = format!("{listen}ignored = []\n{listen}");
+    let gateway = gateway(&nodes, &settings).await.unwrap();
+    for address in gateway.listening() {
+        let mut sender = Sender::connect(*address).await.unwrap();
+        assert_eq!(sender.send(&order("RAD", 1)).await.unwrap().0, "AA");
+    }
+    let interface = cluster.admin().get_interface("RAD").await.unwrap();
+    assert_eq!(interface.last_sequence, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -144,10 +144,11 @@ static TABLE: &[Case] = &[
     ),
     replies("in-09", &[refused(&["UTF-16"])], Passed::Frames(0)),
     replies("in-10", &[taken("V1")], Passed::Frames(1)),
-    replies(
+    replies("in-11", &[taken("N0"), taken("N0")], Passed::Frames(1)),
+    row(
         "in-11",
-        &[taken("N0"), refused(&["sequence 1"])],
-        Passed::Frames(1),
+        "ignored = []\n",
+        Right::Replies(&[taken("N0"), refused(&["sequence 1"])], Passed::Frames(1)),
     ),
     row(
         "in-11",

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{ConnectionLimiter, ConnectionSlot, IDLE_MIN};
+use super::{ConnectionLimiter, ConnectionSlot, IDLE_MIN, SenderReading};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Number of polls that must find an earlier connection idle before that connection counts as persistent, and is no
@@ -44,7 +44,7 @@ impl ConnectionLimiter {
     pub(in crate::inbound) fn is_full_with_no_reply_sender(&self) -> bool {
         let state = self.state();
         let may_be_unanswered = |member: &super::TrackedConnection| {
-            member.sender.no_reply_message.is_some() || member.sender.is_awaiting_first_frame()
+            member.reading == SenderReading::MayNotRead || member.sender.is_awaiting_first_frame()
         };
         state.members.len() >= self.max
             && state.eviction_candidate().is_none()
@@ -53,10 +53,6 @@ impl ConnectionLimiter {
 }
 
 impl SenderObservations {
-    pub(super) fn asks_for_no_reply(&self) -> bool {
-        self.no_reply_message.is_some()
-    }
-
     fn is_awaiting_first_frame(&self) -> bool {
         self.bytes == 0
             && self
@@ -78,6 +74,10 @@ impl ConnectionSlot {
     pub(in crate::inbound) fn record_frame(&self, unanswered: Option<&str>, bytes: usize) {
         self.change(|member| {
             member.idle_since = None;
+            member.reading = match (member.reading, unanswered) {
+                (SenderReading::Reads | SenderReading::Unknown, None) => SenderReading::Reads,
+                _ => SenderReading::MayNotRead,
+            };
             member.sender.asks_for_reply = unanswered.is_none();
             member.sender.no_reply_message =
                 unanswered.map(|interface| (interface.to_owned(), Instant::now()));
@@ -105,8 +105,12 @@ impl ConnectionSlot {
                     .and_then(|own| own.sender.host);
                 let earlier = state.members.range(..before).rfind(|(_, member)| {
                     let sender = &member.sender;
+                    // The silence counts from the last byte, so that the waits of several connections overlap. The
+                    // connection must also stay idle for a moment, because a task that only yields looks idle too.
                     let is_open = member.idle_since.is_some_and(|since| {
-                        (since.elapsed() >= IDLE_MIN && looks > 1) || idle_looks >= IDLE_POLLS_MAX
+                        let is_silent = member.read_at.elapsed() >= IDLE_MIN
+                            && since.elapsed() >= POLL_INTERVAL;
+                        (is_silent && looks > 1) || idle_looks >= IDLE_POLLS_MAX
                     });
                     let is_held_up = sender.no_reply_message.as_ref().is_some_and(|(other, at)| {
                         other != interface && at.elapsed() >= OTHER_INTERFACE_MAX

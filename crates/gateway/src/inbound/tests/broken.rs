@@ -127,6 +127,21 @@ async fn nobody_is_answered_where_no_header_says_whom() {
     assert!(bench.is_quiet().await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_tls_handshake_is_named_as_such_and_gets_no_reply() {
+    let bench = Bench::new(limits());
+    for _ in 0..3 {
+        let mut sender = Framed::new(bench.connect(), MllpCodec::default());
+        for piece in [&b"\x16"[..], b"\x03\x01\x02\x00\x01\x0b\x1c\r"] {
+            sender.get_mut().write_all(piece).await.unwrap();
+            sleep(SILENCE).await;
+        }
+        assert!(reply(&mut sender).await.is_none());
+    }
+    let (warnings, _) = bench.inbound.sender_problems.report();
+    assert!(warnings[0].text.contains("TLS handshake"), "{warnings:?}");
+}
+
 /// Faults of an order: its bytes, the words that name the fault, and whether the reply can name the order.
 fn faults(control_id: &str) -> Vec<(Vec<u8>, &'static str, bool)> {
     let order = message(control_id);

@@ -57,7 +57,7 @@ async fn an_idle_connection_is_closed_and_a_frame_that_began_must_end() {
 #[tokio::test(start_paused = true)]
 async fn the_connection_that_was_idle_for_longest_frees_its_slot_and_none_that_is_at_work() {
     let limits = InboundConfig {
-        connections: 4,
+        connections: Some(4),
         ..limits()
     };
     let mut bench = Bench::new(limits);
@@ -97,7 +97,9 @@ async fn the_connection_that_was_idle_for_longest_frees_its_slot_and_none_that_i
     assert_eq!(code(&mut begun).await.1, "RAD-2");
     second().await;
     assert!(bench.inbound.limiter.acquire().is_some());
-    assert!(ended(&mut new).await && !ended(&mut newer).await);
+    // A sender that reads its replies goes first, because it notices the close.
+    assert!(ended(&mut begun).await);
+    assert!(!ended(&mut new).await && !ended(&mut newer).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,7 +133,7 @@ async fn a_delayed_reply_is_waited_for_longer_than_a_connection_may_be_idle() {
 #[tokio::test]
 async fn a_connection_too_many_is_closed_at_once() {
     let limits = InboundConfig {
-        connections: 2,
+        connections: Some(2),
         ..limits()
     };
     let (mut bench, address) = Bench::listen(limits).await;
@@ -193,36 +195,4 @@ async fn an_abort_waits_for_nothing() {
     assert!(reply(&mut sender).await.is_none());
     bench.inbound.tasks.close();
     timeout(LIMIT, bench.inbound.tasks.wait()).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sender_that_never_reads_loses_no_message_to_an_idle_close_while_there_is_a_choice() {
-    let limits = InboundConfig {
-        connections: 2,
-        ..InboundConfig::default()
-    };
-    let idle = limits.idle;
-    let mut bench = Bench::new(limits);
-    let mut deaf = bench.connect();
-    let mut send_unread = async |bench: &mut Bench, control_id| {
-        deaf.write_all(&framed(&message_in_mode(control_id, "NE|NE")))
-            .await
-            .unwrap();
-        bench.request().await.accept(1);
-    };
-    send_unread(&mut bench, "1").await;
-    sleep(Duration::from_secs(5)).await;
-    let mut reading = Framed::new(bench.connect(), MllpCodec::default());
-    sleep(Duration::from_secs(5)).await;
-    let _third = bench.connect();
-    assert!(reply(&mut reading).await.is_none());
-    sleep(3 * idle).await;
-    send_unread(&mut bench, "2").await;
-    assert!(
-        bench
-            .inbound
-            .metrics
-            .text()
-            .contains("ordo_gateway_unread_closes_total 1\n")
-    );
 }

@@ -97,7 +97,7 @@ impl Listener {
     /// MSA-1 and MSA-4 of the reply.
     async fn send(&self, message: &Bytes) -> (String, String) {
         let replies = self.inbound.answer(message, &FrameArrival::now(PEER)).await;
-        let reply = String::from_utf8(replies[0].to_vec()).unwrap();
+        let reply = String::from_utf8(replies.frames[0].to_vec()).unwrap();
         let msa = reply.split('\r').nth(1).unwrap();
         let field = |number| msa.split('|').nth(number).unwrap_or_default().to_owned();
         (field(1), field(4))

@@ -117,7 +117,7 @@ impl InboundListener<ScriptedCluster> {
         let begin = Instant::now();
         let replies = self.answer(&frame, &FrameArrival::now(PEER)).await;
         let code = |reply: &Bytes| ReceivedAck::read(reply).unwrap().code.as_str();
-        let codes: Vec<_> = replies.iter().map(code).collect();
+        let codes: Vec<_> = replies.frames.iter().map(code).collect();
         (codes.join(" "), begin.elapsed())
     }
 
@@ -134,7 +134,8 @@ async fn a_final_rejection_is_answered_with_its_escaped_reason_and_counted_apart
         let inbound = listener(reply_after);
         let replies = inbound
             .answer(&message(control_id), &FrameArrival::now(PEER))
-            .await;
+            .await
+            .frames;
         let text = r"rejected: no\F\test\S\in  OBR\R\4\E\\T\ ?";
         let expected = format!(
             "\rMSA|AR|{control_id}|{text}\rERR|||199^Other HL7 Error^HL70357|E||||{text}\r"

@@ -85,10 +85,12 @@ async fn a_repetition_is_what_the_listener_says_it_is() {
     let bytes = case("in-11-same-msh10-new-msh7");
     let reading = |identity, ignored: &[&str]| MessageConfig {
         identity,
-        ignored: ignored
-            .iter()
-            .map(|name| FieldName::parse(name).unwrap())
-            .collect(),
+        ignored: Some(
+            ignored
+                .iter()
+                .map(|name| FieldName::parse(name).unwrap())
+                .collect(),
+        ),
         ..MessageConfig::default()
     };
     let known_alike = async |messages| {

@@ -1,0 +1,182 @@
+//! Senders whose messages request no reply.
+
+use super::*;
+
+fn unanswered(control_id: &str) -> Bytes {
+    message_in_mode(control_id, "NE|NE")
+}
+
+fn duplicate() -> IngestResult {
+    Ok(IngestConfirmation {
+        sequence: 1,
+        duplicate: true,
+        ..IngestConfirmation::default()
+    })
+}
+
+/// Makes a bench listen on connections in memory, all from one address. Returns a function that opens one.
+fn listen_in_memory(bench: &Bench) -> impl Fn() -> Sender<DuplexStream> + use<> {
+    let (accept, accepted) = mpsc::unbounded_channel();
+    let incoming = tokio_stream::wrappers::UnboundedReceiverStream::new(accepted);
+    tokio::spawn(Arc::clone(&bench.inbound).listen(incoming.boxed()));
+    move || {
+        let (ours, theirs) = tokio::io::duplex(64 * 1024);
+        accept
+            .send(Ok((Box::new(theirs) as Box<dyn Io>, PEER)))
+            .unwrap();
+        Framed::new(ours, MllpCodec::default())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_is_never_closed_and_one_too_many_waits_with_a_warning() {
+    let limits = InboundConfig {
+        connections: Some(1),
+        ..InboundConfig::default()
+    };
+    let mut bench = Bench::new(limits);
+    let connect = listen_in_memory(&bench);
+    let mut first = connect();
+    first.send(unanswered("1")).await.unwrap();
+    bench.request().await.accept(1);
+    first.send(message("2")).await.unwrap();
+    bench.request().await.accept(2);
+    assert_reply(&mut first, AckCode::ApplicationAccept, "2").await;
+    sleep(2 * bench.inbound.limits.idle).await;
+
+    let mut second = connect();
+    second.send(unanswered("4")).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    let (warnings, _) = bench.inbound.sender_problems.report();
+    assert!(warnings[0].text.contains("raise inbound.connections"));
+    assert!(is_silent(&mut first).await);
+    first.send(unanswered("3")).await.unwrap();
+    drop(first);
+    for (sequence, control_id) in [(3, "3"), (4, "4")] {
+        let request = bench.request().await;
+        assert_eq!(request.payload, unanswered(control_id));
+        request.accept(sequence);
+    }
+    assert_eq!(bench.inbound.sender_problems.report().0, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_message_is_read_however_late_it_comes() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    sleep(3 * bench.inbound.limits.idle).await;
+    sender.send(unanswered("1")).await.unwrap();
+    bench.request().await.accept(1);
+    let metrics = bench.inbound.metrics.text();
+    assert!(metrics.contains("ordo_gateway_unread_closes_total 1\n"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_open_connections_of_one_address_wait_together_and_keep_their_order() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let connect = listen_in_memory(&bench);
+    let begin = Instant::now();
+    let mut senders = Vec::new();
+    for number in 1..=30 {
+        let mut sender = connect();
+        sender.send(unanswered(&number.to_string())).await.unwrap();
+        senders.push(sender);
+    }
+    for number in 1..=30 {
+        let request = bench.request().await;
+        assert_eq!(request.payload, unanswered(&number.to_string()));
+        request.accept(number);
+    }
+    assert!(begin.elapsed() < Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_contents_under_a_used_control_id_get_an_id_that_their_repeats_share() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    let order = String::from_utf8(unanswered("1").into()).unwrap();
+    let mut ids = Vec::new();
+    for order in [
+        &order,
+        &order.replace("20240101", "20240102"),
+        &order.replace("PID|1", "PID|2"),
+    ] {
+        sender.send(order).await.unwrap();
+        let first = bench.request().await;
+        let used_id = first.id;
+        first.answer(refused(Reason::ConflictingPayload, "x"));
+        let second = bench.request().await;
+        assert_ne!(second.id, used_id);
+        ids.push(second.id);
+        second.accept(2);
+    }
+    assert!(ids[0] == ids[1] && ids[0] != ids[2]);
+    assert!(bench.inbound.refusals.list().is_empty());
+
+    sender.send(message_in_mode("1", "ER")).await.unwrap();
+    bench
+        .request()
+        .await
+        .answer(refused(Reason::ConflictingPayload, "x"));
+    assert_reply(&mut sender, AckCode::CommitReject, "1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_repeats_and_waits_is_answered_for_as_long_as_it_waits() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    sender.send(unanswered("1")).await.unwrap();
+    bench.request().await.accept(1);
+    assert!(timeout(LIMIT, sender.next()).await.is_err());
+    sender.send(unanswered("1")).await.unwrap();
+    bench.request().await.answer(duplicate());
+    assert_reply(&mut sender, AckCode::ApplicationAccept, "1").await;
+    sender.send(unanswered("2")).await.unwrap();
+    bench
+        .request()
+        .await
+        .answer(refused(Reason::InvalidField, "no"));
+    assert_reply(&mut sender, AckCode::ApplicationReject, "2").await;
+
+    // A repeat in the middle of other messages shows no waiting.
+    for control_id in ["3", "1", "4"] {
+        sender.send(unanswered(control_id)).await.unwrap();
+    }
+    bench.request().await.accept(3);
+    bench.request().await.answer(duplicate());
+    bench.request().await.accept(4);
+    assert!(timeout(LIMIT, sender.next()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeat_gets_no_reply_if_the_listener_answers_only_as_requested() {
+    let messages = MessageConfig {
+        replies: crate::config::ListenerReplies::AsRequested,
+        ..MessageConfig::default()
+    };
+    let mut bench = Bench::reading(InboundConfig::default(), messages);
+    let mut sender = listen_in_memory(&bench)();
+    sender.send(unanswered("1")).await.unwrap();
+    bench.request().await.answer(duplicate());
+    assert!(timeout(LIMIT, sender.next()).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_only_seems_to_wait_loses_nothing_to_its_unread_replies() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    // These replies are more than the connection's buffer holds.
+    for _ in 0..1_000 {
+        sender.send(unanswered("1")).await.unwrap();
+        bench.request().await.answer(duplicate());
+        sleep(Duration::from_secs(60)).await;
+    }
+    let mut replies = 0;
+    while timeout(SILENCE, sender.next())
+        .await
+        .is_ok_and(|reply| reply.is_some())
+    {
+        replies += 1;
+    }
+    assert!((1..1_000).contains(&replies), "{replies}");
+}
