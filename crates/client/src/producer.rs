@@ -47,6 +47,8 @@ pub struct Message {
     /// A digest of the contents, which tells a duplicate from a conflicting message with the same id. With `None`, a
     /// duplicate must have the same payload and headers.
     pub digest: Option<[u8; 16]>,
+    /// A digest that takes the place of `digest`; see [`Message::leniently_known_by`].
+    pub lenient_digest: Option<[u8; 16]>,
     /// A value shared by related messages, such as a patient or order id. At most 255 bytes; empty for no key.
     pub key: Bytes,
     /// Whether the caller tells the message's source of a final rejection; see [`Message::awaiting_verdict`].
@@ -103,6 +105,14 @@ impl Message {
     #[must_use]
     pub fn known_by(mut self, bytes: &[u8]) -> Self {
         self.digest = Some(ordo_wire::convert::digest(bytes, &[]).0);
+        self
+    }
+
+    /// Like [`Message::known_by`], for a producer that has sent messages without these bytes before: a repeat of such a
+    /// message is still recognized. Has no effect below feature level 10, and unless the id is stored on disk.
+    #[must_use]
+    pub fn leniently_known_by(mut self, bytes: &[u8]) -> Self {
+        self.lenient_digest = Some(ordo_wire::convert::digest(bytes, &[]).0);
         self
     }
 
@@ -488,15 +498,16 @@ impl Producer {
             .message_id
             .unwrap_or_else(|| self.handle.settings.cluster.random_uuid());
         let producer = message.producer;
+        let digest_bytes = |digest: Option<[u8; 16]>| {
+            digest.map_or_default(|digest| Bytes::copy_from_slice(&digest))
+        };
         let message = IngestMessage {
             message_id: bytes_of(message_id),
             payload: message.payload,
             headers: message.headers,
             producer_sequence: message.producer_sequence.unwrap_or(0),
-            digest: message
-                .digest
-                .map(|digest| Bytes::copy_from_slice(&digest))
-                .unwrap_or_default(),
+            digest: digest_bytes(message.digest),
+            lenient_digest: digest_bytes(message.lenient_digest),
             key: message.key,
             random_id: message.message_id.is_none() || self.handle.settings.random_ids,
             awaits_verdict: message.awaits_verdict,

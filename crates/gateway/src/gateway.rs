@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster_health::{ClusterHealth, monitor};
-use crate::config::{ConfigErrors, FieldName, GatewayConfig, ListenConfig};
+use crate::config::{ConfigErrors, GatewayConfig, ListenConfig};
 use crate::inbound::{
     ClusterDirectory, ConnectionLimiter, InboundListener, IngestTarget, Intake,
     InterfaceNamingRules, InterfaceProducer, InterfaceRouter, LogThrottle, ReplyIds, SHARE_BYTES,
@@ -236,20 +236,15 @@ impl Gateway {
         let (late, reporting) = reporter.start();
         gateway.tasks.spawn(reporting);
         let waiting_calls = Arc::new(Semaphore::new(WAITING_CALLS_MAX));
+        let connections = budget::connections_per_listener(&config, sockets.descriptors_max());
         let ports = listeners.into_iter().zip(&tls.listen);
         for (listen, ((listener, address), port)) in config.listen.iter().zip(ports) {
             let interface = listen.interface.clone();
-            tracing::info!(interface, %address, tls = %listen.tls.mode, "MLLP listener");
-            let mut messages = listen.messages.clone();
+            tracing::info!(interface, %address, tls = %listen.tls.mode, connections, "MLLP listener");
+            let messages = listen.messages.clone();
             let mut numbers: Option<Box<dyn SequenceNumberStore>> = None;
             if messages.sequence_numbers {
                 numbers = Some(Box::new(cluster.admin()));
-                // Ignore MSH-13 when detecting duplicates: after a sender resets its numbering, it resends a message
-                // under another number.
-                messages.ignored.push(FieldName {
-                    segment: "MSH".to_owned(),
-                    number: 13,
-                });
             }
             let denials = if Template::is_template_syntax(&interface) {
                 gateway.health.routed_denials.clone()
@@ -278,7 +273,7 @@ impl Gateway {
                 late_replies: has_receivers.then(|| late.clone()),
                 admin: Some(cluster.admin()),
                 router: gateway.start_router(listen, cluster)?,
-                limiter: ConnectionLimiter::new(config.inbound.connections),
+                limiter: ConnectionLimiter::new(connections),
                 metrics: gateway.metrics.clone(),
                 reply_ids: Arc::clone(&reply_ids),
                 warnings: LogThrottle::default(),

@@ -73,6 +73,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::connection_limiter::ConnectionLimiter;
+pub use self::identity::without_time;
 pub(crate) use self::intake::{IngestSink, Intake, InterfaceProducer, SHARE_BYTES};
 pub use self::key::{control_id_of, patient_of};
 pub(crate) use self::numbers::SequenceNumberStore;

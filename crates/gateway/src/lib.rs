@@ -31,5 +31,5 @@ mod template;
 mod tls;
 mod webhook;
 
-pub use inbound::{control_id_of, patient_of};
+pub use inbound::{control_id_of, patient_of, without_time};
 pub use tcp::has_queued_output;

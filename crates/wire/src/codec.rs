@@ -208,6 +208,7 @@ fn ingested(of: &mut FieldReader<'_>, frame: &Bytes) -> Option<v1::IngestMessage
         random_id: of.number(tag::RANDOM_ID) != 0,
         awaits_verdict: of.number(tag::AWAITS_VERDICT) != 0,
         reusable_id: of.number(tag::REUSABLE_ID) != 0,
+        lenient_digest: of.slice(tag::LENIENT_DIGEST, frame),
     })
 }
 
@@ -281,6 +282,7 @@ mod tests {
             headers: headers.clone(),
             producer_sequence: 1,
             digest: id.clone(),
+            lenient_digest: id.clone(),
             key: "patient".into(),
             random_id: false,
             awaits_verdict: true,

@@ -25,6 +25,8 @@ const HELLO_STAGES_MAX: usize = 32 * STAGES_MAX;
 pub struct CheckedIngest {
     /// The command to propose.
     pub ingest: Ingest,
+    /// The digest that replaces the command's, unless the message is already stored under that.
+    pub lenient_digest: Option<Digest>,
     /// The failure to return if the message is too large. Such a message is accepted only as a duplicate of a known id.
     pub too_large: Option<Box<Failure>>,
     /// True if the message exceeds a hard limit of the state machine, and so is refused even if its id is known.
@@ -178,7 +180,8 @@ pub fn ingest_of(
     message: &mut v1::IngestMessage,
 ) -> Result<CheckedIngest, Failure> {
     let message_id = MessageId(identity_of(producer, message)?);
-    let supplied = digest_of(message)?;
+    let supplied = digest_of("digest", &message.digest)?;
+    let lenient_digest = digest_of("lenient_digest", &message.lenient_digest)?;
     let headers = check_headers(&message.headers);
     let key = message_key_of(&message.key);
     let impossible =
@@ -210,6 +213,7 @@ pub fn ingest_of(
     };
     Ok(CheckedIngest {
         ingest,
+        lenient_digest,
         too_large,
         exceeds_hard_limit: impossible,
     })
@@ -273,15 +277,15 @@ pub fn reply_of(reply: v1::ReceiverReply) -> Result<Box<ordo_core::ReceiverReply
     Ok(crate::convert::reply_from_proto(reply))
 }
 
-/// Reads the digest that the producer supplies, if any.
-fn digest_of(message: &v1::IngestMessage) -> Result<Option<Digest>, Failure> {
-    match <[u8; 16]>::try_from(&message.digest[..]) {
+/// Reads a digest that the producer supplies, if any.
+fn digest_of(field: &'static str, digest: &[u8]) -> Result<Option<Digest>, Failure> {
+    match <[u8; 16]>::try_from(digest) {
         Ok(digest) => Ok(Some(Digest(digest))),
-        Err(_) if message.digest.is_empty() => Ok(None),
+        Err(_) if digest.is_empty() => Ok(None),
         Err(_) => {
-            let bytes = message.digest.len();
-            let text = format!("digest has {bytes} bytes; it must be empty or have 16 bytes");
-            Err(Failure::field("digest", text))
+            let bytes = digest.len();
+            let text = format!("{field} has {bytes} bytes; it must be empty or have 16 bytes");
+            Err(Failure::field(field, text))
         }
     }
 }

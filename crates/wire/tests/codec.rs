@@ -155,6 +155,7 @@ fn ingested() -> impl Strategy<Value = v1::IngestRequest> {
             payload,
             headers,
             producer_sequence,
+            lenient_digest: digest.slice(digest.len() / 2..),
             digest,
             key,
             random_id: producer_sequence % 2 == 1,

@@ -291,6 +291,7 @@ impl ProduceRun {
                 digest: None,
                 key: args.key.clone().unwrap_or_default(),
                 awaits_verdict: true,
+                lenient_digest: None,
             };
             if args.hl7_dir.is_some() {
                 hl7_labels::add(&mut message, args.takes_patient_as_key());

@@ -55,6 +55,12 @@ impl<'a> Identity<'a> {
     }
 }
 
+/// Returns the bytes by which a listener with default settings recognizes a repeat: the message without MSH-7.
+#[must_use]
+pub fn without_time<'a>(payload: &'a [u8], message: &Hl7Message<'a>) -> Cow<'a, [u8]> {
+    canonical(payload, message, &[TIME])
+}
+
 /// Derives a message's id according to the listener's `identity` setting. `canonical` is the result of [`canonical`].
 fn message_id(
     identity: MessageIdentity,

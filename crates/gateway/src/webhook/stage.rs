@@ -207,7 +207,7 @@ impl WebhookStage {
             OnStatus::Reject if assignment.needs_evidence() && !response.says_reject() => {
                 Outcome::retry(reason)
             }
-            OnStatus::Reject => Outcome::reject(reason),
+            OnStatus::Reject => rejection_of(&response),
             OnStatus::Unavailable | OnStatus::Hold => Outcome::unavailable(pause, reason),
         }
     }
@@ -335,7 +335,7 @@ fn outcome_of(
     match map.get("ordo-outcome").map(|value| value.as_bytes()) {
         None | Some(b"complete") => completion_of(response),
         Some(b"filter") => Ok(Outcome::filter(reason)),
-        Some(b"reject") => Ok(Outcome::reject(reason)),
+        Some(b"reject") => Ok(rejection_of(&response)),
         Some(b"retry") => Ok(Outcome::retry(reason)),
         Some(b"defer") => {
             let after = retry_after(map, SystemTime::now());
@@ -344,6 +344,11 @@ fn outcome_of(
         }
         Some(_) => Err("ordo-outcome must be complete, filter, reject, retry or defer".to_owned()),
     }
+}
+
+/// Returns a rejection without the endpoint's address and status, because its reason may be sent to a partner.
+fn rejection_of(response: &WebhookResponse) -> Outcome {
+    Outcome::reject(response.own_reason().unwrap_or("no reason was given"))
 }
 
 /// Fails if the response's headers could be misread: conflicting values, an unknown `ordo-` header, or `ordo-`
@@ -454,6 +459,23 @@ mod tests {
         assert!(outcome(StatusCode::OK, &["complete", "complete"]).is_ok());
         assert!(outcome(StatusCode::OK, &["complete", "reject"]).is_err());
         assert!(outcome(StatusCode::PARTIAL_CONTENT, &[]).is_err());
+    }
+
+    #[test]
+    fn a_rejection_has_only_the_reason_that_the_endpoint_gives() {
+        let mut headers = HeaderMap::new();
+        set(&mut headers, "ordo-outcome", "reject");
+        set(&mut headers, "ordo-reason", "no test");
+        let response = WebhookResponse {
+            status: StatusCode::OK,
+            headers,
+            body: None,
+            is_body_discarded: false,
+            unwanted_body: Default::default(),
+            lacks_outcome: false,
+        };
+        let outcome = outcome_of(response, "10.0.0.1:80".to_owned(), Duration::ZERO);
+        assert_eq!(format!("{outcome:?}"), r#"Ok(Reject("no test"))"#);
     }
 
     #[test]

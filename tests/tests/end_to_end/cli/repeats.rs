@@ -168,6 +168,8 @@ async fn nothing_overtakes_a_refused_message() {
         .await;
     write(5, 5, "NA");
     shell.says(produce, 0, "2 accepted, #5 to #6").await;
+    shell.ok("sed -i 's/LAB||/LAB|20260105|/' orders/*").await;
+    shell.says(produce, 0, "0 accepted, 6 deduplicated").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -62,11 +62,11 @@ pub async fn a_response_replaces_routes_filters_defers_or_rejects(world: &World)
 
     let (sequences, reasons): (Vec<_>, Vec<_>) = world.dead_letters(NAME).await.into_iter().unzip();
     assert_eq!(sequences, [5, 6, 7]);
-    for (reason, expected) in reasons.iter().zip([
-        "422 Unprocessable Entity: no patient",
-        "ordo-outcome must be",
-        "nowhere",
-    ]) {
+    assert!(!reasons[0].contains("422"), "{reasons:?}");
+    for (reason, expected) in reasons
+        .iter()
+        .zip(["no patient", "ordo-outcome must be", "nowhere"])
+    {
         assert!(
             reason.contains(expected) && !reason.contains(CANARY),
             "{reason}"

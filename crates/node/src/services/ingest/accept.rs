@@ -10,14 +10,15 @@ use crate::proposer::{PendingProposal, RunId, headers_bytes};
 use crate::resources::admission::{AdmissionPermit, InterfaceView, TransientRefusal};
 use crate::resources::id_claims::IdClaim;
 use ordo_core::{
-    Command, FeatureLevel, Ingest, InterfaceConfig, InterfaceId, Lookup, Refusal, RefuseIngest,
-    Reply, SentAs,
+    Command, Digest, FeatureLevel, Ingest, InterfaceConfig, InterfaceId, Lookup, Refusal,
+    RefuseIngest, Reply, SentAs, StoredId,
 };
 use ordo_wire::request::{ingest_of, quoted};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, IngestRefused, Reason, ingest_result};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -74,6 +75,8 @@ struct IngestCandidate {
     /// accepted.
     stores_id: bool,
     has_reusable_id: bool,
+    /// The digest that the lenient digest has replaced. It is restored if the message is already stored under it.
+    strict_digest: Option<Digest>,
     /// The message's index in the frame's `plan`.
     at: usize,
 }
@@ -303,7 +306,13 @@ impl IngestAcceptor {
         let config = view.config();
         let first_place = accepted.plan.len();
         let earlier_candidates = accepted.candidates.len();
-        if self.context.proposer.level() < FeatureLevel::AWAITED_VERDICTS {
+        let level = self.context.proposer.level();
+        if level < FeatureLevel::FIRST_USES {
+            for message in &mut batch.messages {
+                message.lenient_digest.clear();
+            }
+        }
+        if level < FeatureLevel::AWAITED_VERDICTS {
             for message in &mut batch.messages {
                 message.awaits_verdict = false;
             }
@@ -331,7 +340,7 @@ impl IngestAcceptor {
         if stored.is_empty() {
             return Ok(None);
         }
-        let wanted: Vec<_> = stored
+        let mut wanted: Vec<_> = stored
             .iter()
             .map(|candidate| (candidate.ingest.interface, candidate.ingest.stored_id()))
             .collect();
@@ -340,14 +349,25 @@ impl IngestAcceptor {
             .map(|(interface, id)| (*interface, id.message_id));
         let context = &self.context;
         let claim = context.admission.id_claims.claim(ids.collect()).await;
+        wanted.extend(stored.iter().filter_map(|candidate| {
+            let id = StoredId::new(candidate.ingest.message_id, candidate.strict_digest?);
+            Some((candidate.ingest.interface, id))
+        }));
         let found = context
             .read_store_as(&context.id_readers, move |store| store.id_uses(&wanted))
             .await
             .ok_or_else(|| stopped(context))?
             .map_err(|error| store_failed(&error))?;
         let level = context.proposer.level();
-        for (candidate, uses) in stored.into_iter().zip(found) {
+        let mut found_strictly = found[stored.len()..].iter();
+        for (candidate, uses) in stored.into_iter().zip(&found) {
             candidate.ingest.lookup = uses.lookup(level, candidate.has_reusable_id);
+            if let Some(digest) = candidate.strict_digest
+                && let Some(sequence) = found_strictly.next().and_then(|uses| uses.same)
+            {
+                candidate.ingest.digest = digest;
+                candidate.ingest.lookup = Lookup::Found(sequence);
+            }
         }
         Ok(Some(claim))
     }
@@ -521,7 +541,7 @@ fn check_all(
     let wrong = |failure: Failure| Box::new(permanent(failure.reason, failure.text));
     let session = (batch.session, batch.heard_sequence);
     for message in &mut batch.messages {
-        let checked = match ingest_of(view.id, config, &batch.producer, session, message) {
+        let mut checked = match ingest_of(view.id, config, &batch.producer, session, message) {
             Ok(checked) => checked,
             Err(failure) => {
                 accepted.plan.push(MessageHandling::Refused(wrong(failure)));
@@ -536,12 +556,18 @@ fn check_all(
             has_reusable_id: message.reusable_id,
             awaits_verdict: checked.ingest.awaits_verdict,
         });
+        let stores_id = !message.random_id && config.stores_ids();
+        let strict_digest = match checked.lenient_digest {
+            Some(lenient) if stores_id => Some(replace(&mut checked.ingest.digest, lenient)),
+            _ => None,
+        };
         accepted.candidates.push(IngestCandidate {
             ingest: checked.ingest,
             refused: checked.too_large.map(|failure| wrong(*failure)),
             impossible: checked.exceeds_hard_limit,
-            stores_id: !message.random_id && config.stores_ids(),
+            stores_id,
             has_reusable_id: message.reusable_id,
+            strict_digest,
             at,
         });
     }
