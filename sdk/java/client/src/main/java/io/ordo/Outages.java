@@ -144,8 +144,12 @@ final class Outages {
           Set.of(3113, 3114, 3135, 12154, 12170, 12505, 12514, 12516, 12518, 12519, 12520),
           Set.of(12528, 12537, 12541, 12543, 12545, 12560, 12571, 17002, 17008, 17410));
 
-  /** Oracle reports a constraint that fails at the commit as a rollback, like a conflict. */
-  private static final int ORACLE_DEFERRED_CONSTRAINT = 2091;
+  /** Oracle's code for any rollback at a commit, including one that a remote database causes. */
+  private static final int ORACLE_ROLLED_BACK = 2091;
+
+  /** The errors of unique, not-null, check and foreign key constraints, in any language. */
+  private static final Pattern ORACLE_CONSTRAINT =
+      Pattern.compile("ORA-(00001|0140[07]|0229[012])\\b");
 
   private static final Pattern WELL_FORMED_STATE = Pattern.compile("[0-9A-Z]{5}");
 
@@ -160,7 +164,7 @@ final class Outages {
       hasDatabaseType |= hasType(cause, DATABASE_TYPES);
       if (isSql(cause) && cause instanceof SQLException sql) {
         String state = Objects.toString(sql.getSQLState(), "");
-        if (isOfData(state, sql.getErrorCode())) {
+        if (isOfData(state, sql)) {
           return false;
         }
         outage |= isOfDatabase(state, sql.getErrorCode(), textOf(cause));
@@ -198,9 +202,11 @@ final class Outages {
         && textOf(cause).equalsIgnoreCase("connect timed out");
   }
 
-  private static boolean isOfData(String state, int code) {
+  private static boolean isOfData(String state, SQLException sql) {
     return (DATA_STATES.stream().anyMatch(state::startsWith) && !OUTAGE_STATES.contains(state))
-        || (state.equals("40000") && code == ORACLE_DEFERRED_CONSTRAINT);
+        || (state.equals("40000")
+            && sql.getErrorCode() == ORACLE_ROLLED_BACK
+            && causes(sql).stream().map(Outages::textOf).anyMatch(ORACLE_CONSTRAINT.asPredicate()));
   }
 
   private static boolean isOfDatabase(String state, int code, String text) {

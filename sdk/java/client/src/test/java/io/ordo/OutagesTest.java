@@ -63,6 +63,8 @@ class OutagesTest {
                 new SQLTimeoutException("", "HY008"),
                 new SQLException("", "HY000", 1205),
                 new SQLException("", "HY000", 1020),
+                new SQLTransactionRollbackException("ORA-02091", "40000", 2091),
+                new SQLTransactionRollbackException("ORA-02091: x\nORA-02063: y", "40000", 2091),
                 new SQLTransactionRollbackException("ORA-02092", "40000", 2092),
                 new SQLTransientConnectionException(POOL_TIMEOUT, "42000"),
                 new SQLRecoverableException("ORA-17447", "99999", 17447),
@@ -81,7 +83,8 @@ class OutagesTest {
                 new SQLTransientConnectionException("(conn=3) " + POOL_TIMEOUT, "99001", 1644),
                 new SQLRecoverableException(new SQLTransientConnectionException("", "01000", 1265)),
                 new SQLTransactionRollbackException("", "40002"),
-                new SQLTransactionRollbackException("ORA-02091", "40000", 2091),
+                new SQLTransactionRollbackException("ORA-02091: x\nORA-00001: y", "40000", 2091),
+                new SQLException("ORA-02091", "40000", 2091, new SQLException("ORA-02291: y")),
                 new SQLException("ORA-12899", "72000", 12899),
                 new SQLException("another vendor", "HY000", 54)))
         .noneMatch(OutageRule.standard()::isOutage);
