@@ -121,8 +121,7 @@ public final class Consumer implements AutoCloseable {
 
   /**
    * Asks the cluster to query all of this consumer's {@linkplain PositionStore stores} again, and
-   * does not wait. Call it when a store may have lost commits, as after a reconnect to its
-   * database.
+   * does not wait. The consumer does so by itself every five minutes and after each outage.
    */
   public void checkPositions() {
     loop.post(loop.queries::askForCheck);

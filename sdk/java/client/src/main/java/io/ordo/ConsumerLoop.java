@@ -169,6 +169,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   /** Sends a subscription's answers, returns its grant, and lines it up again. */
   void giveWay(Subscription subscription, Position stuckAt, String reason) {
+    queries.failed();
     post(() -> {
       Slot slot = slots.get(subscription.number);
       if (slot == null) {
@@ -322,11 +323,13 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     dispatcher.callbacks.execute(() -> {
       try {
         Position stored = to.readPosition();
+        queries.worked();
         post(() -> {
           troubles.end(slot.subscription);
           onRead.accept(stored);
         });
       } catch (Throwable e) {
+        queries.failed();
         warnings.warn("the position for " + to + " will be read again after " + Log.withoutText(e));
         post(() -> {
           if (slots.containsKey(slot.subscription.number)) {
@@ -536,6 +539,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   private Subscribe.Builder request(Slot slot) {
     Subscription subscription = slot.subscription;
+    if (subscription.to.positionStore != null) {
+      queries.subscribedWithStore();
+    }
     Subscribe.Builder request =
         Subscribe.newBuilder()
             .setSubscription(subscription.number)

@@ -6,13 +6,23 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import ordo.v1.DeliveryOuterClass.DeliverRequest;
 import ordo.v1.DeliveryOuterClass.PositionQuery;
 import ordo.v1.DeliveryOuterClass.StoredPosition;
 
-/** Answers the leader's queries for positions. Only the consumer's loop uses it. */
+/**
+ * Answers the leader's queries for positions, and asks for them whenever a store may have lost
+ * commits. Only the consumer's loop uses it, unless a method says otherwise.
+ */
 final class PositionQueries {
   private static final long ANSWER_WITHIN = TimeUnit.SECONDS.toNanos(30);
+
+  /** A pool hides a failover, and no delivery reveals the loss on a quiet interface. */
+  private static final long CHECK_EVERY = TimeUnit.MINUTES.toNanos(5);
+
+  /** The least time between a check and the next one that a failure causes. */
+  private static final long CHECK_GAP = TimeUnit.SECONDS.toNanos(10);
 
   /** Limits the reads that pile up behind a store that never returns. */
   private static final int READS_MAX = 2_000;
@@ -38,19 +48,43 @@ final class PositionQueries {
 
   private final ConsumerLoop loop;
   private final Log warnings = new Log();
+  private final AtomicBoolean hasFailed = new AtomicBoolean();
 
   /** The round that the current stream waits for, or null. */
   private volatile Round current;
 
   private int reads;
-  private boolean wantsCheck;
+
+  /** When to ask for the next check, or null for never. */
+  private Long checkAt;
+
+  private Long checkedAt;
+  private volatile boolean hasStore;
 
   PositionQueries(ConsumerLoop loop) {
     this.loop = loop;
   }
 
   void askForCheck() {
-    wantsCheck = true;
+    checkWithin(0);
+  }
+
+  void subscribedWithStore() {
+    hasStore = true;
+    checkWithin(CHECK_EVERY);
+  }
+
+  /** Notes from any thread that a store or its receiver has failed. */
+  void failed() {
+    hasFailed.set(true);
+  }
+
+  /** Notes from any thread that a store or its receiver works, which may end an outage. */
+  void worked() {
+    if (hasStore && hasFailed.compareAndSet(true, false)) {
+      loop.post(() ->
+          checkWithin(checkedAt == null ? 0 : checkedAt + CHECK_GAP - loop.lease.now().nanos()));
+    }
   }
 
   void received(List<PositionQuery> queries) {
@@ -74,12 +108,15 @@ final class PositionQueries {
   }
 
   boolean hasRequests() {
-    return wantsCheck || isAnswerDue();
+    return isCheckDue() || isAnswerDue();
   }
 
   void takeRequests(DeliverRequest.Builder frame) {
-    frame.setCheckPositions(wantsCheck);
-    wantsCheck = false;
+    if (isCheckDue()) {
+      frame.setCheckPositions(true);
+      checkedAt = loop.lease.now().nanos();
+      checkAt = hasStore ? checkedAt + CHECK_EVERY : null;
+    }
     if (isAnswerDue()) {
       frame.addAllPositions(current.answers);
       current = null;
@@ -88,6 +125,17 @@ final class PositionQueries {
 
   void streamEnded() {
     current = null;
+  }
+
+  private void checkWithin(long nanos) {
+    long at = loop.lease.now().nanos() + nanos;
+    if (checkAt == null || at - checkAt < 0) {
+      checkAt = at;
+    }
+  }
+
+  private boolean isCheckDue() {
+    return checkAt != null && loop.lease.now().nanos() - checkAt >= 0;
   }
 
   private boolean isAnswerDue() {
@@ -121,8 +169,10 @@ final class PositionQueries {
     try {
       Map<String, Position> stored =
           source.store.read(source.destination, names.stream().distinct().toList());
+      worked();
       return names.stream().map(name -> toWire(stored.get(name))).toList();
     } catch (Throwable e) {
+      failed();
       warnings.warn(
           "the positions for the destination "
               + source.destination

@@ -191,8 +191,11 @@ public final class Subscription implements AutoCloseable {
   void answer(Delivery delivery, Answer answer) {
     synchronized (lock) {
       outages = answer.wire.hasUnavailable() ? outages + 1 : 0;
-      if (!answer.wire.hasAck()) {
+      if (answer.wire.hasAck()) {
+        loop.queries.worked();
+      } else {
         deliveries.requireFirst(delivery.epoch, delivery.sequence());
+        loop.queries.failed();
       }
       if (answer.wire.hasAck() || (delivery.isSkip() && answer.wire.hasReject())) {
         deliveries.ack(delivery.epoch, delivery.sequence());

@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 
 import io.grpc.Status;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -166,6 +167,33 @@ class ConsumerPrefixTest {
         .isEmpty();
     call.send(queries("w/failing").build());
     assertThat(nextPositions()).containsExactly(UNKNOWN);
+  }
+
+  @Test
+  void aStoreIsCheckedEveryFiveMinutes() {
+    ownWith((destination, names) -> Map.of());
+    for (int round = 0; round < 2; round++) {
+      nanos.addAndGet(TimeUnit.MINUTES.toNanos(5));
+      call.next(DeliverRequest::getCheckPositions);
+    }
+  }
+
+  @Test
+  void aStoreIsCheckedAfterAnOutage() throws InterruptedException {
+    ownWith((destination, names) -> Map.of(names.get(0), SEVENTH));
+    int failing = accept("w/a");
+    int passing = accept("w/b");
+    call.send(granted(failing).addDeliveries(eighth(failing)).build());
+    try (Batch batch = consumer.poll(1, SharedServerTest.WAIT_MAX)) {
+      batch.answer(batch.deliveries().get(0), Answer.unavailable(Duration.ZERO, "down"));
+    }
+    assertThat(call.next(frame -> frame.getAnswersCount() > 0).getCheckPositions()).isFalse();
+
+    call.send(granted(passing).addDeliveries(eighth(passing)).build());
+    try (Batch batch = consumer.poll(1, SharedServerTest.WAIT_MAX)) {
+      batch.ack(batch.deliveries().get(0));
+    }
+    call.next(DeliverRequest::getCheckPositions);
   }
 
   @Test

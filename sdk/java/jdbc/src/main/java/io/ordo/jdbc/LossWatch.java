@@ -11,7 +11,6 @@ import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 
@@ -29,11 +28,6 @@ final class LossWatch {
 
   private static final int NAMES_PER_READ = 500;
 
-  /**
-   * The commits of an earlier process are not known here, so only a full check finds their loss.
-   */
-  private static final long CHECK_EVERY = TimeUnit.MINUTES.toNanos(5);
-
   private record Commit(PositionTable.Key key, Position position, long number) {}
 
   private final Consumer consumer;
@@ -41,7 +35,6 @@ final class LossWatch {
   private final Map<PositionTable.Key, Commit> commits = new ConcurrentHashMap<>();
   private final AtomicLong numbers = new AtomicLong();
   private final AtomicBoolean isInDoubt = new AtomicBoolean();
-  private volatile long checkedAt = System.nanoTime();
 
   LossWatch(Consumer consumer, PositionStore store) {
     this.consumer = consumer;
@@ -68,7 +61,7 @@ final class LossWatch {
   }
 
   /** Asks for a check with the next look that succeeds. */
-  void doubt() {
+  private void doubt() {
     isInDoubt.set(true);
   }
 
@@ -89,8 +82,7 @@ final class LossWatch {
       return;
     }
     newestFirst.stream().skip(COMMITS_KEPT).forEach(commit -> commits.remove(commit.key, commit));
-    if (isInDoubt.getAndSet(false) || System.nanoTime() - checkedAt >= CHECK_EVERY) {
-      checkedAt = System.nanoTime();
+    if (isInDoubt.getAndSet(false)) {
       consumer.checkPositions();
     }
   }

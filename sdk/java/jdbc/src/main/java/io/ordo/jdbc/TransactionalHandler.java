@@ -202,7 +202,6 @@ final class TransactionalHandler implements DeliveryHandler {
   /** A standby may reach a database that works. */
   private Answer giveWay(Delivery delivery, String reason) {
     Answer answer = unavailable(delivery, reason);
-    watch.doubt();
     delivery.giveWay(answer);
     return answer;
   }
