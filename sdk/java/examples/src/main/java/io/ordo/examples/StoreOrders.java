@@ -8,7 +8,6 @@ import io.ordo.OrdoClient;
 import io.ordo.jdbc.JdbcReceiver;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.time.Duration;
 import javax.sql.DataSource;
 import org.h2.jdbcx.JdbcConnectionPool;
 
@@ -25,9 +24,7 @@ public final class StoreOrders {
   public static void main(String[] args) throws Exception {
     try (OrdoClient client = OrdoClient.fromEnvironment()) {
       Consumer consumer = client.consumer().start();
-      JdbcReceiver.create(database())
-          .withHandlerTimeout(Duration.ofSeconds(30))
-          .subscribe(consumer, "orders", StoreOrders::insert);
+      JdbcReceiver.create(database()).subscribe(consumer, "orders", StoreOrders::insert);
       consumer.run();
     }
   }

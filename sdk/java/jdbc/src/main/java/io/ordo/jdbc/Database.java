@@ -3,7 +3,6 @@ package io.ordo.jdbc;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.Optional;
 import javax.sql.DataSource;
 
 /**
@@ -16,14 +15,14 @@ record Database(
     DataSource source,
     CircuitBreaker breaker,
     Duration timeout,
-    Optional<Duration> handlerTimeout,
+    Duration handlerTimeout,
     boolean connectsOnCaller) {
   /** When a connection counts as silent. A database that works has reported its timeout by then. */
   Duration silenceMax() {
     return timeout.plus(timeout.dividedBy(2));
   }
 
-  Database withLimits(Duration timeout, Optional<Duration> handlerTimeout) {
+  Database withLimits(Duration timeout, Duration handlerTimeout) {
     return new Database(source, breaker, timeout, handlerTimeout, connectsOnCaller);
   }
 

@@ -48,8 +48,9 @@ import javax.sql.DataSource;
  */
 public final class JdbcReceiver {
   private static final Duration TIMEOUT_DEFAULT = Duration.ofSeconds(30);
+  private static final Duration HANDLER_TIMEOUT_DEFAULT = Duration.ofSeconds(60);
 
-  private final Database database;
+  final Database database;
   private final PositionTable table;
   private final PositionStore store;
   private final Map<Consumer, LossWatch> watches = new ConcurrentHashMap<>();
@@ -92,7 +93,7 @@ public final class JdbcReceiver {
             Objects.requireNonNull(dataSource, "dataSource"),
             new CircuitBreaker(),
             TIMEOUT_DEFAULT,
-            Optional.empty(),
+            HANDLER_TIMEOUT_DEFAULT,
             false);
     var positions = new PositionTable(table);
     try {
@@ -116,11 +117,10 @@ public final class JdbcReceiver {
 
   /**
    * Returns a copy that rolls back and gives up its grant when a handler takes this long, without
-   * counting an attempt. Default: no limit.
+   * counting an attempt. Default: 60 s.
    */
   public JdbcReceiver withHandlerTimeout(Duration timeout) {
-    return new JdbcReceiver(
-        database.withLimits(database.timeout(), Optional.of(checked(timeout))), table);
+    return new JdbcReceiver(database.withLimits(database.timeout(), checked(timeout)), table);
   }
 
   /**

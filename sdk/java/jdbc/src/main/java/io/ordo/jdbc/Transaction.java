@@ -88,8 +88,7 @@ final class Transaction implements AutoCloseable {
    * Runs a handler under its own limit, with a connection on which it cannot end the transaction.
    */
   Answer handle(JdbcDeliveryHandler handler, Delivery delivery) throws Exception {
-    deadline.cancel(false);
-    database.handlerTimeout().ifPresent(this::limit);
+    limit(database.handlerTimeout());
     try {
       return handler.handle(
           (Connection)

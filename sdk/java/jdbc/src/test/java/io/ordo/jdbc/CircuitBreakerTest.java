@@ -6,7 +6,6 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
-import java.util.Optional;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -28,7 +27,7 @@ class CircuitBreakerTest {
           }
         };
     var database =
-        new Database(silent, new CircuitBreaker(), Duration.ofHours(1), Optional.empty(), false);
+        new Database(silent, new CircuitBreaker(), Duration.ofHours(1), Duration.ofHours(1), false);
     Runnable deliver =
         () ->
             assertThatThrownBy(() -> database.breaker().begin(database, () -> {}))

@@ -621,6 +621,11 @@ class JdbcReceiverTest {
   }
 
   @Test
+  void aHandlerHasAMinuteByDefault() {
+    assertThat(receiver.database.handlerTimeout()).hasMinutes(1);
+  }
+
+  @Test
   void anOwnerWhoseConnectionHangsLeavesThePrefixToAStandby() throws Exception {
     try (var proxy = new FaultProxy(postgres)) {
       var owner =

@@ -14,7 +14,6 @@ import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import javax.sql.DataSource;
@@ -99,7 +98,7 @@ class TransactionTest {
   /** Begins a transaction whose time limits never pass. */
   static Transaction begin(DataSource source) throws SQLException {
     return new Transaction(
-        new Database(source, new CircuitBreaker(), Duration.ofHours(1), Optional.empty(), true));
+        new Database(source, new CircuitBreaker(), Duration.ofHours(1), Duration.ofHours(1), true));
   }
 
   static void assertRefused(ThrowingCallable call) {

@@ -6,7 +6,6 @@ import io.ordo.OrdoClient;
 import io.ordo.jdbc.JdbcReceiver;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.time.Duration;
 import javax.sql.DataSource;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
@@ -18,8 +17,7 @@ import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 class OrderStore {
   @Bean
   Consumer ordersConsumer(OrdoClient client, DataSource dataSource) throws SQLException {
-    JdbcReceiver receiver =
-        JdbcReceiver.create(dataSource).withHandlerTimeout(Duration.ofSeconds(30));
+    JdbcReceiver receiver = JdbcReceiver.create(dataSource);
     Consumer consumer = client.consumer().start();
     receiver.ownPrefix(consumer, "ward/", "lis", this::insert);
     return consumer;
