@@ -12,13 +12,10 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
-import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.Arguments;
 import org.junit.jupiter.params.provider.MethodSource;
 import org.springframework.aop.framework.ProxyFactory;
-import org.springframework.boot.test.system.CapturedOutput;
-import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Scope;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
@@ -65,24 +62,38 @@ class MistakesTest {
   }
 
   @Test
-  @ExtendWith(OutputCaptureExtension.class)
-  void aTransactionThatCommitsAfterAnExceptionGetsAWarning(CapturedOutput output) {
-    application()
-        .withPropertyValues("ordo.auto-startup=false")
-        .withBean(AnnotationTransactionAttributeSource.class)
+  void aTransactionMayCommitAfterAnExceptionOnlyIfItSaysSo() {
+    var application =
+        application()
+            .withPropertyValues("ordo.auto-startup=false")
+            .withBean(AnnotationTransactionAttributeSource.class);
+    application
+        .withUserConfiguration(Commits.class)
+        .run(context ->
+            assertThat(context)
+                .getFailure()
+                .hasMessageContaining("Commits.handle: it commits its transaction when it throws")
+                .hasMessageContaining("java.io.IOException"));
+    application
         .withUserConfiguration(Transactions.class)
         .run(context -> assertThat(context).hasNotFailed());
-    assertThat(output.getAll().lines().filter(line -> line.contains("rollbackFor")))
-        .singleElement()
-        .asString()
-        .contains(
-            "Transactions.commits commits its transaction when it throws java.io.IOException");
+  }
+
+  @Transactional
+  static class Commits {
+    @OrdoConsumer("a")
+    public void handle() throws IOException {}
   }
 
   @Transactional
   static class Transactions {
     @OrdoConsumer("a")
+    @Transactional(noRollbackFor = IOException.class)
     public void commits() throws IOException {}
+
+    @OrdoConsumer("d")
+    @Transactional(readOnly = true)
+    public void reads() throws IOException {}
 
     @OrdoConsumer("b")
     public void throwsOnlyUnchecked() {}
