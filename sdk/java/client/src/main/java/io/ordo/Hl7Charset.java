@@ -2,7 +2,6 @@ package io.ordo;
 
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.US_ASCII;
-import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.common.base.Splitter;
 import java.nio.charset.Charset;
@@ -19,8 +18,8 @@ final class Hl7Charset {
 
   private Hl7Charset() {}
 
-  /** Returns the set of a payload. {@code undeclared} may be null. */
-  static Charset of(byte[] payload, Charset undeclared) {
+  /** Returns the set that a payload's MSH-18 names, or null if that is none or unknown. */
+  static Charset of(byte[] payload) {
     String header = header(new String(payload, ISO_8859_1));
     if (!header.chars().allMatch(c -> c >= ' ' && c <= '~')) {
       byte[] bytes = header.getBytes(ISO_8859_1);
@@ -32,49 +31,63 @@ final class Hl7Charset {
         }
       }
     }
-    return ofHeader(header, undeclared);
+    return declared(names(header));
   }
 
-  /** Returns the set of a text. {@code undeclared} may be null. */
-  static Charset of(String text, Charset undeclared) {
-    return ofHeader(header(text), undeclared);
+  /** Returns the set that a text's MSH-18 names, or null if that is none, unknown or ASCII. */
+  static Charset declaredIn(String text) {
+    Charset declared = declared(names(header(text)));
+    return US_ASCII.equals(declared) ? null : declared;
   }
 
-  private static Charset ofHeader(String header, Charset undeclared) {
-    List<String> names = names(header);
-    Charset declared = declared(names);
-    if (declared != null) {
-      return declared;
-    }
-    if (undeclared != null) {
-      return undeclared;
-    }
-    return names.isEmpty() ? UTF_8 : US_ASCII;
+  /** Returns true if the header begins with MSH, a field separator and an encoding character. */
+  static boolean isHl7(String message) {
+    int start = headerStart(message);
+    return hasMsh(message, start) && isPunctuation(message, start + 4);
   }
 
   private static String header(String message) {
+    int start = headerStart(message);
+    if (!hasMsh(message, start)) {
+      throw new PayloadTextException(
+          "the payload does not begin with MSH and a field separator, so it has no MSH-18; convert"
+              + " it with a given charset");
+    }
+    return message.substring(start, lineEnd(message, start));
+  }
+
+  /** Skips blanks, byte order marks and the headers of a batch. */
+  private static int headerStart(String message) {
     int start = 0;
     while (start < message.length()) {
       if ("\r\n \t\uFEFF".indexOf(message.charAt(start)) >= 0) {
         start++;
       } else if (message.startsWith(MARK, start)) {
         start += MARK.length();
+      } else if (message.startsWith("FHS", start) || message.startsWith("BHS", start)) {
+        start = lineEnd(message, start);
       } else {
         break;
       }
     }
+    return start;
+  }
+
+  private static int lineEnd(String message, int start) {
     int end = start;
     while (end < message.length() && message.charAt(end) != '\r' && message.charAt(end) != '\n') {
       end++;
     }
-    if (end - start < 4
-        || !message.startsWith("MSH", start)
-        || !message.substring(start + 3, start + 4).matches("\\p{Punct}")) {
-      throw new PayloadTextException(
-          "the payload does not begin with MSH and a field separator, so it has no MSH-18; convert"
-              + " it with a given charset");
-    }
-    return message.substring(start, end);
+    return end;
+  }
+
+  private static boolean hasMsh(String message, int start) {
+    return message.startsWith("MSH", start) && isPunctuation(message, start + 3);
+  }
+
+  private static boolean isPunctuation(String message, int index) {
+    char found = index < message.length() ? message.charAt(index) : ' ';
+    return found > ' ' && found <= '~' && !Character.isLetterOrDigit(found);
   }
 
   private static List<String> names(byte[] header, Charset charset) {

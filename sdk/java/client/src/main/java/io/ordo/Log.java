@@ -27,10 +27,11 @@ final class Log {
             ? thrown.getCause()
             : thrown;
     String state = Outages.sqlState(cause).map(" (SQLSTATE %s)"::formatted).orElse("");
+    boolean showsText = withText || cause instanceof PayloadTextException;
     String reason =
-        "the handler threw " + (withText ? cause.toString() : cause.getClass().getName()) + state;
+        "the handler threw " + (showsText ? cause.toString() : cause.getClass().getName()) + state;
     Level level = level();
-    if (withText) {
+    if (showsText) {
       LOGGER.log(level, where + ": " + reason, cause);
     } else {
       LOGGER.log(level, () -> where + ": the handler threw " + withoutText(cause));

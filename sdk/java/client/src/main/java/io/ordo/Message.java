@@ -29,11 +29,15 @@ public final class Message {
             .setPayload(ByteString.copyFrom(requireNonNull(payload, "payload"))));
   }
 
-  /** Creates a message with this text in UTF-8. */
+  /**
+   * Creates a message with this text: HL7 {@linkplain Payloads#encodeHl7(String) by its MSH-18},
+   * and other text in UTF-8.
+   *
+   * @throws PayloadTextException if it is HL7, and its MSH-18 names no set with all its characters
+   */
   public static Message of(String payload) {
     return new Message(
-        IngestMessage.newBuilder()
-            .setPayload(ByteString.copyFromUtf8(requireNonNull(payload, "payload"))));
+        IngestMessage.newBuilder().setPayload(Payloads.ofText(requireNonNull(payload, "payload"))));
   }
 
   /**

@@ -45,7 +45,7 @@ public final class Order {
     return add(List.of(OrderItem.of(key, payload)));
   }
 
-  /** Adds one item whose payload is {@code text} in UTF-8; see {@link #add(List)}. */
+  /** Adds one item {@linkplain OrderItem#of(String, String) of text}; see {@link #add(List)}. */
   public OrderState add(String key, String text) {
     return add(List.of(OrderItem.of(key, text)));
   }

@@ -21,9 +21,9 @@ public final class OrderItem {
     return new OrderItem(key, ByteString.copyFrom(payload));
   }
 
-  /** Returns an item whose payload is {@code text} in UTF-8. */
+  /** Returns an item whose payload is {@code text}, encoded as by {@link Message#of(String)}. */
   public static OrderItem of(String key, String text) {
-    return new OrderItem(key, ByteString.copyFromUtf8(text));
+    return new OrderItem(key, Payloads.ofText(text));
   }
 
   /**

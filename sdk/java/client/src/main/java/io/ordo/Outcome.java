@@ -8,6 +8,7 @@ import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.TimeUnit;
 import ordo.v1.Work.WorkComplete;
 import ordo.v1.Work.WorkDefer;
@@ -24,17 +25,22 @@ import ordo.v1.Work.WorkUnavailable;
  * bytes.
  */
 public final class Outcome {
-  private static final Outcome COMPLETE = new Outcome(WorkComplete.newBuilder());
+  private static final Outcome COMPLETE = new Outcome(WorkComplete.newBuilder(), null);
 
   /** A report with only its outcome set. */
   final WorkReport wire;
 
+  /** A completion's HL7 text that its MSH-18 does not suffice to encode, or null. */
+  private final String pendingText;
+
   private Outcome(WorkReport.Builder wire) {
     this.wire = wire.build();
+    pendingText = null;
   }
 
-  private Outcome(WorkComplete.Builder complete) {
-    this(WorkReport.newBuilder().setComplete(complete));
+  private Outcome(WorkComplete.Builder complete, String pendingText) {
+    wire = WorkReport.newBuilder().setComplete(complete).build();
+    this.pendingText = pendingText;
   }
 
   /** Completes the stage and keeps the payload. */
@@ -44,12 +50,20 @@ public final class Outcome {
 
   /** Completes the stage and replaces the payload. */
   public static Outcome complete(byte[] payload) {
-    return new Outcome(WorkComplete.newBuilder().setPayload(ByteString.copyFrom(payload)));
+    return new Outcome(WorkComplete.newBuilder().setPayload(ByteString.copyFrom(payload)), null);
   }
 
-  /** Completes the stage and replaces the payload with this text in UTF-8. */
+  /**
+   * Completes the stage and replaces the payload with this text: HL7 by its MSH-18, and other text
+   * in UTF-8. If MSH-18 names no set, the characters that the message came with keep their bytes.
+   * HL7 that cannot be encoded in either way counts as a failed attempt.
+   */
   public static Outcome complete(String payload) {
-    return new Outcome(WorkComplete.newBuilder().setPayload(ByteString.copyFromUtf8(payload)));
+    try {
+      return new Outcome(WorkComplete.newBuilder().setPayload(Payloads.ofText(payload)), null);
+    } catch (PayloadTextException e) {
+      return new Outcome(WorkComplete.newBuilder(), payload);
+    }
   }
 
   /**
@@ -112,7 +126,8 @@ public final class Outcome {
     return new Outcome(
         completion()
             .clearHeaders()
-            .addAllHeaders(Wire.merged(wire.getComplete().getHeadersList(), headers)));
+            .addAllHeaders(Wire.merged(wire.getComplete().getHeadersList(), headers)),
+        pendingText);
   }
 
   /** Makes a completion set the message's key. */
@@ -122,7 +137,7 @@ public final class Outcome {
 
   /** Makes a completion set the message's key. */
   public Outcome withKey(byte[] key) {
-    return new Outcome(completion().setKey(ByteString.copyFrom(key)));
+    return new Outcome(completion().setKey(ByteString.copyFrom(key)), pendingText);
   }
 
   /** Makes a completion route the message to these destinations only, at least one. */
@@ -137,7 +152,20 @@ public final class Outcome {
       throw new IllegalArgumentException(
           "destinations is empty; name at least 1, or use Outcome.filter to deliver to none");
     }
-    return new Outcome(completion().addAllDestinations(destinations));
+    return new Outcome(completion().addAllDestinations(destinations), pendingText);
+  }
+
+  /** Returns what to report for this assignment. */
+  Outcome encodedFor(Assignment work) {
+    if (pendingText == null) {
+      return this;
+    }
+    try {
+      byte[] payload = Payloads.encodeResult(pendingText, work.payload());
+      return new Outcome(completion().setPayload(ByteString.copyFrom(payload)), null);
+    } catch (PayloadTextException e) {
+      return retry("the result cannot be encoded: " + e.getMessage());
+    }
   }
 
   private WorkComplete.Builder completion() {
@@ -154,7 +182,9 @@ public final class Outcome {
    */
   @Override
   public boolean equals(Object other) {
-    return other instanceof Outcome outcome && wire.equals(outcome.wire);
+    return other instanceof Outcome outcome
+        && wire.equals(outcome.wire)
+        && Objects.equals(pendingText, outcome.pendingText);
   }
 
   @Override

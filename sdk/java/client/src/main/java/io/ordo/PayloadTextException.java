@@ -2,7 +2,7 @@ package io.ordo;
 
 /**
  * A payload cannot be converted to or from text without changing it. The message has none of the
- * payload, so it can be the reason of {@link Outcome#reject} or {@link Answer#reject}.
+ * payload, so it becomes the reason of the failed attempt if a handler throws this.
  */
 public final class PayloadTextException extends IllegalArgumentException {
   private static final long serialVersionUID = 1;

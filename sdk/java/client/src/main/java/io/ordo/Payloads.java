@@ -1,14 +1,20 @@
 package io.ordo;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.US_ASCII;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.Objects.requireNonNull;
+import static java.util.Objects.requireNonNullElse;
 
+import com.google.common.base.CharMatcher;
+import com.google.protobuf.ByteString;
 import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.nio.charset.Charset;
 import java.util.Arrays;
+import java.util.BitSet;
+import java.util.List;
 
 /**
  * Converts between payloads and text. Nothing is replaced, trimmed or normalized: each method
@@ -48,31 +54,82 @@ public final class Payloads {
     return payload;
   }
 
+  /** Returns true if text begins like an HL7 v2 message or batch. */
+  public static boolean isHl7(String text) {
+    return Hl7Charset.isHl7(text);
+  }
+
+  /** Returns true if a payload begins like an HL7 v2 message or batch. */
+  public static boolean isHl7(byte[] payload) {
+    return isHl7(new String(payload, ISO_8859_1));
+  }
+
   /**
    * Decodes an HL7 v2 message in the character set that its MSH-18 names. If that is none, an
    * unknown one or ASCII, the message must be UTF-8.
    */
   public static String decodeHl7(byte[] payload) {
-    return decodeDeclared(payload, Hl7Charset.of(payload, null));
+    return decodeHl7(payload, UTF_8);
   }
 
   /** Like {@link #decodeHl7(byte[])}, with the charset to use if MSH-18 names no known set. */
   public static String decodeHl7(byte[] payload, Charset undeclared) {
-    return decodeDeclared(
-        payload, Hl7Charset.of(payload, requireNonNull(undeclared, "undeclared")));
+    requireNonNull(undeclared, "undeclared");
+    return decodeDeclared(payload, requireNonNullElse(Hl7Charset.of(payload), undeclared));
   }
 
   /**
-   * Encodes an HL7 v2 message in the character set that its MSH-18 names: UTF-8 if that is empty,
-   * and ASCII if it is unknown.
+   * Encodes an HL7 v2 message in the character set that its MSH-18 names. If that is none or an
+   * unknown one, the text must be ASCII.
    */
   public static byte[] encodeHl7(String text) {
-    return encodeDeclared(text, Hl7Charset.of(text, null));
+    if (Hl7Charset.declaredIn(text) == null && !CharMatcher.ascii().matchesAllOf(text)) {
+      throw new PayloadTextException(
+          "the text is not in US-ASCII, and MSH-18 names no other known set; name the set in MSH-18,"
+              + " or pass bytes");
+    }
+    return encodeHl7(text, US_ASCII);
   }
 
-  /** Like {@link #encodeHl7(String)}, with the charset to use if MSH-18 names no known set. */
+  /**
+   * Like {@link #encodeHl7(String)}, with the charset to use if MSH-18 names no known set other
+   * than ASCII.
+   */
   public static byte[] encodeHl7(String text, Charset undeclared) {
-    return encodeDeclared(text, Hl7Charset.of(text, requireNonNull(undeclared, "undeclared")));
+    requireNonNull(undeclared, "undeclared");
+    return encodeDeclared(text, requireNonNullElse(Hl7Charset.declaredIn(text), undeclared));
+  }
+
+  /** Encodes HL7 by its MSH-18, and other text as UTF-8. */
+  static ByteString ofText(String text) {
+    return isHl7(text) ? ByteString.copyFrom(encodeHl7(text)) : ByteString.copyFromUtf8(text);
+  }
+
+  /**
+   * Encodes a stage's result, which is HL7. If neither it nor the stage's input names a set, the
+   * characters that the input came with keep their bytes.
+   */
+  static byte[] encodeResult(String text, byte[] input) {
+    if (Hl7Charset.declaredIn(text) == null
+        && isHl7(input)
+        && requireNonNullElse(Hl7Charset.of(input), US_ASCII).equals(US_ASCII)) {
+      for (Charset reading : List.of(UTF_8, Hl7CharsetNames.lookUp("cp1252"), ISO_8859_1)) {
+        if (hasAllCharacters(input, reading, text)) {
+          return encode(text, reading);
+        }
+      }
+    }
+    return encodeHl7(text);
+  }
+
+  private static boolean hasAllCharacters(byte[] payload, Charset charset, String text) {
+    BitSet known = new BitSet();
+    try {
+      decode(payload, charset).codePoints().forEach(known::set);
+    } catch (PayloadTextException e) {
+      return false;
+    }
+    return text.codePoints().allMatch(character -> character < 0x80 || known.get(character));
   }
 
   private static String decodeDeclared(byte[] payload, Charset charset) {

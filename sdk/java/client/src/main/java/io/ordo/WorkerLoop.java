@@ -476,13 +476,15 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         ending.aborted();
         return;
       }
-      Outcome reported = outcome;
+      Outcome reported;
       if (thrown != null) {
         reported =
             Outcome.retry(failures.handlerFailed(assignment.toString(), thrown, sendExceptionText));
       } else if (outcome == null) {
         failures.warn(assignment + ": the handler returned null instead of an Outcome");
         reported = Outcome.retry("the handler returned null instead of an Outcome");
+      } else {
+        reported = outcome.encodedFor(assignment);
       }
       ending.reported(reported, thrown);
       Call next = job.ended(this, reported);

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_16;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 
 import com.google.common.base.Splitter;
 import java.io.IOException;
@@ -63,6 +64,42 @@ class PayloadsTest {
   }
 
   @Test
+  void textThatIsHl7IsSentInTheSetOfItsMsh18() {
+    String order = order("8859/1", "Müller");
+    for (String text : List.of(order, "FHS|^~\\&\rBHS|^~\\&\r" + order)) {
+      byte[] latin = text.getBytes(ISO_8859_1);
+      assertThat(work(Message.of(text)).payload()).isEqualTo(latin);
+      assertThat(OrderItem.of("k", text)).isEqualTo(OrderItem.of("k", latin));
+      assertThat(Outcome.complete(text)).isEqualTo(Outcome.complete(latin));
+    }
+    for (String text : List.of("{\"name\": \"Müller\"}", "MSH-10 of Müller", order("", "Miller"))) {
+      assertThat(work(Message.of(text)).payload()).isEqualTo(text.getBytes(UTF_8));
+    }
+    assertRefused(() -> Message.of(order("", "Müller")), "name the set in MSH-18, or pass bytes");
+  }
+
+  @Test
+  void withoutASetAStageMayKeepCharactersButNotAddThem() {
+    String order = order("", "Müller");
+    for (Charset charset : List.of(UTF_8, ISO_8859_1)) {
+      Assignment work = work(Message.of(order.getBytes(charset)));
+      assertThat(Outcome.complete(order + "NTE|ü").withKey("k").encodedFor(work))
+          .isEqualTo(Outcome.complete((order + "NTE|ü").getBytes(charset)).withKey("k"));
+      assertThat(Outcome.complete(order + "NTE|µ").encodedFor(work).wire.getRetry().getReason())
+          .contains("name the set in MSH-18");
+    }
+    Assignment declared = work(Message.of(order("8859/1", "Müller")));
+    assertThat(List.of(order, order("8859/1", "Ł")))
+        .allMatch(text -> Outcome.complete(text).encodedFor(declared).wire.hasRetry());
+  }
+
+  @Test
+  void aHandlersConversionErrorIsItsReason() {
+    Throwable thrown = catchThrowable(() -> Payloads.decode(new byte[] {-1}, UTF_8));
+    assertThat(new Log().handlerFailed("test", thrown, false)).contains("not UTF-8 at byte 0");
+  }
+
+  @Test
   void hl7ThatDoesNotFitItsSetIsRefused() {
     assertRefused(() -> Payloads.encodeHl7(order("8859/1", "Müller Ł")), "not in windows-1252");
     assertRefused(() -> Payloads.encodeHl7(order("ASCII", "Müller")), "not in US-ASCII");
@@ -73,6 +110,10 @@ class PayloadsTest {
     for (String text : List.of("", "MSH", "MSH\r", "Müller")) {
       assertRefused(() -> Payloads.decodeHl7(text.getBytes(UTF_8)), "MSH");
     }
+  }
+
+  private static Assignment work(Message message) {
+    return TestMessage.of(message).assignment("test");
   }
 
   private static String order(String msh18, String name) {

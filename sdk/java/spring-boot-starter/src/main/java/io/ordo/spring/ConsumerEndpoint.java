@@ -9,6 +9,7 @@ import io.ordo.PositionStore;
 import io.ordo.SubscribeTo;
 import io.ordo.Subscription;
 import io.ordo.spring.HandlerMethod.UnfitMessageException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -32,6 +33,7 @@ final class ConsumerEndpoint implements Endpoint {
       PositionStore store,
       UnaryOperator<SubscribeTo> settings) {}
 
+  private static final Duration UNFIT_PAUSE = Duration.ofSeconds(1);
   private static final Log log = LogFactory.getLog(ConsumerEndpoint.class);
 
   private final String name;
@@ -147,7 +149,7 @@ final class ConsumerEndpoint implements Endpoint {
       Object result = method.call(delivery);
       return answers ? (Answer) result : Answer.ack();
     } catch (UnfitMessageException e) {
-      return Answer.reject(e.getMessage());
+      return Answer.retry(UNFIT_PAUSE, e.getMessage());
     }
   }
 }

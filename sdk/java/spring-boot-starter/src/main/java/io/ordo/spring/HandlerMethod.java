@@ -1,7 +1,5 @@
 package io.ordo.spring;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
 import io.ordo.Contents;
 import io.ordo.OrderItem;
 import io.ordo.Outcome;
@@ -9,8 +7,6 @@ import io.ordo.PayloadTextException;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
-import java.nio.ByteBuffer;
-import java.nio.charset.CharacterCodingException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -26,7 +22,10 @@ import org.springframework.util.ReflectionUtils;
 
 /** An annotated method: checks its parameters once, and calls it through the bean's proxy. */
 final class HandlerMethod {
-  /** A message cannot be passed to the method. The text never has any of its contents. */
+  /**
+   * A message cannot be passed to the method. That is a failed attempt, since only the application
+   * may reject. The text never has any of the message's contents.
+   */
   static final class UnfitMessageException extends Exception {
     UnfitMessageException(String reason) {
       super(reason, null, false, false);
@@ -49,8 +48,6 @@ final class HandlerMethod {
   private final ResolvableType returnType;
   private final boolean async;
   private final List<Argument> arguments = new ArrayList<>();
-
-  /** Null without an {@link OrdoText}. */
   private final TextCodec codec;
 
   private boolean readsPayload;
@@ -70,7 +67,10 @@ final class HandlerMethod {
       UnaryOperator<String> resolver) {
     this.bean = bean;
     OrdoText text = AnnotatedElementUtils.findMergedAnnotation(method, OrdoText.class);
-    codec = text == null ? null : TextCodec.of(resolver.apply(text.charset()), text.hl7());
+    codec =
+        text == null
+            ? TextCodec.STANDARD
+            : TextCodec.of(resolver.apply(text.charset()), text.hl7());
     invocable = invocable(bean, method);
     returnType = ResolvableType.forMethodReturnType(method, beanType);
     async =
@@ -116,13 +116,7 @@ final class HandlerMethod {
 
   /** Returns the outcome for a {@code String} result. */
   Outcome complete(String result) {
-    try {
-      return codec == null
-          ? Outcome.complete(result)
-          : Outcome.complete(codec.encoder().apply(result));
-    } catch (PayloadTextException e) {
-      return Outcome.reject("the result cannot be encoded: " + e.getMessage());
-    }
+    return codec.completer().apply(result);
   }
 
   private static Method invocable(Object bean, Method method) {
@@ -154,7 +148,7 @@ final class HandlerMethod {
     if (raw == byte[].class) {
       payload = Contents::payload;
     } else if (raw == String.class) {
-      payload = codec == null ? HandlerMethod::text : this::decode;
+      payload = this::decode;
     } else if (raw == List.class && ITEMS.isAssignableFrom(type)) {
       payload = HandlerMethod::items;
     } else {
@@ -188,20 +182,11 @@ final class HandlerMethod {
         name + " is a " + type + "; an @OrdoHeader must be String or Optional<String>");
   }
 
-  // Strict, since a worker that returns leniently decoded text would corrupt the payload.
-  private static String text(Contents message) throws UnfitMessageException {
-    try {
-      return UTF_8.newDecoder().decode(ByteBuffer.wrap(message.payload())).toString();
-    } catch (CharacterCodingException e) {
-      throw new UnfitMessageException("the payload is not UTF-8");
-    }
-  }
-
   private String decode(Contents message) throws UnfitMessageException {
     try {
       return codec.decoder().apply(message.payload());
     } catch (PayloadTextException e) {
-      throw new UnfitMessageException(e.getMessage());
+      throw new UnfitMessageException(e.getMessage() + " (see @OrdoText)");
     }
   }
 

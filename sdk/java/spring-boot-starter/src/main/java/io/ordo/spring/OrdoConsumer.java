@@ -12,9 +12,10 @@ import org.springframework.core.annotation.AliasFor;
  * sequence order, and different interfaces concurrently.
  *
  * <p>The method may take, in any order, the {@link io.ordo.Delivery}, the payload (as {@code
- * byte[]}, UTF-8 {@code String} or {@code List<OrderItem>}), all headers as {@code Map<String,
- * String>}, and single headers with {@link OrdoHeader}. A message that does not fit the parameters
- * is rejected without a call. {@link OrdoText} sets another charset.
+ * byte[]}, {@code String} or {@code List<OrderItem>}), all headers as {@code Map<String, String>},
+ * and single headers with {@link OrdoHeader}. A message that does not fit the parameters counts as
+ * a failed attempt, without a call. Text is HL7 by its MSH-18 and otherwise UTF-8, unless {@link
+ * OrdoText} says otherwise.
  *
  * <p>It returns {@code void} to acknowledge the message, or an {@link io.ordo.Answer}. An exception
  * or a null result counts as a failed attempt, unless the {@link io.ordo.OutageRule} bean, or else

@@ -8,7 +8,7 @@ import java.lang.annotation.Target;
 
 /**
  * Passes one header to an {@link OrdoWorker} or {@link OrdoConsumer} method. The parameter is a
- * {@code String}, in which case a message without the header is rejected, or an {@code
+ * {@code String}, in which case a missing header is a failed attempt, or an {@code
  * Optional<String>}.
  */
 @Documented

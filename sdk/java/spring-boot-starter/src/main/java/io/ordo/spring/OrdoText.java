@@ -8,7 +8,7 @@ import java.lang.annotation.Target;
 
 /**
  * Sets the charset of the {@code String} payload and the {@code String} result of an {@link
- * OrdoWorker} or {@link OrdoConsumer} method. A message is rejected if either does not fit it.
+ * OrdoWorker} or {@link OrdoConsumer} method. If either does not fit it, the attempt fails.
  */
 @Documented
 @Retention(RetentionPolicy.RUNTIME)

@@ -10,9 +10,10 @@ import java.lang.annotation.Target;
  * Runs a method of a singleton bean for each message of a stage, on several threads at once.
  *
  * <p>The method may take, in any order, the {@link io.ordo.Assignment}, the payload (as {@code
- * byte[]}, UTF-8 {@code String} or {@code List<OrderItem>}), all headers as {@code Map<String,
- * String>}, and single headers with {@link OrdoHeader}. A message that does not fit the parameters
- * is rejected without a call. {@link OrdoText} sets another charset.
+ * byte[]}, {@code String} or {@code List<OrderItem>}), all headers as {@code Map<String, String>},
+ * and single headers with {@link OrdoHeader}. A message that does not fit the parameters counts as
+ * a failed attempt, without a call. Text is HL7 by its MSH-18 and otherwise UTF-8, unless {@link
+ * OrdoText} says otherwise.
  *
  * <p>It returns {@code void} to complete the message unchanged, a {@code String} or {@code byte[]}
  * to replace the payload, an {@link io.ordo.Outcome}, or a {@code CompletionStage} of one of these.

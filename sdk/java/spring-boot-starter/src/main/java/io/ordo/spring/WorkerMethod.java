@@ -42,7 +42,7 @@ final class WorkerMethod {
     try {
       return toOutcome.apply(method.call(assignment));
     } catch (UnfitMessageException e) {
-      return Outcome.reject(e.getMessage());
+      return Outcome.retry(e.getMessage());
     }
   }
 
@@ -51,7 +51,7 @@ final class WorkerMethod {
       CompletionStage<?> result = (CompletionStage<?>) method.call(assignment);
       return result == null ? completedFuture(noResult()) : result.thenApply(toOutcome);
     } catch (UnfitMessageException e) {
-      return completedFuture(Outcome.reject(e.getMessage()));
+      return completedFuture(Outcome.retry(e.getMessage()));
     }
   }
 

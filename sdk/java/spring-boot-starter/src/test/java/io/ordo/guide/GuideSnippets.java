@@ -7,8 +7,6 @@ import io.ordo.Message;
 import io.ordo.MessageHandler;
 import io.ordo.OrdoClient;
 import io.ordo.Outcome;
-import io.ordo.PayloadTextException;
-import io.ordo.Payloads;
 import io.ordo.Producer;
 import io.ordo.StageHandler;
 import io.ordo.Worker;
@@ -19,11 +17,9 @@ import io.ordo.junit.OrdoExtension;
 import io.ordo.opentelemetry.OrdoTracing;
 import io.ordo.spring.OrdoConsumer;
 import io.ordo.spring.OrdoHeader;
-import io.ordo.spring.OrdoText;
 import io.ordo.spring.OrdoWorker;
 import java.nio.file.Path;
 import java.sql.SQLException;
-import java.time.Duration;
 import javax.net.ssl.SSLContext;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.extension.RegisterExtension;
@@ -95,25 +91,19 @@ abstract class GuideSnippets {
   }
 
   Outcome enrich(Assignment work) {
-    try {
-      String order = work.hl7Text();
-      String end = order.endsWith("\r") ? "" : "\r";
-      return Outcome.complete(Payloads.encodeHl7(order + end + "NTE|1||insurance checked\r"));
-    } catch (PayloadTextException e) {
-      return Outcome.reject(e.getMessage());
-    }
+    String order = work.hl7Text();
+    String end = order.endsWith("\r") ? "" : "\r";
+    return Outcome.complete(order + end + "NTE|1||insurance checked\r");
   }
 
   @Component
   class Laboratory {
-    @OrdoText(hl7 = true)
     @OrdoWorker(stage = "validate")
     Outcome validate(String order) {
       return order.contains("\rPID|") ? Outcome.complete() : Outcome.reject("no PID segment");
     }
 
     @Transactional(rollbackFor = Exception.class)
-    @OrdoText(hl7 = true)
     @OrdoConsumer(interfacePrefix = "ward/", ownPrefix = true, destination = "lis")
     public void store(String order, @OrdoHeader("ward") String ward) {
       // The message is acknowledged after the commit.
@@ -121,8 +111,7 @@ abstract class GuideSnippets {
   }
 
   void storeExactlyOnce(Consumer consumer, DataSource dataSource) throws SQLException {
-    JdbcReceiver receiver =
-        JdbcReceiver.create(dataSource).withHandlerTimeout(Duration.ofSeconds(30));
+    JdbcReceiver receiver = JdbcReceiver.create(dataSource);
     receiver.subscribe(
         consumer,
         "orders",

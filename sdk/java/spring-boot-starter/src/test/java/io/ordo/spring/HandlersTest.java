@@ -22,6 +22,7 @@ import io.ordo.Position;
 import io.ordo.PositionStore;
 import io.ordo.Producer;
 import io.ordo.admin.DeadLetter;
+import io.ordo.admin.DestinationConfig;
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.admin.InterfaceInfo;
 import io.ordo.admin.StageConfig;
@@ -91,12 +92,13 @@ class HandlersTest {
       Admin admin = client.admin().timeout(Duration.ofMinutes(2));
       admin.createInterface(
           "chain", InterfaceConfig.builder().stages("upper", "nothing", "bytes", "later").build());
-      for (String name : List.of("items", "throws", "fails-later", "null", "unfit", "filter")) {
+      for (String name :
+          List.of("items", "throws", "fails-later", "null", "unfit", "filter", "hl7")) {
         StageConfig once = StageConfig.named(name).maxAttempts(1).build();
         admin.createInterface(name, InterfaceConfig.builder().stage(once).build());
       }
-      admin.createInterface("answers", InterfaceConfig.builder().destinations("lab").build());
-      admin.createInterface("hl7", InterfaceConfig.builder().stages("hl7").build());
+      DestinationConfig lab = DestinationConfig.named("lab").maxAttempts(1).build();
+      admin.createInterface("answers", InterfaceConfig.builder().destination(lab).build());
       admin.createInterface("rows");
       InterfaceInfo resumed =
           admin.createInterface(
@@ -152,18 +154,20 @@ class HandlersTest {
   }
 
   @Test
-  void aMessageThatDoesNotFitTheParametersIsRejected() {
+  void aMessageThatDoesNotFitTheParametersIsAFailedAttempt() {
     producer.send("unfit", Message.of("Müller".getBytes(ISO_8859_1)).withHeader("ward", "3"));
     producer.send("unfit", Message.of("Müller"));
 
     assertThat(deadLetters("unfit", 2))
-        .allMatch(deadLetter -> deadLetter.cause() == DeadLetter.Cause.REJECTED)
+        .allMatch(deadLetter -> deadLetter.cause() == DeadLetter.Cause.ATTEMPTS)
         .extracting(DeadLetter::reason)
-        .containsExactly("the payload is not UTF-8", "the header ward is missing");
+        .satisfiesExactly(
+            reason -> assertThat(reason).contains("the payload is not UTF-8", "@OrdoText"),
+            reason -> assertThat(reason).isEqualTo("the header ward is missing"));
   }
 
   @Test
-  void textIsReadAndWrittenInTheMethodsCharset() {
+  void textIsReadAndWrittenByItsMsh18() {
     String order = "MSH|^~\\&" + "|".repeat(16) + "%s\rPID|Müller\r";
     for (String msh18 : List.of("UNICODE UTF-8", "8859/2", "8859/1")) {
       producer.send("hl7", Message.of(order.formatted(msh18).getBytes(ISO_8859_1)));
@@ -171,7 +175,7 @@ class HandlersTest {
 
     awaitReceived("hl7", order.formatted("8859/1") + "NTE|5 µg\r");
     assertThat(deadLetters("hl7", 2))
-        .allMatch(deadLetter -> deadLetter.cause() == DeadLetter.Cause.REJECTED)
+        .allMatch(deadLetter -> deadLetter.cause() == DeadLetter.Cause.ATTEMPTS)
         .extracting(DeadLetter::reason)
         .satisfiesExactly(
             reason -> assertThat(reason).startsWith("the payload is not UTF-8 at byte"),
@@ -194,9 +198,15 @@ class HandlersTest {
 
     awaitReceived("answers", "good");
     assertThat(deadLetters("answers", 2))
-        .allMatch(deadLetter -> deadLetter.cause() == DeadLetter.Cause.DELIVERY_REJECTED)
-        .extracting(DeadLetter::reason)
-        .containsExactly("unknown test", "the payload is not UTF-8");
+        .satisfiesExactly(
+            own -> {
+              assertThat(own.cause()).isEqualTo(DeadLetter.Cause.DELIVERY_REJECTED);
+              assertThat(own.reason()).isEqualTo("unknown test");
+            },
+            unfit -> {
+              assertThat(unfit.cause()).isEqualTo(DeadLetter.Cause.DELIVERY_ATTEMPTS);
+              assertThat(unfit.reason()).startsWith("the payload is not UTF-8");
+            });
     assertThat(admin.getInterface("answers").destination("lab").holder())
         .startsWith("ward_app/")
         .endsWith(".answer");
@@ -289,7 +299,6 @@ class HandlersTest {
       return supplyAsync(() -> message.decode(UTF_8) + headers.get("ward") + bed.orElse("-"));
     }
 
-    @OrdoText(hl7 = true)
     @OrdoWorker(stage = "hl7")
     String hl7(String order) {
       return order + "NTE|5 µg\r";
