@@ -60,6 +60,14 @@ public final class Assignment implements Contents {
     return wire.getAttempts();
   }
 
+  /**
+   * Returns true if retries fail the message only once another has passed the stage. It is false
+   * below feature level 10, and without the circuit breaker.
+   */
+  public boolean needsEvidence() {
+    return wire.getNeedsEvidence();
+  }
+
   /** Returns how often this stage has deferred the message. */
   public int deferrals() {
     return wire.getDeferrals();

@@ -1,5 +1,10 @@
 package io.ordo.bridge;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Objects.requireNonNullElse;
+
+import io.ordo.PayloadTextException;
+import io.ordo.Payloads;
 import io.ordo.bridge.Config.Body;
 import jakarta.jms.BytesMessage;
 import jakarta.jms.JMSException;
@@ -15,9 +20,17 @@ import java.nio.charset.CharacterCodingException;
 import java.nio.charset.Charset;
 import java.util.Map;
 
-/** Converts between JMS bodies and payloads, without ever replacing a character. */
+/**
+ * Converts between JMS bodies and payloads, without ever replacing a character. HL7 text is in the
+ * set that its MSH-18 names. Each {@code charset} is the route's setting, and null if it has none.
+ */
 final class Bodies {
   static final int PAYLOAD_BYTES_MAX = 16 << 20;
+  static final String ENCODING = "ENCODING";
+
+  /** Follows the reason why HL7 text cannot be encoded. */
+  private static final String CHARSET_ADVICE =
+      "for HL7 without a set in MSH-18, give the route the receivers' set, as in charset = \"UTF-8\"";
 
   private Bodies() {}
 
@@ -34,7 +47,8 @@ final class Bodies {
   static byte[] read(Message message, Charset charset)
       throws JMSException, UnusableMessageException {
     if (message instanceof TextMessage text) {
-      return encode(text.getText(), charset);
+      String body = text.getText();
+      return isHl7(body) ? encodeHl7(body, charset) : encode(body, charset);
     }
     if (message instanceof BytesMessage bytes) {
       checkSize(bytes.getBodyLength());
@@ -49,13 +63,18 @@ final class Bodies {
         "the message is " + kind(message) + "; only TextMessage and BytesMessage are supported");
   }
 
+  /** Whether a text message's body, which may be null, is HL7. */
+  static boolean isHl7(String text) {
+    return text != null && Payloads.isHl7(text);
+  }
+
   /** A text message if the setting or the headers ask for one and the payload is valid text. */
   static Message create(
       Session session, byte[] payload, Map<String, String> headers, Body body, Charset charset)
       throws JMSException {
     boolean wasBytes = Headers.BYTES.equals(headers.get(Headers.BODY));
     boolean asText = body == Body.TEXT || (body == Body.AUTO && !wasBytes);
-    String text = asText ? decode(payload, charset) : null;
+    String text = asText ? text(payload, headers, requireNonNullElse(charset, UTF_8)) : null;
     if (text != null) {
       return session.createTextMessage(text);
     }
@@ -74,7 +93,20 @@ final class Bodies {
     return message instanceof StreamMessage ? "a StreamMessage" : "without a standard body";
   }
 
-  private static byte[] encode(String text, Charset charset) throws UnusableMessageException {
+  private static byte[] encodeHl7(String text, Charset charset) throws UnusableMessageException {
+    try {
+      byte[] payload =
+          charset == null ? Payloads.encodeHl7(text) : Payloads.encodeHl7(text, charset);
+      checkSize(payload.length);
+      return payload;
+    } catch (PayloadTextException e) {
+      throw new UnusableMessageException(ENCODING, e.getMessage() + "; " + CHARSET_ADVICE);
+    }
+  }
+
+  /** Encodes text in the route's charset, whatever its MSH-18 says. */
+  static byte[] encode(String text, Charset setting) throws UnusableMessageException {
+    Charset charset = requireNonNullElse(setting, UTF_8);
     try {
       ByteBuffer bytes = charset.newEncoder().encode(CharBuffer.wrap(chars(text)));
       checkSize(bytes.limit());
@@ -83,13 +115,26 @@ final class Bodies {
       return payload;
     } catch (CharacterCodingException e) {
       throw new UnusableMessageException(
-          "ENCODING", "the text has a character that " + charset + " cannot represent");
+          ENCODING, "the text has a character that " + charset + " cannot represent");
     }
   }
 
   /** Encoders are several times faster on an array than on a string. */
   private static char[] chars(String text) {
     return text == null ? new char[0] : text.toCharArray();
+  }
+
+  /** Null if the payload is no valid text. */
+  private static String text(byte[] payload, Map<String, String> headers, Charset charset) {
+    String inRouteCharset = decode(payload, charset);
+    if ((Headers.isUnmarked(headers) && inRouteCharset != null) || !Payloads.isHl7(payload)) {
+      return inRouteCharset;
+    }
+    try {
+      return Payloads.decodeHl7(payload, charset);
+    } catch (PayloadTextException e) {
+      return inRouteCharset;
+    }
   }
 
   /** Null if the payload is not valid in the character set. */

@@ -72,6 +72,7 @@ final class Broker {
             ? factory.createConnection()
             : factory.createConnection(settings.user(), password());
     try {
+      ClassicRedelivery.replaceDefaults(connection);
       if (clientId != null) {
         connection.setClientID(clientId);
       }

@@ -9,6 +9,7 @@ import java.lang.management.ManagementFactory;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.UUID;
 import java.util.concurrent.TimeUnit;
 
 /** Tries a client id from a second JVM, since some providers refuse one only within a JVM. */
@@ -17,9 +18,33 @@ final class ClientIdProbe {
   private static final int REFUSED = 11;
   private static final long WAIT_SECONDS = 120;
 
-  private ClientIdProbe() {}
+  private final Broker broker;
+  private final Path config;
+  private Boolean refused;
 
-  static boolean isRefused(Path config, String clientId)
+  ClientIdProbe(Broker broker, Path config) {
+    this.broker = broker;
+    this.config = config;
+  }
+
+  /** Whether the broker refuses a client id that another process has. It is tried only once. */
+  synchronized boolean isRefused() throws JMSException, InterruptedException, RouteException {
+    if (refused == null) {
+      String clientId = "ordo-check-" + UUID.randomUUID().toString().substring(0, 8);
+      Connection connection = broker.connect(clientId);
+      try {
+        connection.start();
+        refused = isRefusedElsewhere(clientId);
+      } catch (IOException e) {
+        throw new RouteException("cannot start a second process to try a client id: " + e);
+      } finally {
+        broker.close(connection);
+      }
+    }
+    return refused;
+  }
+
+  private boolean isRefusedElsewhere(String clientId)
       throws IOException, InterruptedException, RouteException {
     List<String> command = new ArrayList<>();
     command.add(Path.of(System.getProperty("java.home"), "bin", "java").toString());

@@ -88,7 +88,23 @@ final class ConfigReader {
             List.copyOf(routes));
     RouteConflicts.check(config);
     Loops.check(config, queue -> queue);
+    requireReplyBodies(top.tables("stage"));
     return config;
+  }
+
+  /** A reply's body may be the changed message or a mere "OK", and no guess is safe. */
+  private static void requireReplyBodies(List<ConfigTable> stages) {
+    List<String> names =
+        stages.stream()
+            .filter(table -> !table.has("reply_body"))
+            .map(ConfigReader::routeName)
+            .toList();
+    if (!names.isEmpty()) {
+      throw new ConfigException(
+          ("reply_body is missing from [[stage]] %s; add reply_body = \"replace\" if a reply's body"
+                  + " is the changed message, or reply_body = \"ignore\" to keep the payload")
+              .formatted(String.join(", ", names)));
+    }
   }
 
   private static Credentials credentials(ConfigTable table) {
@@ -206,7 +222,7 @@ final class ConfigReader {
     if (!interfaces.equals("*")) {
       checkName(table, "interface", interfaces.replaceFirst("\\*$", ""));
     }
-    boolean ownsPrefix = table.flag("own_prefix", false);
+    boolean ownsPrefix = table.flag("own_prefix", interfaces.endsWith("*"));
     if (ownsPrefix && !interfaces.endsWith("*")) {
       throw table.error("own_prefix", "needs an interface that ends in *");
     }
@@ -254,7 +270,7 @@ final class ConfigReader {
         table.string("reply_queue", null),
         table.integer("concurrency", 16, 1, BATCH_MAX),
         table.duration("timeout_ms", 30_000, 100, 60 * MINUTE_MS),
-        table.choice("on_timeout", OnTimeout.UNAVAILABLE),
+        table.has("on_timeout") ? table.choice("on_timeout", OnTimeout.RETRY) : null,
         table.choice("body", Body.AUTO),
         table.choice("reply_body", ReplyBody.REPLACE),
         charset(table),
@@ -297,7 +313,10 @@ final class ConfigReader {
   }
 
   private static Charset charset(ConfigTable table) {
-    String name = table.string("charset", "UTF-8");
+    String name = table.string("charset", null);
+    if (name == null) {
+      return null;
+    }
     try {
       Charset charset = Charset.forName(name);
       if (!charset.canEncode()) {

@@ -18,10 +18,11 @@ import java.util.TreeSet;
 final class Headers {
   static final String GROUP_ID = "JMSXGroupID";
 
-  /** The header that says that a message arrived as a BytesMessage, and its value. */
+  /** The header that says what type of body a message arrived with, and its values. */
   static final String BODY = "JMSBody";
 
   static final String BYTES = "bytes";
+  static final String TEXT = "text";
 
   private static final String CORRELATION_ID = "JMSCorrelationID";
   private static final String TYPE = "JMSType";
@@ -66,9 +67,21 @@ final class Headers {
     putIfSet(headers, PROPERTY_TYPES, types.toString());
     putIfSet(headers, CORRELATION_ID, message.getJMSCorrelationID());
     putIfSet(headers, TYPE, message.getJMSType());
-    putIfSet(headers, BODY, message instanceof BytesMessage ? BYTES : null);
+    headers.put(BODY, message instanceof BytesMessage ? BYTES : TEXT);
     Extras.add(message, headers);
+    if (!headers.containsKey(Extras.HEADER)) {
+      // Text needs no mark then, and there may be no room for one.
+      headers.remove(BODY, TEXT);
+    }
     return headers;
+  }
+
+  /**
+   * Whether a bridge before 0.9.0 has stored a TextMessage, and so in its route's charset whatever
+   * MSH-18 says.
+   */
+  static boolean isUnmarked(Map<String, String> headers) {
+    return headers.containsKey(Extras.HEADER) && !headers.containsKey(BODY);
   }
 
   /** The application's properties that have one of the standard types. */

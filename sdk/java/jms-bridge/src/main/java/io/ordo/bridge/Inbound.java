@@ -3,6 +3,7 @@ package io.ordo.bridge;
 import io.ordo.Message;
 import io.ordo.bridge.Config.Receive;
 import jakarta.jms.JMSException;
+import jakarta.jms.TextMessage;
 import java.nio.charset.StandardCharsets;
 import java.util.UUID;
 import java.util.regex.Pattern;
@@ -14,17 +15,38 @@ record Inbound(String interfaceName, UUID id, Message message, int payloadBytes)
 
   static Inbound of(jakarta.jms.Message jms, Receive route, Config config)
       throws JMSException, UnusableMessageException {
-    byte[] payload = Bodies.read(jms, route.charset());
+    return of(jms, Bodies.read(jms, route.charset()), route, config);
+  }
+
+  static Inbound of(jakarta.jms.Message jms, byte[] payload, Receive route, Config config)
+      throws JMSException, UnusableMessageException {
     // Duplicates are compared by payload alone: a broker may add properties when it delivers a
     // message again, and a sender's second try may have a new trace id or time.
     UUID id = readId(jms, route);
     Message message =
-        Message.of(payload).withId(id).withHeaders(Headers.read(jms)).knownBy(payload);
+        Message.of(payload)
+            .withId(id)
+            .withHeaders(Headers.read(jms))
+            .knownBy(identity(jms, payload, route));
     String group = jms.getStringProperty(Headers.GROUP_ID);
     if (group != null && !group.isEmpty()) {
       message = message.withKey(group);
     }
     return new Inbound(interfaceName(jms, route, config), id, message, payload.length);
+  }
+
+  /**
+   * Text is compared in the route's charset, so that its stored digest does not depend on MSH-18.
+   */
+  private static byte[] identity(jakarta.jms.Message jms, byte[] payload, Receive route)
+      throws JMSException {
+    try {
+      return jms instanceof TextMessage text && Bodies.isHl7(text.getText())
+          ? Bodies.encode(text.getText(), route.charset())
+          : payload;
+    } catch (UnusableMessageException e) {
+      return payload;
+    }
   }
 
   static UUID messageId(String id) {

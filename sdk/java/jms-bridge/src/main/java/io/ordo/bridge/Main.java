@@ -53,7 +53,7 @@ public final class Main {
           return new InitCommand(config, client, broker, out, err).run(routes) ? 0 : FAILED;
         }
         if (arguments.command() == Command.RUN) {
-          return run(config, client, broker, out, err);
+          return run(config, arguments, client, broker, out, err);
         }
         out.println(arguments.config() + " is valid; routes: " + names(routes));
         return arguments.scratchQueue() == null ? 0 : check(config, arguments, broker, out, err);
@@ -65,10 +65,18 @@ public final class Main {
   }
 
   private static int run(
-      Config config, OrdoClient client, Broker broker, PrintStream out, PrintStream err)
+      Config config,
+      Arguments arguments,
+      OrdoClient client,
+      Broker broker,
+      PrintStream out,
+      PrintStream err)
       throws InterruptedException {
+    ClientIdProbe clientIds = new ClientIdProbe(broker, arguments.config());
     List<RouteRunner> runners =
-        config.routes().stream().map(r -> new RouteRunner(config, r, client, broker)).toList();
+        config.routes().stream()
+            .map(r -> new RouteRunner(config, r, client, broker, clientIds))
+            .toList();
     List<RouteStatus> statuses = runners.stream().map(RouteRunner::status).toList();
     OwnerReport owners =
         new OwnerReport(client, runners.stream().flatMap(r -> r.forwards().stream()).toList());
@@ -93,7 +101,7 @@ public final class Main {
       return new ProviderCheck(config, arguments, broker, out).run() ? 0 : FAILED;
     } catch (ConfigException e) {
       throw e;
-    } catch (JMSException | RouteException | IOException | RuntimeException e) {
+    } catch (JMSException | RouteException | RuntimeException e) {
       err.println("error: the check could not finish: " + broker.describe(e));
       return FAILED;
     }

@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
 
 /** The requests of a stage that await a reply. The worker's concurrency bounds their number. */
 final class OpenRequests {
@@ -67,7 +68,7 @@ final class OpenRequests {
   }
 
   /** Finishes the requests that were opened before a time, and returns their number. */
-  int expire(long beforeNanos, Outcome unanswered, Outcome unsent) {
+  int expire(long beforeNanos, Function<Assignment, Outcome> unanswered, Outcome unsent) {
     List<Request> expired = new ArrayList<>();
     synchronized (this) {
       for (Request request : byCorrelationId.values()) {
@@ -77,7 +78,8 @@ final class OpenRequests {
         expired.add(request);
       }
     }
-    expired.forEach(request -> finish(request, request.committed ? unanswered : unsent));
+    expired.forEach(request ->
+        finish(request, request.committed ? unanswered.apply(request.assignment) : unsent));
     return expired.size();
   }
 

@@ -10,7 +10,6 @@ import jakarta.jms.MessageProducer;
 import jakarta.jms.Queue;
 import jakarta.jms.QueueBrowser;
 import jakarta.jms.Session;
-import java.io.IOException;
 import java.io.PrintStream;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -73,7 +72,7 @@ final class ProviderCheck {
   }
 
   /** Returns whether everything is safe. */
-  boolean run() throws JMSException, RouteException, IOException, InterruptedException {
+  boolean run() throws JMSException, RouteException, InterruptedException {
     Thread.currentThread().setContextClassLoader(broker.loader());
     refuseRouteQueues(arguments.scratchQueue(), name -> name);
     try (Scratch scratch = new Scratch()) {
@@ -216,17 +215,8 @@ final class ProviderCheck {
     }
   }
 
-  private void checkClientIds(Path file)
-      throws JMSException, RouteException, IOException, InterruptedException {
-    String clientId = "ordo-check-" + run.substring(0, 8);
-    Connection connection = broker.connect(clientId);
-    boolean refused;
-    try {
-      connection.start();
-      refused = ClientIdProbe.isRefused(file, clientId);
-    } finally {
-      broker.close(connection);
-    }
+  private void checkClientIds(Path file) throws JMSException, RouteException, InterruptedException {
+    boolean refused = new ClientIdProbe(broker, file).isRefused();
     List<String> unfenced =
         config.routes().stream()
             .filter(route -> route.lock() != null && route.lock().fenceQueue() == null)

@@ -10,6 +10,7 @@ import jakarta.jms.JMSException;
 import jakarta.jms.Message;
 import jakarta.jms.MessageConsumer;
 import jakarta.jms.Session;
+import jakarta.jms.TextMessage;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -159,7 +160,7 @@ final class ReceiveRoute implements RouteWork {
     while (jms != null) {
       boolean full;
       try {
-        Inbound inbound = Inbound.of(jms, route, config);
+        Inbound inbound = read(jms);
         int limit = limit(inbound.interfaceName(), activation);
         transaction.add(new Received(jms, inbound));
         bytes += inbound.payloadBytes();
@@ -180,6 +181,27 @@ final class ReceiveRoute implements RouteWork {
       jms = consumer.receive(LINGER_MS);
     }
     return transaction;
+  }
+
+  /**
+   * Text that does not fit its MSH-18 may be a redelivery of what an earlier version has stored. On
+   * the error queue it would be doubled, so Ordo gets to compare it if it knows the id.
+   */
+  private Inbound read(Message jms) throws JMSException, UnusableMessageException {
+    try {
+      return Inbound.of(jms, route, config);
+    } catch (UnusableMessageException e) {
+      if (e.code().equals(Bodies.ENCODING) && jms instanceof TextMessage text) {
+        Inbound stored =
+            Inbound.of(jms, Bodies.encode(text.getText(), route.charset()), route, config);
+        String name = stored.interfaceName();
+        Ownerships owners = client.admin().ownership(Map.of(name, List.of(stored.id())));
+        if (owners.get(name).filter(found -> !found.known().isEmpty()).isPresent()) {
+          return stored;
+        }
+      }
+      throw e;
+    }
   }
 
   /** A message without a valid name can only be the old system's, and a reserved one nobody's. */

@@ -6,6 +6,7 @@ import io.ordo.bridge.Config.Stage;
 import io.ordo.bridge.Config.Verdict;
 import jakarta.jms.JMSException;
 import jakarta.jms.Message;
+import jakarta.jms.TextMessage;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
@@ -66,12 +67,26 @@ final class Replies {
       throws JMSException {
     try {
       boolean keep = route.replyBody() == ReplyBody.IGNORE || Bodies.isPlain(reply);
-      byte[] payload = keep ? new byte[0] : Bodies.read(reply, route.charset());
-      Map<String, String> headers = changedHeaders(reply, requestHeaders, route);
-      return (payload.length == 0 ? Outcome.complete() : Outcome.complete(payload))
-          .withHeaders(headers);
+      return (keep ? Outcome.complete() : replacement(reply, requestHeaders, route))
+          .withHeaders(changedHeaders(reply, requestHeaders, route));
     } catch (UnusableMessageException e) {
       return Outcome.retry("the reply cannot be used: " + e.getMessage());
     }
+  }
+
+  private static Outcome replacement(Message reply, Map<String, String> requestHeaders, Stage route)
+      throws JMSException, UnusableMessageException {
+    boolean isHl7 = reply instanceof TextMessage text && Bodies.isHl7(text.getText());
+    Outcome outcome;
+    if (isHl7 && route.charset() == null) {
+      // The worker lets the request's characters keep their bytes if MSH-18 names no set.
+      outcome = Outcome.complete(((TextMessage) reply).getText());
+    } else {
+      byte[] payload = Bodies.read(reply, route.charset());
+      outcome = payload.length == 0 ? Outcome.complete() : Outcome.complete(payload);
+    }
+    return isHl7 && Headers.isUnmarked(requestHeaders)
+        ? outcome.withHeader(Headers.BODY, Headers.TEXT)
+        : outcome;
   }
 }

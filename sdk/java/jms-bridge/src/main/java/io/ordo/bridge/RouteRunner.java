@@ -38,6 +38,7 @@ final class RouteRunner {
   private final Route route;
   private final OrdoClient client;
   private final Broker broker;
+  private final ClientIdProbe clientIds;
   private final RouteStatus status;
   private final PendingForwards forwards;
   private final ErrorReports reports;
@@ -48,13 +49,14 @@ final class RouteRunner {
   private volatile Activation current;
   private boolean failedLast;
   private boolean brokerInDoubt;
-  private boolean providerChecked;
 
-  RouteRunner(Config config, Route route, OrdoClient client, Broker broker) {
+  RouteRunner(
+      Config config, Route route, OrdoClient client, Broker broker, ClientIdProbe clientIds) {
     this.config = config;
     this.route = route;
     this.client = client;
     this.broker = broker;
+    this.clientIds = clientIds;
     this.forwards =
         route instanceof Config.Receive receive && receive.forwardQueue() != null
             ? new PendingForwards(receive)
@@ -165,7 +167,7 @@ final class RouteRunner {
    * A route that could not run leaves its lock free, which the cluster reports. While another
    * bridge has the lock, the client id and the fence's token are rightly in use.
    */
-  private void tryBroker() throws RouteException {
+  private void tryBroker() throws RouteException, InterruptedException {
     boolean isNext = isLockFree();
     if (isNext) {
       newWork().prepare();
@@ -174,7 +176,9 @@ final class RouteRunner {
     try {
       // Some providers log in only now.
       connection.start();
-      if (isNext && route.lock().fenceQueue() != null) {
+      if (route.lock().fenceQueue() == null) {
+        requireUniqueClientIds(connection);
+      } else if (isNext) {
         new Fence(broker, connection, route).take();
       }
       if (isNext && route instanceof Config.Receive receive) {
@@ -274,23 +278,27 @@ final class RouteRunner {
 
   /** Null if the route has no fence. */
   private Fence takeFence(Activation activation, Connection connection)
-      throws JMSException, RouteException {
+      throws JMSException, RouteException, InterruptedException {
     if (route.lock().fenceQueue() != null) {
       Fence fence = new Fence(broker, connection, route);
       fence.take(activation);
       return fence;
     }
-    if (!providerChecked) {
-      // Artemis and Classic both have this name.
-      String provider = connection.getMetaData().getJMSProviderName();
-      providerChecked = true;
-      if (!"ActiveMQ".equals(provider)) {
-        Log.warn(
-            "route %s: %s is not known to refuse a client id that is in use, so a standby could overtake a frozen bridge; set fence_queue"
-                .formatted(route.name(), provider));
-      }
-    }
+    requireUniqueClientIds(connection);
     return null;
+  }
+
+  /** Without a fence, only the client id keeps a standby from overtaking a frozen bridge. */
+  private void requireUniqueClientIds(Connection connection)
+      throws JMSException, RouteException, InterruptedException {
+    // Artemis and Classic both have this name.
+    String provider = connection.getMetaData().getJMSProviderName();
+    if (!"ActiveMQ".equals(provider) && !clientIds.isRefused()) {
+      throw new RouteException(
+          ("%s accepts a client id that is in use, so a standby could overtake a frozen bridge; add"
+                  + " fence_queue = \"%2$s.fence\" to the route, and run init --route %2$s")
+              .formatted(provider, route.name()));
+    }
   }
 
   private Connection connect(String clientId) throws RouteException {

@@ -36,7 +36,6 @@ final class StageRoute implements RouteWork {
   private final OpenRequests requests = new OpenRequests();
   private final BlockingQueue<Request> unsent;
   private final Outcome brokerUnavailable;
-  private final Outcome timedOut;
 
   StageRoute(Config config, Stage route, OrdoClient client, RouteStatus status) {
     this.config = config;
@@ -47,16 +46,6 @@ final class StageRoute implements RouteWork {
     brokerUnavailable =
         Outcome.unavailable(
             Replies.UNAVAILABLE_PAUSE, "the JMS queue " + route.queue() + " cannot be reached");
-    String silence =
-        "no reply from the JMS queue "
-            + route.queue()
-            + " in "
-            + route.timeout().toMillis()
-            + " ms";
-    timedOut =
-        route.onTimeout() == OnTimeout.RETRY
-            ? Outcome.retry(silence)
-            : Outcome.unavailable(Replies.UNAVAILABLE_PAUSE, silence);
   }
 
   @Override
@@ -121,7 +110,7 @@ final class StageRoute implements RouteWork {
       }
       long now = System.nanoTime();
       long before = now - route.timeout().toNanos();
-      status.add(Counter.TIMEOUTS, requests.expire(before, timedOut, brokerUnavailable));
+      status.add(Counter.TIMEOUTS, requests.expire(before, this::timedOut, brokerUnavailable));
       if (worker.health().isHealthy()) {
         healthyAt = now;
         status.setActive();
@@ -131,6 +120,21 @@ final class StageRoute implements RouteWork {
     }
     // Throws the worker's failure, if that is why it ended.
     worker.await();
+  }
+
+  /**
+   * An application is silent both while it is down and after an exception. By default that counts
+   * an attempt only if Ordo can tell the two apart.
+   */
+  private Outcome timedOut(Assignment work) {
+    String silence =
+        "no reply from the JMS queue %s in %d ms"
+            .formatted(route.queue(), route.timeout().toMillis());
+    boolean counts =
+        route.onTimeout() == null ? work.needsEvidence() : route.onTimeout() == OnTimeout.RETRY;
+    return counts
+        ? Outcome.retry(silence)
+        : Outcome.unavailable(Replies.UNAVAILABLE_PAUSE, silence);
   }
 
   private void handle(Message reply) throws JMSException {

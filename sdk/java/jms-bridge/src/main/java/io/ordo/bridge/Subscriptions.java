@@ -4,6 +4,7 @@ import io.ordo.Consumer;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Position;
+import io.ordo.PositionStore;
 import io.ordo.PrefixSubscription;
 import io.ordo.Reason;
 import io.ordo.SubscribeTo;
@@ -52,8 +53,10 @@ final class Subscriptions implements AutoCloseable {
   private final ScheduledExecutorService timer = Executors.newSingleThreadScheduledExecutor();
   private final Set<String> names = ConcurrentHashMap.newKeySet();
 
-  /** The id that each interface had when it was last offered. */
-  private final Map<String, UUID> offeredIds = new ConcurrentHashMap<>();
+  /** The id that each interface had when the route last subscribed to it. */
+  private final Map<String, UUID> ids = new ConcurrentHashMap<>();
+
+  private final PositionStore store = this::read;
 
   private PrefixSubscription claim;
   private long listedAt = System.nanoTime();
@@ -72,7 +75,7 @@ final class Subscriptions implements AutoCloseable {
   void start() {
     if (route.ownsPrefix()) {
       names.addAll(state.names());
-      claim = consumer.ownPrefix(route.stem(), route.destination(), this::read, this::accept);
+      claim = consumer.ownPrefix(route.stem(), route.destination(), store, this::accept);
     }
     refresh();
     long ms = route.discover().toMillis();
@@ -119,12 +122,14 @@ final class Subscriptions implements AutoCloseable {
     if (!dropEnded()) {
       failure = null;
     }
-    int interfaces = Math.max(1, found.size());
-    long routes = config.routes().stream().filter(Send.class::isInstance).count();
-    int bytes = (int) Math.min(Math.max(1, BYTES_TOTAL / routes / interfaces), BYTES_MAX);
     for (InterfaceInfo info : found) {
       if (!byName.containsKey(info.name())) {
-        byName.put(info.name(), subscribe(info, credits(interfaces), bytes));
+        SubscribeTo to =
+            SubscribeTo.of(info.name())
+                .destination(route.destination())
+                .positionStore(store)
+                .onFailure(e -> failed(info.name(), e));
+        subscribe(to, info.id(), found.size());
       }
     }
     return found.isEmpty() && !route.hasPrefix()
@@ -137,18 +142,12 @@ final class Subscriptions implements AutoCloseable {
     return byName.values().removeIf(s -> s.state() == Subscription.State.ENDED);
   }
 
-  private int credits(int shares) {
-    return Math.min(Math.max(CREDITS_MIN, CREDITS_TOTAL / shares), 2 * route.batch());
-  }
-
   private void accept(SubscribeTo offer) {
     String name = offer.interfaceName();
     if (!config.isLock(name)) {
       names.add(name);
-      offeredIds.put(name, offer.interfaceId().orElseThrow());
       // How many interfaces will be busy at once is unknown, so the nth gets 1/(8n) of the credits.
-      int credits = credits(8 * (byName.size() + 1));
-      byName.put(name, consumer.subscribe(offer.credits(credits).skipMarkers(true)));
+      subscribe(offer, offer.interfaceId().orElseThrow(), 8 * (byName.size() + 1));
     }
   }
 
@@ -157,7 +156,7 @@ final class Subscriptions implements AutoCloseable {
     Map<String, Position> positions = new HashMap<>();
     for (String name : interfaceNames) {
       Position position = state.position(name);
-      UUID id = offeredIds.get(name);
+      UUID id = ids.get(name);
       if (position != null && (id == null || id.equals(position.interfaceId()))) {
         positions.put(name, position);
       }
@@ -203,7 +202,7 @@ final class Subscriptions implements AutoCloseable {
       deleted.remove(info.name());
     }
     names.removeAll(deleted);
-    offeredIds.keySet().removeAll(deleted);
+    ids.keySet().removeAll(deleted);
     return found;
   }
 
@@ -211,20 +210,15 @@ final class Subscriptions implements AutoCloseable {
     return info.destinations().stream().anyMatch(d -> d.name().equals(route.destination()));
   }
 
-  private Subscription subscribe(InterfaceInfo info, int credits, int bytes) {
-    String name = info.name();
-    UUID id = info.id();
-    return consumer.subscribe(
-        SubscribeTo.of(name)
-            .destination(route.destination())
-            .credits(credits)
-            .creditBytes(bytes)
-            .skipMarkers(true)
-            // A position with another id belongs to a deleted interface of the same name.
-            .position(() ->
-                Optional.ofNullable(state.position(name))
-                    .filter(position -> position.interfaceId().equals(id)))
-            .onFailure(e -> failed(name, e)));
+  /** Subscribes with one of this many equal shares of the credits. */
+  private void subscribe(SubscribeTo to, UUID interfaceId, int shares) {
+    int credits = Math.min(Math.max(CREDITS_MIN, CREDITS_TOTAL / shares), 2 * route.batch());
+    long routes = config.routes().stream().filter(Send.class::isInstance).count();
+    int bytes = Math.clamp(BYTES_TOTAL / routes / shares, 1, BYTES_MAX);
+    ids.put(to.interfaceName(), interfaceId);
+    byName.put(
+        to.interfaceName(),
+        consumer.subscribe(to.credits(credits).creditBytes(bytes).skipMarkers(true)));
   }
 
   private void failed(String name, OrdoException e) {

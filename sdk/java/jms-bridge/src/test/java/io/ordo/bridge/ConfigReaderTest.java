@@ -41,6 +41,12 @@ class ConfigReaderTest {
   }
 
   @Test
+  void aPrefixIsOwnedAndANameIsNot() {
+    assertThat(Configs.route(SEND, Config.Send.class).ownsPrefix()).isTrue();
+    assertThat(Configs.route(SEND.replace("*", "a"), Config.Send.class).ownsPrefix()).isFalse();
+  }
+
+  @Test
   void jndiKeysMayBeQuotedOrDotted() {
     assertThat(Configs.with(STAGE).broker().jndi())
         .containsOnlyKeys("java.naming.factory.initial", "java.naming.provider.url");
@@ -81,7 +87,12 @@ class ConfigReaderTest {
     String otherSend = SEND.replace("\"out\"", "\"out2\"");
     String forward = RECEIVE + "forward_queue = 'old'\n";
     String fence = "fence_queue = 'fence'\n";
+    String bare = STAGE.replace("reply_body", "# reply_body");
     return Stream.of(
+        arguments(
+            CLUSTER,
+            bare + bare.replace("validate", "enrich") + "outcome_property = 'status'",
+            "reply_body is missing from [[stage]] validate, enrich; add reply_body = "),
         arguments(CLUSTER, RECEIVE + "shadow_prefix = 's/'", "shadow_prefix needs forward_queue"),
         arguments(CLUSTER, RECEIVE + "forward_incarnation = 2", "needs forward_queue"),
         arguments(CLUSTER, forward + "forward_incarnation = 0", "is 0; it must be from 1 to"),

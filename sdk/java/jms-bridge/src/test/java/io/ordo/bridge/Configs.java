@@ -30,6 +30,7 @@ final class Configs {
       [[stage]]
       name = "validate"
       queue = "requests"
+      reply_body = "replace"
       """;
 
   private Configs() {}

@@ -5,6 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import io.ordo.Outcome;
 import io.ordo.bridge.Config.Body;
 import io.ordo.bridge.Config.Receive;
 import jakarta.jms.BytesMessage;
@@ -81,7 +82,8 @@ class MappingTest {
     for (String name : List.of("JMSXGroupID", "_AMQ_DUPL_ID", "OrdoError", "Ordonnance")) {
       sent.setStringProperty(name, "x");
     }
-    assertThat(Headers.read(jms.deliver(sent))).containsOnlyKeys("Ordonnance", Extras.HEADER);
+    assertThat(Headers.read(jms.deliver(sent)))
+        .containsOnlyKeys("Ordonnance", Headers.BODY, Extras.HEADER);
   }
 
   @Test
@@ -113,7 +115,8 @@ class MappingTest {
     large.setStringProperty("p", "ü".repeat(8_190));
     for (Message message : List.of(many, large)) {
       message.setJMSReplyTo(jms.newQueue());
-      assertThat(Headers.read(jms.deliver(message))).doesNotContainKey(Extras.HEADER);
+      assertThat(Headers.read(jms.deliver(message)))
+          .doesNotContainKeys(Extras.HEADER, Headers.BODY);
     }
   }
 
@@ -148,6 +151,50 @@ class MappingTest {
     assertThat(Bodies.read(jms.deliver(session.createTextMessage()), UTF_8)).isEmpty();
     assertThatThrownBy(() -> Bodies.read(session.createTextMessage("€"), ISO_8859_1))
         .hasFieldOrPropertyWithValue("code", "ENCODING");
+  }
+
+  @Test
+  void hl7TextIsStoredAndSentByItsMsh18() throws Exception {
+    String order = order("8859/1", "Müller");
+    Message received = jms.deliver(session.createTextMessage(order));
+    byte[] payload = Bodies.read(received, null);
+    assertThat(payload).isEqualTo(order.getBytes(ISO_8859_1));
+    assertThat(text(payload, Headers.read(received))).isEqualTo(order);
+    assertThat(text(payload, Map.of())).isEqualTo(order);
+    assertThat(Bodies.read(session.createTextMessage("Müller"), null))
+        .isEqualTo("Müller".getBytes(UTF_8));
+
+    for (String msh18 : List.of("", "ASCII")) {
+      Message undeclared = session.createTextMessage(order(msh18, "Müller"));
+      assertThatThrownBy(() -> Bodies.read(undeclared, null))
+          .hasFieldOrPropertyWithValue("code", "ENCODING")
+          .hasMessageContaining("charset = ");
+      assertThat(Bodies.read(undeclared, ISO_8859_1))
+          .isEqualTo(order(msh18, "Müller").getBytes(ISO_8859_1));
+    }
+  }
+
+  @Test
+  void hl7ThatAnEarlierVersionStoredKeepsItsCharacters() throws Exception {
+    String order = order("8859/1", "Müller");
+    Map<String, String> headers = Map.of(Extras.HEADER, "OrdoOriginalMessageId=ID%3A1");
+    assertThat(text(order.getBytes(UTF_8), headers)).isEqualTo(order);
+
+    Config.Stage route = Configs.route(Configs.STAGE, Config.Stage.class);
+    assertThat(Replies.outcome(session.createTextMessage(order), headers, route))
+        .isEqualTo(Outcome.complete(order.getBytes(ISO_8859_1)).withHeader("JMSBody", "text"));
+  }
+
+  @Test
+  void classicRedeliversWithoutALimit() throws Exception {
+    Queue queue = jms.newQueue();
+    session.createProducer(queue).send(session.createTextMessage("a"));
+    Session transacted = jms.connect(null).createSession(true, Session.SESSION_TRANSACTED);
+    var consumer = transacted.createConsumer(queue);
+    for (int rollbacks = 0; rollbacks < 10; rollbacks++) {
+      assertThat(consumer.receive(60_000)).isNotNull();
+      transacted.rollback();
+    }
   }
 
   @Test
@@ -253,6 +300,14 @@ class MappingTest {
     assertThat(jms.broker().queue(session, "jndi:dynamicQueues/a").getQueueName()).isEqualTo("a");
     assertThatThrownBy(() -> jms.broker().queue(session, "jndi:ConnectionFactory"))
         .hasMessage("the JNDI name ConnectionFactory is not a Queue");
+  }
+
+  private static String order(String msh18, String name) {
+    return "MSH|^~\\&" + "|".repeat(16) + msh18 + "\rPID|" + name;
+  }
+
+  private String text(byte[] payload, Map<String, String> headers) throws Exception {
+    return ((TextMessage) Bodies.create(session, payload, headers, Body.AUTO, null)).getText();
   }
 
   private Inbound inbound(String route, String target) throws Exception {

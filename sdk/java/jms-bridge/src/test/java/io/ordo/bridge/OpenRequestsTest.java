@@ -20,7 +20,7 @@ class OpenRequestsTest {
     assertThat(requests.find("ID:1")).isSameAs(first);
     assertThat(requests.find(null)).isNull();
 
-    assertThat(requests.expire(15, outcome, unsent)).isEqualTo(1);
+    assertThat(requests.expire(15, _ -> outcome, unsent)).isEqualTo(1);
     assertThat(first.outcome).isCompletedWithValue(outcome);
     assertThat(requests.find("ID:1")).isNull();
     assertThat(requests.find(first.correlationId)).isNull();
@@ -30,7 +30,7 @@ class OpenRequestsTest {
   @Test
   void aRequestThatNeverReachedTheBrokerIsNotUnanswered() {
     Request request = requests.open(null, 10);
-    assertThat(requests.expire(15, outcome, unsent)).isEqualTo(1);
+    assertThat(requests.expire(15, _ -> outcome, unsent)).isEqualTo(1);
     assertThat(request.outcome).isCompletedWithValue(unsent);
   }
 

@@ -38,7 +38,8 @@ class OutageIT {
           stages = [{ name = 'check', max_attempts = 1, max_losses = 1, pause_ms_max = 100 }]
           """);
       rig.configure(
-          SendIT.route("out", "interface = 'out'") + StageIT.route("check", "timeout_ms = 600000"));
+          SendIT.route("out", "interface = 'out'")
+              + StageIT.route("check", "timeout_ms = 600000\nreply_body = 'replace'"));
       rig.command("init").succeed();
       Child again = rig.command("init");
       assertThat(again.status()).as("a second init").isEqualTo(1);

@@ -68,6 +68,22 @@ class ProviderIT {
   }
 
   @EachProvider(byDefault = Provider.CLASSIC)
+  void anUnknownProviderNeedsAFenceOnlyIfItAcceptsAClientIdTwice(Provider provider)
+      throws Exception {
+    try (var rig = new Rig(provider, 1)) {
+      rig.cluster.apply("interface = [{ name = 'in' }, { name = 'jms-bridge/in' }]");
+      rig.configure(ReceiveIT.route("in", "interface = 'in'"));
+      rig.workspace.write("unknown-provider", "");
+      Bridge first = rig.startBridge();
+      first.awaitState("in", "active");
+      first.process().stop();
+
+      rig.workspace.write("ignores-client-ids", "");
+      rig.startBridge().awaitState("in", "waiting: .*add fence_queue = \"in.fence\".*");
+    }
+  }
+
+  @EachProvider(byDefault = Provider.CLASSIC)
   void theCheckNamesUnsafeSettingsAndLeavesOtherMessagesAlone(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {
       rig.withoutSpy();
@@ -83,7 +99,7 @@ class ProviderIT {
             "bridge.toml",
             Files.readString(rig.workspace.path("bridge.toml"))
                 .replace("maximumRedeliveries=-1", "maximumRedeliveries=2")
-                .replace("edeliveryDelay=0", "edeliveryDelay=1000"));
+                .replace("edeliveryDelay=0", "edeliveryDelay=900"));
         Child unsafe = rig.command("--check", "--connect", "--scratch-queue=expiring");
         assertThat(unsafe.status()).isEqualTo(1);
         assertThat(unsafe.output())

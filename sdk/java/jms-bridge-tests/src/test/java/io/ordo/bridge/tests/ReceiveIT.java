@@ -39,6 +39,7 @@ class ReceiveIT {
         interface = [
           { name = 'mapping' },
           { name = 'ids' },
+          { name = 'hl7' },
           { name = 'correlated' },
           { name = 'to/a' },
           { name = 'to/b' },
@@ -65,6 +66,7 @@ class ReceiveIT {
         "mapping redelivered small full refused objects uncertain missing".split(" ", -1)) {
       routes.append(route(name, "interface = '" + name + "'"));
     }
+    routes.append(route("hl7", "interface = 'hl7'\nid_property = 'JMSType'"));
     routes.append(route("ids", "interface = 'ids'\nid_property = 'orderId'"));
     routes.append(
         route("correlated", "interface = 'correlated'\nid_property = 'JMSCorrelationID'"));
@@ -122,7 +124,8 @@ class ReceiveIT {
     // A header that changed with each delivery would make a redelivered message a different one.
     assertThat(headers.fieldNames())
         .toIterable()
-        .containsOnly("ward", "bed", "JMSCorrelationID", "JMSPropertyTypes", "JMSExtras");
+        .containsOnly(
+            "ward", "bed", "JMSCorrelationID", "JMSPropertyTypes", "JMSBody", "JMSExtras");
   }
 
   @EachProvider
@@ -135,6 +138,37 @@ class ReceiveIT {
     assertThat(property(rig.broker.receive("ids.errors", 1), "OrdoError"))
         .containsExactly("MISSING_ID");
     SHARED.bridge(provider).awaitMetric("ids", "duplicates_total", 1);
+  }
+
+  @EachProvider
+  void hl7TextThatOrdoHasInUtf8StaysADuplicate(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    String order = "MSH|^~\\&" + "|".repeat(16) + "%s\rPID|Müller";
+    List<String> msh18 = List.of("8859/1", "", "unknown");
+    // These bytes are what earlier versions made of the first two texts.
+    rig.broker.send(
+        "hl7",
+        2,
+        (session, index) -> {
+          var message = session.createBytesMessage();
+          message.writeBytes(order.formatted(msh18.get(index)).getBytes(UTF_8));
+          message.setJMSType("id" + index);
+          return message;
+        });
+    rig.cluster.consume("hl7", 2);
+    rig.broker.send(
+        "hl7",
+        3,
+        (session, index) -> {
+          Message message = session.createTextMessage(order.formatted(msh18.get(index)));
+          message.setJMSType("id" + index);
+          return message;
+        });
+
+    Message refused = rig.broker.receive("hl7.errors", 1).get(0);
+    assertThat(refused.getJMSType()).isEqualTo("id2");
+    assertThat(refused.getStringProperty("OrdoErrorText")).contains("charset = ");
+    assertThat(rig.cluster.lastSequence("hl7")).isEqualTo(2);
   }
 
   @EachProvider

@@ -34,9 +34,17 @@ final class Responder implements AutoCloseable {
 
   /** Answers every request from now on, in the background. */
   void answerAll(String text) throws JMSException {
+    answerAllBut(null, text, Map.of());
+  }
+
+  /** Like {@link #answerAll}, but ignores the requests with one body. */
+  void answerAllBut(String ignored, String text, Map<String, String> properties)
+      throws JMSException {
     requests.setMessageListener(request -> {
       try {
-        reply(request, text, Map.of());
+        if (!((TextMessage) request).getText().equals(ignored)) {
+          reply(request, text, properties);
+        }
       } catch (JMSException e) {
         throw new IllegalStateException(e);
       }

@@ -60,9 +60,9 @@ class SendIT {
         + route("lost", "interface = 'lost'")
         + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
         + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
-        + route("owned", "interface = 'owned/*'\nown_prefix = true")
-        + route("quiet", "interface = 'quiet/*'\nown_prefix = true")
-        + route("wards", "interface = 'wards/*'\ndiscover_ms = 500");
+        + route("owned", "interface = 'owned/*'")
+        + route("quiet", "interface = 'quiet/*'")
+        + route("wards", "interface = 'wards/*'\nown_prefix = false\ndiscover_ms = 500");
   }
 
   static void losePosition(Rig rig) throws Exception {

@@ -29,14 +29,16 @@ class StageIT {
           { name = 'enrich', stages = ['enrich'] },
           { name = 'fixed', stages = ['fixed'] },
           { name = 'validate', stages = [{ name = 'validate', backoff_ms = 1 }] },
-          { name = 'silent', stages = [{ name = 'silent', max_attempts = 1, pause_ms_max = 100 }] },
+          { name = 'silent', breaker_failures = 0, stages = [
+            { name = 'silent', max_attempts = 1, pause_ms_max = 100 },
+          ] },
         ]
         """);
-    // Nothing passes this stage, so with the breaker its only message would never fail.
-    String settings = "stages = ['unanswered']\nbreaker_failures = 0\n";
+    String settings = "stages = [{ name = 'unanswered', max_attempts = 2, backoff_ms = 1 }]\n";
     rig.cluster.apply(fromGuide("[[interface]]") + settings);
-    return route("enrich", "timeout_ms = 600000")
-        + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
+    return route("enrich", "timeout_ms = 600000\nreply_body = 'replace'")
+        + route(
+            "fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'\nreply_body = 'replace'")
         + route(
             "validate",
             """
@@ -45,9 +47,9 @@ class StageIT {
             outcome_property = 'verdict'
             outcomes = { INVALID = 'reject', TEST = 'filter', BUSY = 'retry', OK = 'complete' }
             """)
-        + route("silent", "timeout_ms = 1000")
+        + route("silent", "timeout_ms = 1000\nreply_body = 'replace'")
         + fromGuide("[[stage]]").replace("validate", "unanswered")
-        + "timeout_ms = 100\n";
+        + "timeout_ms = 500\n";
   }
 
   /** Returns the guide's TOML block that begins with this line. */
@@ -120,7 +122,7 @@ class StageIT {
   }
 
   @EachProvider
-  void aSilentServiceCostsNoAttempts(Provider provider) throws Exception {
+  void withoutTheBreakerASilentServiceCostsNoAttempts(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
     rig.cluster.produce("silent", List.of("request"));
     SHARED.bridge(provider).awaitMetric("silent", "timeouts_total", 2);
@@ -136,9 +138,12 @@ class StageIT {
   void withTheRouteOfTheGuideAnUnansweredMessageUsesUpItsAttempts(Provider provider)
       throws Exception {
     Rig rig = SHARED.rig(provider);
-    rig.cluster.produce("RAD", List.of("request"), "--key=ann");
+    try (var service = new Responder(rig.broker, "unanswered.requests")) {
+      service.answerAllBut("throws", "", Map.of("status", "OK"));
+      rig.cluster.produce("RAD", List.of("throws", "passes"));
 
-    assertThat(rig.cluster.consumePayloads("RAD", 1)).containsExactly("");
+      assertThat(rig.cluster.consumePayloads("RAD", 2)).containsExactly("", "passes");
+    }
     assertThat(rig.cluster.show("RAD").required("dead_letters").asInt()).isEqualTo(1);
   }
 }

@@ -23,7 +23,8 @@ import javax.naming.spi.InitialContextFactory;
  * side. It uses reflection because it serves both javax.jms and jakarta.jms.
  */
 public final class SpyContextFactory implements InitialContextFactory {
-  private static final Set<String> WRAPPED = Set.of("Connection", "Session", "MessageConsumer");
+  private static final Set<String> WRAPPED =
+      Set.of("Connection", "ConnectionMetaData", "Session", "MessageConsumer");
   private static final long PID = ProcessHandle.current().pid();
 
   @Override
@@ -67,6 +68,13 @@ public final class SpyContextFactory implements InitialContextFactory {
       if (call.equals("Session.commit")
           && Files.deleteIfExists(Path.of(connection.clientId + ".lose"))) {
         return type.getMethod("rollback").invoke(real);
+      }
+      if (call.equals("ConnectionMetaData.getJMSProviderName")
+          && Files.exists(Path.of("unknown-provider"))) {
+        return "Unknown";
+      }
+      if (call.equals("Connection.setClientID") && Files.exists(Path.of("ignores-client-ids"))) {
+        return null;
       }
       Object result;
       try {
