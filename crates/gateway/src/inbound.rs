@@ -287,6 +287,8 @@ impl<K: IngestSink> InboundListener<K> {
         let mut is_unanswered = false;
         let mut idle_max = self.limits.idle;
         let mut unrequested = UnrequestedReplies::default();
+        // Who sent the connection's first message that asks for no reply.
+        let mut sender = None;
         loop {
             let read = tokio::select! {
                 biased;
@@ -296,15 +298,23 @@ impl<K: IngestSink> InboundListener<K> {
                 read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
             let mut arrival = FrameArrival::now(peer);
-            arrival.has_waited = unrequested == UnrequestedReplies::Awaited;
             let replies = match read {
                 Ok(Some(payload)) => {
                     let unanswered = self.no_reply_interface(&payload);
                     is_unanswered = unanswered.is_some();
-                    if is_unanswered {
-                        idle_max = Duration::MAX;
-                    }
                     slot.record_frame(unanswered.as_deref(), payload.len());
+                    if is_unanswered && sender.is_none() {
+                        idle_max = Duration::MAX;
+                        let (subject, _) = self.identify_sender(&payload, peer);
+                        sender = Some(subject);
+                        if is_first {
+                            slot.set_only_sender(subject);
+                        }
+                        if self.sender_problems.is_waiting(subject) {
+                            unrequested = UnrequestedReplies::Awaited;
+                        }
+                    }
+                    arrival.has_waited = unrequested == UnrequestedReplies::Awaited;
                     if std::mem::take(&mut is_first)
                         && let Some(interface) = &unanswered
                     {
@@ -357,6 +367,12 @@ impl<K: IngestSink> InboundListener<K> {
                 unrequested
                     .offer(&mut connection, &replies.frames, self.limits.frame)
                     .await;
+                let is_waiting = unrequested == UnrequestedReplies::Awaited;
+                if let Some(sender) = sender
+                    && is_waiting != arrival.has_waited
+                {
+                    self.sender_problems.set_waiting(sender, is_waiting);
+                }
                 continue;
             }
             for reply in replies.frames {

@@ -126,6 +126,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let producer = cluster
         .producer()
         .random_ids(has_random_ids)
+        .reusable_ids(args.hl7_dir.is_some())
         .name(&args.producer)
         .give_up_after(global.call_timeout())
         .on_refusal(on_refusal)
@@ -160,7 +161,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let sending = async {
         if relies_on_ids && args.hl7_dir.is_some() {
             let admin = cluster.admin().timeout(global.call_timeout());
-            id_retention::check_ages(&admin, &args.interface, source.files()).await?;
+            id_retention::check_ages(&admin, &args, source.files()).await?;
         }
         run.progress.load_producer_state(&args).await?;
         run.send_all(source.read(args.raw), &producer, &args).await

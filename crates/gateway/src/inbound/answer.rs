@@ -140,9 +140,11 @@ impl<K: IngestSink> InboundListener<K> {
         }
         // Report the stored messages after the refusals, so that a partly accepted batch clears the sender's warning
         // wherever the refused messages are in the batch.
+        let mut may_wait = arrival.has_waited;
         for (at, message) in messages.iter().enumerate() {
             if message.outcome == AckOutcome::Accepted {
-                self.report_stored(&payloads[at], peer, message, replies[at].is_some());
+                let is_answered = replies[at].is_some() || arrival.has_waited;
+                may_wait |= self.report_stored(&payloads[at], peer, message, is_answered);
             }
         }
         self.await_verdicts(payloads, &mut messages).await;
@@ -153,7 +155,6 @@ impl<K: IngestSink> InboundListener<K> {
             }
         }
         let requested: Vec<_> = replies.into_iter().flatten().collect();
-        let may_wait = arrival.has_waited || messages.iter().any(|message| message.is_duplicate);
         if self.messages.replies != ListenerReplies::AsAwaited || !requested.is_empty() || !may_wait
         {
             return FrameReplies::requested(requested);
@@ -192,6 +193,7 @@ impl<K: IngestSink> InboundListener<K> {
                 return InboundMessageResult::new(AckOutcome::Rejected(refusal), None);
             }
         };
+        let own_id = read.identity.id;
         let mut again = true;
         loop {
             let target = match self.router.resolve(&read.msh, &self.denials).await {
@@ -231,6 +233,7 @@ impl<K: IngestSink> InboundListener<K> {
                     InboundMessageResult {
                         stored_as: Some((read.identity.id, sequence)),
                         is_duplicate: accepted.duplicate,
+                        reused_id: (read.identity.id != own_id).then_some(own_id),
                         verdict: accepted.verdict,
                         ..InboundMessageResult::new(AckOutcome::Accepted, Some(interface))
                     }

@@ -4,7 +4,8 @@
 //! slots are taken and another sender connects, the connection that has been idle longest is closed. Idle means that no
 //! frame has begun and no reply is pending, so nothing is cut off. The evicted sender reconnects when it has something
 //! to send. A sender that asks for no replies may not notice the close, and would lose its next message. Its connection
-//! is therefore never evicted, and TCP's keepalive ends it if the sender is gone.
+//! is therefore not evicted, and TCP's keepalive ends it if the sender is gone. The exception is a sender that opens a
+//! connection for each message and never closes one, which would otherwise take all slots.
 
 mod succession;
 
@@ -24,6 +25,9 @@ use tokio_util::sync::CancellationToken;
 /// Minimum idle time before a connection may be evicted. This gives a newly connected sender time to begin its first
 /// frame.
 const IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// A connection with a single message counts as abandoned once its sender has this many later ones of that kind.
+const SUCCESSORS_MIN: usize = 64;
 
 /// Tracks and limits the open connections of one listener.
 pub(crate) struct ConnectionLimiter {
@@ -108,16 +112,21 @@ impl LimiterState {
     /// Senders that ask for replies are evicted first, because they notice the close. A linear scan is enough for a few
     /// thousand connections.
     fn eviction_candidate(&self) -> Option<u64> {
+        let mut counts = BTreeMap::new();
         let idle = |(number, member): (&u64, &TrackedConnection)| {
             if member.reading == SenderReading::MayNotRead {
-                return None;
+                let count = counts.entry(member.sender.only_sender()?).or_insert(0);
+                *count += 1;
+                if *count <= SUCCESSORS_MIN {
+                    return None;
+                }
             }
             let since = member
                 .idle_since
                 .filter(|since| since.elapsed() >= IDLE_MIN)?;
             Some((member.reading, since, *number))
         };
-        Some(self.members.iter().filter_map(idle).min()?.2)
+        Some(self.members.iter().rev().filter_map(idle).min()?.2)
     }
 }
 

@@ -20,6 +20,9 @@ use super::{InboundListener, IngestSink};
 use crate::config::ListenerReplies;
 use crate::report::{PartnerCertificates, WarningSubject};
 
+/// A single repeat also comes from a sender that never reads, as after a lost connection.
+const REPEATS_OF_WAITING_SENDER: usize = 2;
+
 impl<K: IngestSink> InboundListener<K> {
     /// Performs the TLS handshake. On failure, records the refused connection for the gateway's report and returns
     /// `None`.
@@ -87,6 +90,7 @@ impl<K: IngestSink> InboundListener<K> {
         let (sender, who) = self.identify_sender(payload, peer);
         let text = format!("the last refusal of {who}: {reason}");
         let is_told = self.messages.replies == ListenerReplies::Always
+            || self.sender_problems.is_waiting(sender)
             || (self.parse_for_reply(payload))
                 .map_or(true, |message| asks_reply(&message, verdict));
         if is_told {
@@ -108,21 +112,37 @@ impl<K: IngestSink> InboundListener<K> {
     }
 
     /// Records a stored message for the gateway's report, before any wait for a stage. The message counts as getting
-    /// through, unless it is a duplicate that gets no reply or that a stage has already rejected. A stage's first
+    /// through, unless it repeats a control id and gets no reply, or a stage has already rejected it. A stage's first
     /// rejection is not reported, because the cluster knows of it.
+    ///
+    /// Returns true if the message has been repeated so often that its sender may be waiting for a reply.
     pub(super) fn report_stored(
         &self,
         payload: &[u8],
         peer: SocketAddr,
         message: &InboundMessageResult,
         is_answered: bool,
-    ) {
+    ) -> bool {
         match message.stored_as {
             Some((id, sequence)) if message.is_duplicate && !is_answered => {
                 let (sender, who) = self.identify_sender(payload, peer);
                 let text = format!("{who} repeats sequence {sequence}, which requests no reply");
-                self.sender_problems
-                    .repeated(sender, WarningSubject::of(&[id.as_bytes()]), text);
+                let id = WarningSubject::of(&[id.as_bytes()]);
+                return self.sender_problems.repeated(sender, id, text)
+                    >= REPEATS_OF_WAITING_SENDER;
+            }
+            // Only the sender knows whether these are new messages, or retries that are stamped anew.
+            Some((_, sequence))
+                if let Some(id) = message.reused_id
+                    && !is_answered =>
+            {
+                let (sender, who) = self.identify_sender(payload, peer);
+                let text = format!(
+                    "{who} keeps sending other contents under one control id, last as sequence {sequence}; each is \
+                     delivered, so if they are new messages, set identity = \"content\""
+                );
+                let id = WarningSubject::of(&[b"reused", id.as_bytes()]);
+                self.sender_problems.repeated(sender, id, text);
             }
             Some((_, sequence)) if matches!(message.verdict, StageVerdict::Rejected(_)) => {
                 let (sender, who) = self.identify_sender(payload, peer);
@@ -136,6 +156,7 @@ impl<K: IngestSink> InboundListener<K> {
                 ]
             }),
         }
+        false
     }
 
     fn connection_subject(
@@ -150,7 +171,11 @@ impl<K: IngestSink> InboundListener<K> {
 
     /// Identifies the sender of a message. Returns the sender's hash and a human-readable description that contains no
     /// message content.
-    fn identify_sender(&self, payload: &[u8], peer: SocketAddr) -> (WarningSubject, String) {
+    pub(super) fn identify_sender(
+        &self,
+        payload: &[u8],
+        peer: SocketAddr,
+    ) -> (WarningSubject, String) {
         let address = peer.ip().to_canonical().to_string();
         let Ok(message) = self.parse_for_reply(payload) else {
             let subject = WarningSubject::of(&[self.interface.as_bytes(), address.as_bytes()]);

@@ -1,6 +1,6 @@
 //! Writes replies to a sender that waits for them although its messages request none, as Mirth does.
 //!
-//! Such a sender repeats its message and then stays silent. A sender that never reads may repeat messages too, when an
+//! Such a sender repeats its message twice and then stays silent. A sender that never reads may repeat messages too, when an
 //! operator replays them. Replies would fill its buffers, and make it reset the connection when it closes. So a reply
 //! is written only while no further frame has begun, and a failed write does not end the connection.
 

@@ -48,6 +48,8 @@ struct SenderProblemTable {
     /// The senders about which the leader has a warning. This includes warnings that were raised before this gateway
     /// started.
     warned_by_leader: BTreeSet<WarningSubject>,
+    /// The senders that wait for replies although they request none, at most `PASSES_MAX`.
+    waiting: BTreeSet<WarningSubject>,
 }
 
 struct SenderProblem {
@@ -84,14 +86,34 @@ impl SenderProblems {
         );
     }
 
-    /// Records a duplicate message that gets no reply. Repeated duplicates of one message raise a warning.
-    pub(crate) fn repeated(&self, sender: WarningSubject, message: WarningSubject, text: String) {
-        self.record(
-            (sender, Kind::GatewayUnansweredRepeats),
-            message,
-            WARNING_THRESHOLD,
-            text,
-        );
+    /// Records a repeated control id that gets no reply, and returns how often it was repeated since the sender's last
+    /// new one. Several repeats raise a warning.
+    pub(crate) fn repeated(
+        &self,
+        sender: WarningSubject,
+        message: WarningSubject,
+        text: String,
+    ) -> usize {
+        let key = (sender, Kind::GatewayUnansweredRepeats);
+        self.record(key, message, WARNING_THRESHOLD, text)
+    }
+
+    pub(crate) fn is_waiting(&self, sender: WarningSubject) -> bool {
+        self.table().waiting.contains(&sender)
+    }
+
+    /// Remembers for a sender's next connection whether it waits for replies that it does not request.
+    pub(crate) fn set_waiting(&self, sender: WarningSubject, is_waiting: bool) {
+        let waiting = &mut self.table().waiting;
+        if !is_waiting {
+            waiting.remove(&sender);
+        } else if waiting.len() < PASSES_MAX {
+            waiting.insert(sender);
+        } else {
+            tracing::warn!(
+                "more than {PASSES_MAX} senders wait for replies that they do not request; set listen.replies = \"always\""
+            );
+        }
     }
 
     /// Records that a sender's message or connection was accepted, which ends the warnings about its repeated refusals
@@ -120,7 +142,7 @@ impl SenderProblems {
         occurrence: WarningSubject,
         warned_from: usize,
         text: String,
-    ) {
+    ) -> usize {
         let last_at = Instant::now();
         let mut table = self.table();
         self.needs_passes.store(true, Ordering::Relaxed);
@@ -139,13 +161,15 @@ impl SenderProblems {
         trouble.occurrences.truncate(REPEATS_COMPARED - 1);
         trouble.occurrences.push_front(occurrence);
         let equal = trouble.occurrences.iter().filter(|it| **it == occurrence);
-        if trouble.warning.is_some() || equal.count() >= warned_from {
+        let count = equal.count();
+        if trouble.warning.is_some() || count >= warned_from {
             // Log only the warning about duplicates, because each refusal is already logged when it happens.
             if trouble.warning.is_none() && key.1 == Kind::GatewayUnansweredRepeats {
                 tracing::warn!("{text}");
             }
             trouble.warning = Some(text);
         }
+        count
     }
 
     /// Drops expired entries. Returns the current warnings, and the latest success of each sender about which the

@@ -58,7 +58,8 @@ pub(crate) fn shared_settings(
             optional(config.storage.erase_within_ms),
         ),
         setting("access.mode", access.mode.as_str()),
-        setting("access.hide_reasons", access.hide_reasons),
+        // Under its bare name, the previous release's default would differ during an upgrade.
+        setting("access.hide_reasons or its default", access.hide_reasons),
         setting(
             "access.connections_per_identity",
             access.connections_per_identity,

@@ -53,7 +53,7 @@ struct AcceptedMessage {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     original_discarded: Option<bool>,
-    /// Only for a duplicate, and only if true: the original was sent with another `Ordo-Key`.
+    /// Only for a duplicate, and only if true: only one of it and the original has an `Ordo-Key`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     other_key: Option<bool>,

@@ -38,7 +38,7 @@ class Accepted:
     original_discarded: bool = False
     """It is a duplicate, and the original was discarded or finally rejected. The same contents do not bring it back."""
     other_key: bool = False
-    """It is a duplicate, and the original was sent with another key."""
+    """It is a duplicate, and only one of it and the original has a key."""
 
 
 @dataclass(slots=True, eq=False, repr=False)

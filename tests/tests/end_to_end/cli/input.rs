@@ -172,7 +172,9 @@ async fn input_beyond_the_deduplication_window_says_what_a_rerun_does() {
     shell.says(numbered, 4, "stored or refused; check").await;
     let hl7 = "ordo produce I --hl7-dir in";
     shell.says(hl7, 0, "remembers only 999").await;
-    shell.ok("touch -d '30 hours ago' in/a.hl7").await;
+    shell
+        .ok("ordo consume I --count 1001 && touch -d '30 hours ago' in/a.hl7")
+        .await;
     shell
         .says(hl7, 1, "1 of 1 files are older than the 24 hours")
         .await;

@@ -118,9 +118,7 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
         .await;
     shell.says(lab, 0, "whose dead letter was discarded").await;
     let with_key = format!("{lab} --key ann");
-    shell
-        .says(&with_key, 0, "only one of the two has a key")
-        .await;
+    shell.says(&with_key, 0, "which has another key").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,6 +150,8 @@ async fn nothing_overtakes_a_refused_message() {
     let produce = "ordo produce lab --hl7-dir orders";
     (1..=3).for_each(|file| write(file, file, "GLU"));
     shell.ok(produce).await;
+    // Old files that were sent recently do not stop the reruns.
+    shell.ok("touch -d '30 hours ago' orders/*").await;
     for (file, id, test) in [(3, 3, "NA"), (4, 4, "GLU"), (5, 4, "NA"), (6, 6, "GLU")] {
         write(file, id, test);
     }
@@ -170,6 +170,9 @@ async fn nothing_overtakes_a_refused_message() {
     shell.says(produce, 0, "2 accepted, #5 to #6").await;
     shell.ok("sed -i 's/LAB||/LAB|20260105|/' orders/*").await;
     shell.says(produce, 0, "0 accepted, 6 deduplicated").await;
+    write(0, 7, "GLU");
+    shell.ok("touch -d '30 hours ago' orders/*").await;
+    shell.says(produce, 1, "could be delivered twice").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

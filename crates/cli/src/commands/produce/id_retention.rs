@@ -8,20 +8,35 @@ use anyhow::{Result, ensure};
 use ordo_client::Admin;
 use ordo_operations::settings::{id_hours, stores_ids};
 
+use super::item::InputItem;
+use super::used_ids::{IdStore, are_known};
+use super::{Args, source};
 use crate::output;
 
 /// Fails if some of `files` are so old that the interface may have delivered their messages and forgotten the ids.
-pub async fn check_ages(admin: &Admin, interface: &str, files: Vec<PathBuf>) -> Result<()> {
-    let interface = admin.get_interface(interface).await?;
+pub async fn check_ages(admin: &Admin, args: &Args, files: Vec<PathBuf>) -> Result<()> {
+    let interface = admin.get_interface(&args.interface).await?;
     let hours = id_hours(&interface.config.unwrap_or_default());
-    let ages = files
+    let is_old = |file: &&PathBuf| {
+        let age = file
+            .metadata()
+            .ok()
+            .and_then(|file| file.modified().ok()?.elapsed().ok());
+        age > Some(Duration::from_hours(hours.into()))
+    };
+    let old = files.iter().filter(is_old).count();
+    let Some(first) = files.iter().find(is_old) else {
+        return Ok(());
+    };
+    // If the first of them is still known, it was sent recently, and so were any after it.
+    let ids: Vec<_> = source::hl7(first, args.raw)?
         .iter()
-        .filter_map(|file| file.metadata().ok()?.modified().ok()?.elapsed().ok());
-    let old = ages
-        .filter(|age| *age > Duration::from_hours(hours.into()))
-        .count();
+        .filter_map(InputItem::id)
+        .take(1)
+        .collect();
     ensure!(
-        old == 0 || interface.last_sequence == 0,
+        interface.last_sequence == 0
+            || are_known(admin, &args.interface, &ids, IdStore::MemoryAndDisk).await? == [true],
         "nothing was sent: {old} of {} files are older than the {hours} hours for which the interface knows ids \
          (--keep-ids), so they could be delivered twice; remove those that were sent before, and add --producer NAME to \
          send the others",

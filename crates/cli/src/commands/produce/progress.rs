@@ -4,7 +4,8 @@ use anyhow::Result;
 use ordo_client::{Accepted, Admin, Message, Producer, Reason, SendError, Uuid};
 use ordo_wire::request::message_key_of;
 
-use super::{Args, used_ids};
+use super::Args;
+use super::used_ids::{IdStore, are_known};
 
 /// Batch size for looking up the ids of messages that were refused because an earlier run of the command used their
 /// numbers. Even with the extra refusals that may arrive in one burst, the call stays within the limit on ids per
@@ -207,7 +208,7 @@ impl ProduceProgress {
         }
         let doubtful = std::mem::take(&mut self.doubtful);
         let ids: Vec<_> = doubtful.iter().map(|(_, id)| *id).collect();
-        let known = used_ids::are_known(&self.admin, interface, &ids).await?;
+        let known = are_known(&self.admin, interface, &ids, IdStore::MemoryAndDisk).await?;
         if let Some(((label, _), _)) = doubtful.iter().zip(known).find(|(_, is_known)| *is_known) {
             self.stop_at_other_input(label);
         }

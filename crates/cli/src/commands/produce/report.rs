@@ -121,7 +121,7 @@ impl ProduceRun {
         let has_other_key = original.has_other_key && !self.takes_patient_as_key;
         if has_other_key {
             warn(
-                "and only one of the two has a key; it was not stored, so give it its own id if it is another message",
+                "which has another key or none; it was not stored, so give it its own id if it is another message",
             );
         }
         if !self.output.is_json() {

@@ -162,7 +162,7 @@ fn whole(path: &Path, raw: bool) -> Result<InputItem> {
     })
 }
 
-fn hl7(path: &Path, raw: bool) -> Result<Vec<InputItem>> {
+pub(super) fn hl7(path: &Path, raw: bool) -> Result<Vec<InputItem>> {
     let bytes = input::file(path, HL7_FILE_BYTES_MAX)?;
     let label = label_of(path);
     let messages = if raw {

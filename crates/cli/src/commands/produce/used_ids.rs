@@ -6,14 +6,29 @@ use anyhow::Result;
 use bytes::Bytes;
 use ordo_client::{Admin, Uuid, proto};
 
+/// Where the nodes look for an id.
+#[derive(Clone, Copy)]
+pub(super) enum IdStore {
+    Memory,
+    MemoryAndDisk,
+}
+
 /// Returns for each id whether `interface` knows it, whatever its contents were.
-pub(super) async fn are_known(admin: &Admin, interface: &str, ids: &[Uuid]) -> Result<Vec<bool>> {
+pub(super) async fn are_known(
+    admin: &Admin,
+    interface: &str,
+    ids: &[Uuid],
+    store: IdStore,
+) -> Result<Vec<bool>> {
     let query = proto::OwnershipQuery {
         interface: interface.to_owned(),
         message_ids: (ids.iter())
             .map(|id| Bytes::copy_from_slice(id.as_bytes()))
             .collect(),
-        digests: vec![Bytes::new(); ids.len()],
+        digests: match store {
+            IdStore::Memory => Vec::new(),
+            IdStore::MemoryAndDisk => vec![Bytes::new(); ids.len()],
+        },
     };
     let answer = admin.get_ownership(vec![query]).await?;
     let known = answer.interfaces.into_iter();
@@ -37,14 +52,15 @@ impl UsedIds {
     }
 
     pub(super) async fn look_up(&mut self, interface: &str, ids: &[Uuid]) -> Result<()> {
-        let known = are_known(&self.admin, interface, ids).await?;
+        // A reusable id conflicts only while it is in memory.
+        let known = are_known(&self.admin, interface, ids, IdStore::Memory).await?;
         let used = ids.iter().zip(known).filter(|(_, is_known)| *is_known);
         self.ids.extend(used.map(|(id, _)| id));
         Ok(())
     }
 
     /// Records the next message's id, and returns true if it is new and follows a used one. That message must wait for
-    /// the earlier responses. A series of used ids need not, because a duplicate or a conflict stores nothing.
+    /// the earlier responses. A series of used ids need not, because it stores only corrections of messages that came earlier.
     pub(super) fn must_wait(&mut self, id: Uuid) -> bool {
         let is_new = self.ids.insert(id);
         std::mem::replace(&mut self.was_last_in_use, !is_new) && is_new

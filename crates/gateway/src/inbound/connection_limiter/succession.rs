@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::{ConnectionLimiter, ConnectionSlot, IDLE_MIN, SenderReading};
+use crate::report::WarningSubject;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Number of polls that must find an earlier connection idle before that connection counts as persistent, and is no
@@ -36,6 +37,8 @@ pub(super) struct SenderObservations {
     /// The interface and the arrival time of the connection's last message, if that message asked for no reply.
     no_reply_message: Option<(String, Instant)>,
     bytes: usize,
+    /// The sender of the connection's only message, if that asked for no reply.
+    only_sender: Option<WarningSubject>,
 }
 
 impl ConnectionLimiter {
@@ -53,6 +56,11 @@ impl ConnectionLimiter {
 }
 
 impl SenderObservations {
+    /// Returns the host and the sender of the connection's only message, if that asked for no reply.
+    pub(super) fn only_sender(&self) -> Option<(IpAddr, WarningSubject)> {
+        self.host.zip(self.only_sender)
+    }
+
     fn is_awaiting_first_frame(&self) -> bool {
         self.bytes == 0
             && self
@@ -82,7 +90,13 @@ impl ConnectionSlot {
             member.sender.no_reply_message =
                 unanswered.map(|interface| (interface.to_owned(), Instant::now()));
             member.sender.bytes += bytes;
+            member.sender.only_sender = None;
         });
+    }
+
+    /// Names the sender of the connection's first message, which asks for no reply.
+    pub(in crate::inbound) fn set_only_sender(&self, sender: WarningSubject) {
+        self.change(|member| member.sender.only_sender = Some(sender));
     }
 
     /// Waits for the earlier connections from the same host to end, newest first, so that a message for `interface`

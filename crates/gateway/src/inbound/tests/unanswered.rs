@@ -112,6 +112,13 @@ async fn other_contents_under_a_used_control_id_get_an_id_that_their_repeats_sha
     }
     assert!(ids[0] == ids[1] && ids[0] != ids[2]);
     assert!(bench.inbound.refusals.list().is_empty());
+    assert!(is_silent(&mut sender).await);
+    let (warnings, _) = bench.inbound.sender_problems.report();
+    assert!(
+        warnings[0]
+            .text
+            .contains("other contents under one control id")
+    );
 
     sender.send(message_in_mode("1", "ER")).await.unwrap();
     bench
@@ -124,13 +131,18 @@ async fn other_contents_under_a_used_control_id_get_an_id_that_their_repeats_sha
 #[tokio::test(start_paused = true)]
 async fn a_sender_that_repeats_and_waits_is_answered_for_as_long_as_it_waits() {
     let mut bench = Bench::new(InboundConfig::default());
-    let mut sender = listen_in_memory(&bench)();
+    let connect = listen_in_memory(&bench);
+    let mut sender = connect();
     sender.send(unanswered("1")).await.unwrap();
     bench.request().await.accept(1);
-    assert!(timeout(LIMIT, sender.next()).await.is_err());
-    sender.send(unanswered("1")).await.unwrap();
-    bench.request().await.answer(duplicate());
+    for _ in 0..2 {
+        assert!(timeout(LIMIT, sender.next()).await.is_err());
+        sender.send(unanswered("1")).await.unwrap();
+        bench.request().await.answer(duplicate());
+    }
     assert_reply(&mut sender, AckCode::ApplicationAccept, "1").await;
+    drop(sender);
+    let mut sender = connect();
     sender.send(unanswered("2")).await.unwrap();
     bench
         .request()
@@ -156,9 +168,26 @@ async fn a_repeat_gets_no_reply_if_the_listener_answers_only_as_requested() {
     };
     let mut bench = Bench::reading(InboundConfig::default(), messages);
     let mut sender = listen_in_memory(&bench)();
-    sender.send(unanswered("1")).await.unwrap();
-    bench.request().await.answer(duplicate());
-    assert!(timeout(LIMIT, sender.next()).await.is_err());
+    for _ in 0..3 {
+        sender.send(unanswered("1")).await.unwrap();
+        bench.request().await.answer(duplicate());
+        assert!(timeout(LIMIT, sender.next()).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_never_closes_its_connections_locks_nobody_out() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let connect = listen_in_memory(&bench);
+    let mut abandoned = Vec::new();
+    for number in 1..=150 {
+        let mut sender = connect();
+        sender.send(unanswered(&number.to_string())).await.unwrap();
+        bench.request().await.accept(number);
+        abandoned.push(sender);
+    }
+    assert!(abandoned[0].next().await.is_none());
+    assert!(is_silent(&mut abandoned[99]).await);
 }
 
 #[tokio::test(start_paused = true)]

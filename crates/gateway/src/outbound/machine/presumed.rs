@@ -149,7 +149,13 @@ impl SendMachine {
             );
         }
         for delivery in overdue {
-            let message = delivery.job.awaiting(&delivery.interface, delivery.awaited);
+            // The cluster lists only a few replies that nobody owes, so its list cannot show that a silence was answered.
+            let is_listed = |awaited: &AwaitedReply| {
+                delivery.outcome != WriteOutcome::Silent || awaited.due_after_ms > 0
+            };
+            let message = delivery
+                .job
+                .awaiting(&delivery.interface, delivery.awaited.filter(is_listed));
             self.emit(SendAction::Overdue(message));
         }
     }

@@ -7,7 +7,7 @@ package io.ordo;
  * @param duplicate true if the message was already known, and this repeats the first response
  * @param originalDiscarded true for a duplicate whose original's dead letter was discarded, or
  *     whose original a stage has finally rejected; the same contents do not bring it back
- * @param otherKey true for a duplicate whose original was sent with another key
+ * @param otherKey true for a duplicate if only one of it and its original has a key
  */
 public record Accepted(
     long sequence, boolean duplicate, boolean originalDiscarded, boolean otherKey) {

@@ -24,7 +24,7 @@ class RestoreIT {
       rig.command("init").succeed();
       cluster.produce("ward/level", numbers(1, 5));
       cluster.produce("ward/ahead", numbers(1, 5));
-      cluster.run("backup", "create", "--to=backups");
+      cluster.run("backup", "create", "--to=backups", "--unencrypted");
       cluster.produce("ward/ahead", numbers(6, 8));
       rig.startBridge();
       rig.broker.receive("out", 13);
@@ -54,7 +54,7 @@ class RestoreIT {
       Cluster cluster = rig.cluster;
       rig.configure(ForwardIT.route("in", ""));
       rig.command("init").succeed();
-      cluster.run("backup", "create", "--to=backups");
+      cluster.run("backup", "create", "--to=backups", "--unencrypted");
       cluster.run("interface", "create", "in/a");
       Bridge bridge = rig.startBridge();
       bridge.awaitOwner("in/a", "200 in/a: ordo\n");
