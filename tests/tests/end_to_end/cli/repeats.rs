@@ -145,7 +145,7 @@ async fn nothing_overtakes_a_refused_message() {
     shell.ok("mkdir orders").await;
     let write = |file: u32, id: u32, test: &str| {
         let order = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|||ORM^O01|{id}|P|2.5\rOBR|1|||{test}\r");
-        shell.write(&format!("orders/{file}.hl7"), order);
+        shell.write(&format!("orders/{file}.hl7"), &order);
     };
     let produce = "ordo produce lab --hl7-dir orders";
     (1..=3).for_each(|file| write(file, file, "GLU"));

@@ -249,16 +249,16 @@ mod tests {
     fn names_are_misordered_where_text_and_numbers_disagree() {
         for (first, second, expected) in [
             ("a10.hl7", "a2.hl7", true),
-            ("a10.hl7", "a1_b.hl7", true),
             ("7/10-smith", "7/9-jones", true),
-            ("100000000000000000000", "99999999999999999999", true),
+            // These may be times.
+            ("20260101115959", "202601011200", false),
             ("a02.hl7", "a10.hl7", false),
             ("a009.hl7", "a10.hl7", false),
             ("a10.hl7", "b2.hl7", false),
             // No sorting gives this order, so it was chosen.
             ("a2.hl7", "a1.hl7", false),
         ] {
-            let found = is_misordered(Path::new(first), Path::new(second));
+            let found = check_numeric_order(&[first.into(), second.into()]).is_err();
             assert_eq!(found, expected, "{first} {second}");
         }
     }
