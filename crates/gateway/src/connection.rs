@@ -124,6 +124,8 @@ pub(crate) struct MllpConnection<S> {
     frame_end: Duration,
     /// True if the peer has closed its sending side.
     is_eof: bool,
+    /// True if the peer has reset the connection without closing it first, which discards what it had not sent yet.
+    was_reset: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
@@ -136,6 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
             received_at: Instant::now(),
             frame_end: FRAME_END,
             is_eof: false,
+            was_reset: false,
         }
     }
 
@@ -189,7 +192,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
                 biased;
                 read = read => {
                     self.received_at = Instant::now();
-                    self.is_eof = read? == 0;
+                    self.is_eof = self.note_reset(read)? == 0;
                 }
                 () = &mut idle, if idles => return Err(ReadError::Idle),
                 () = sleep_until(silent), if self.codec.awaits_silence() => {
@@ -205,6 +208,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
     /// Returns true if the buffer holds bytes of a frame that has not been returned yet.
     pub(crate) fn has_partial_frame(&self) -> bool {
         !self.buffer.is_empty()
+    }
+
+    /// Returns true if another frame has begun.
+    pub(crate) fn has_next_frame(&self) -> bool {
+        self.buffer.contains(&START_OF_FRAME)
+    }
+
+    pub(crate) const fn was_reset(&self) -> bool {
+        self.was_reset
+    }
+
+    fn note_reset(&mut self, result: io::Result<usize>) -> io::Result<usize> {
+        result.inspect_err(|error| self.was_reset |= error.kind() == io::ErrorKind::ConnectionReset)
     }
 
     /// Writes one frame. Fails if the write makes no progress for `limit`.
@@ -230,7 +246,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
                 .map_err(slow)?
             {
                 Ok(0) => return Err(WriteError::Io(io::ErrorKind::WriteZero.into())),
-                written => written.map_err(WriteError::Io)?,
+                written => self.note_reset(written).map_err(WriteError::Io)?,
             };
         }
         timeout(limit, self.stream.flush())
@@ -253,7 +269,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
     /// Returns true if another frame has begun, or begins within `limit`.
     pub(crate) async fn begins_frame_within(&mut self, limit: Duration) -> bool {
         let begins = async {
-            while !self.buffer.contains(&START_OF_FRAME) {
+            while !self.has_next_frame() {
                 if self.is_eof || self.prefetch().await.is_err() {
                     return false;
                 }
@@ -269,7 +285,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
             return std::future::pending().await;
         }
         self.buffer.reserve(READ_BYTES);
-        self.is_eof = read_some(&mut self.stream, &mut self.buffer).await? == 0;
+        let read = read_some(&mut self.stream, &mut self.buffer).await;
+        self.is_eof = self.note_reset(read)? == 0;
         self.received_at = Instant::now();
         Ok(())
     }

@@ -39,7 +39,7 @@
 //! - A frame does not end in time.
 //! - The connection has been idle for an hour, or for a second if another connection needs its slot (see
 //!   [`connection_limiter`]), and all its messages have asked for replies.
-//! - The peer does not read its reply.
+//! - The peer does not read its reply. If it has left, the frames that it has written are still stored.
 //! - The connection is new and exceeds the limit, and all others are busy with messages that ask for replies.
 
 mod answer;
@@ -289,15 +289,18 @@ impl<K: IngestSink> InboundListener<K> {
         let mut unrequested = UnrequestedReplies::default();
         // Who sent the connection's first message that asks for no reply.
         let mut sender = None;
-        loop {
+        // The last frame of a sender that has shown that it does not read its replies.
+        let mut unread = None;
+        let error = loop {
             let read = tokio::select! {
                 biased;
                 // At shutdown, finish a frame that has begun if the sender asks for no replies, because that sender
                 // would not resend it.
-                () = self.stop.cancelled(), if !(is_unanswered && connection.has_partial_frame()) => break,
+                () = self.stop.cancelled(), if !(is_unanswered && connection.has_partial_frame()) => break None,
                 read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
             let mut arrival = FrameArrival::now(peer);
+            let frame = read.as_ref().ok().cloned().flatten();
             let replies = match read {
                 Ok(Some(payload)) => {
                     let unanswered = self.no_reply_interface(&payload);
@@ -323,10 +326,12 @@ impl<K: IngestSink> InboundListener<K> {
                     let mut answer = pin!(self.answer(&payload, &arrival));
                     let gone = async {
                         if connection.wait_for_eof().await.is_ok() {
-                            if !is_unanswered {
+                            if !is_unanswered && unread.is_none() {
                                 arrival.mark_sender_left();
                             }
                             sleep(self.limits.frame).await;
+                        } else if connection.has_next_frame() {
+                            unread = Some(payload.clone());
                         }
                     };
                     tokio::select! {
@@ -336,20 +341,20 @@ impl<K: IngestSink> InboundListener<K> {
                             tracing::debug!(interface, %peer, "the sender left before its reply");
                             // A sender that expects a reply will resend the message. One that expects none will not, so
                             // keep submitting its message.
-                            if !is_unanswered {
+                            if !is_unanswered && unread.is_none() {
                                 return;
                             }
                             answer.await
                         }
                     }
                 }
-                Ok(None) => break,
+                Ok(None) => break None,
                 Err(ReadError::Idle) if is_first => {
                     self.metrics.unread_close();
                     // The sender may be one that never reads. Only half-close, so that whatever it writes without
                     // noticing the close is still read, until the listener evicts this connection.
                     if slot.is_evicted() || !connection.end_writing().await {
-                        break;
+                        break None;
                     }
                     idle_max = Duration::MAX;
                     continue;
@@ -358,10 +363,7 @@ impl<K: IngestSink> InboundListener<K> {
                     let broken = connection.broken_frame();
                     self.answer_malformed_frame(broken, peer, &error).await
                 }
-                Err(error) => {
-                    self.close_after_read_error(connection, peer, &error).await;
-                    return;
-                }
+                Err(error) => break Some(error),
             };
             if replies.are_unrequested {
                 unrequested
@@ -372,18 +374,37 @@ impl<K: IngestSink> InboundListener<K> {
                     && is_waiting != arrival.has_waited
                 {
                     self.sender_problems.set_waiting(sender, is_waiting);
+                    unread = if is_waiting { None } else { frame };
                 }
                 continue;
             }
             for reply in replies.frames {
                 if let Err(error) = connection.write(&reply, self.limits.frame).await {
                     self.log_unwritten(peer, &error);
-                    return;
+                    // A sender that has written further frames and left will not send them again.
+                    let has_left = matches!(error, WriteError::Io(_));
+                    if !has_left
+                        || unread.is_none() && !connection.begins_frame_within(Duration::ZERO).await
+                    {
+                        return;
+                    }
+                    unread = frame.or(unread);
+                    break;
                 }
             }
+        };
+        if let Some(frame) = unread
+            && connection.was_reset()
+        {
+            self.report_reset(&frame, peer);
         }
-        tracing::debug!(interface, %peer, "MLLP connection ends");
-        connection.close().await;
+        match error {
+            Some(error) => self.close_after_read_error(connection, peer, &error).await,
+            None => {
+                tracing::debug!(interface, %peer, "MLLP connection ends");
+                connection.close().await;
+            }
+        }
     }
 
     /// Closes a connection after a fatal read error. A malformed frame gets an error reply first, if its header

@@ -28,6 +28,7 @@ use crate::connection::ReadError;
 use crate::metrics::{Direction, reason};
 use crate::mllp::FrameError;
 use crate::refusals::Refused;
+use crate::report::WarningSubject;
 
 /// Timeout for reporting an oversized message to the cluster. The reply to the sender waits for that report.
 const OVERSIZE_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -233,7 +234,7 @@ impl<K: IngestSink> InboundListener<K> {
                     InboundMessageResult {
                         stored_as: Some((read.identity.id, sequence)),
                         is_duplicate: accepted.duplicate,
-                        reused_id: (read.identity.id != own_id).then_some(own_id),
+                        has_reused_id: read.identity.id != own_id,
                         verdict: accepted.verdict,
                         ..InboundMessageResult::new(AckOutcome::Accepted, Some(interface))
                     }
@@ -265,7 +266,15 @@ impl<K: IngestSink> InboundListener<K> {
     ) -> Option<IngestResult> {
         let mut numbered = self.numbered_submission(&read.msh, target);
         let mut may_change_id = read.is_never_answered;
+        // Under an id that is known to be reused, the contents of its first message with another time are new too.
+        let reused =
+            WarningSubject::of(&[target.interface.as_bytes(), read.identity.id.as_bytes()]);
+        let mut has_reused_id = may_change_id && self.sender_problems.is_reused(reused);
         loop {
+            if std::mem::take(&mut has_reused_id) {
+                may_change_id = false;
+                read.identity.id = read.identity.substitute_id();
+            }
             let id = read.identity.id;
             let answer = match &numbered {
                 None => {
@@ -276,10 +285,9 @@ impl<K: IngestSink> InboundListener<K> {
                 }
                 Some(link) => link.submit(id, &read.message, arrival).await?,
             };
-            if is_refused_for(&answer, Reason::ConflictingPayload)
-                && std::mem::take(&mut may_change_id)
-            {
-                read.identity.id = read.identity.substitute_id();
+            if is_refused_for(&answer, Reason::ConflictingPayload) && may_change_id {
+                has_reused_id = true;
+                self.sender_problems.set_reused(reused);
                 // The conflict has consumed the message's sequence number.
                 numbered = None;
                 continue;

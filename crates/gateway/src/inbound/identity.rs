@@ -46,12 +46,9 @@ impl<'a> Identity<'a> {
         })
     }
 
-    /// Returns the id under which the message is stored if another message has its own. Every repeat gets the same.
+    /// Returns the id under which the message is stored if another message has its own. An exact repeat gets the same.
     pub(super) fn substitute_id(&self) -> Uuid {
-        Uuid::new_v5(
-            &self.id,
-            self.lenient_contents.as_ref().unwrap_or(&self.contents),
-        )
+        Uuid::new_v5(&self.id, &self.contents)
     }
 }
 

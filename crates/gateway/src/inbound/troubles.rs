@@ -22,6 +22,8 @@ use crate::report::{PartnerCertificates, WarningSubject};
 
 /// A single repeat also comes from a sender that never reads, as after a lost connection.
 const REPEATS_OF_WAITING_SENDER: usize = 2;
+/// The digits of a time with minutes, such as 202601050800.
+const TIME_DIGITS_MIN: usize = 12;
 
 impl<K: IngestSink> InboundListener<K> {
     /// Performs the TLS handshake. On failure, records the refused connection for the gateway's report and returns
@@ -100,6 +102,20 @@ impl<K: IngestSink> InboundListener<K> {
         }
     }
 
+    /// Records for the gateway's report that a sender closed its connection with replies unread. Its system then
+    /// discards what it has not sent yet, and the sender does not notice.
+    pub(super) fn report_reset(&self, payload: &[u8], peer: SocketAddr) {
+        let (sender, who) = self.identify_sender(payload, peer);
+        let text = format!(
+            "{who} closed its connection without reading its replies, so its last messages may not have arrived; have \
+             it read them, or send MSH-15 NE to a listener with replies = \"as_requested\""
+        );
+        if self.warnings.may_warn(&self.interface) {
+            tracing::warn!("{text}");
+        }
+        self.sender_problems.refused_silently(sender, text);
+    }
+
     /// Records for the gateway's report that a sender's reply is delayed because the cluster refuses the gateway's
     /// credentials or role.
     pub(super) fn report_denial(&self, payload: &[u8], peer: SocketAddr, denial: &Refusal) {
@@ -128,21 +144,25 @@ impl<K: IngestSink> InboundListener<K> {
                 let (sender, who) = self.identify_sender(payload, peer);
                 let text = format!("{who} repeats sequence {sequence}, which requests no reply");
                 let id = WarningSubject::of(&[id.as_bytes()]);
-                return self.sender_problems.repeated(sender, id, text)
+                self.sender_problems.repeated(sender, id, text.clone());
+                // A heartbeat with a new time is a duplicate too, and a reply to a sender that never reads does harm.
+                let bytes = WarningSubject::of(&[payload]);
+                return self.sender_problems.repeated(sender, bytes, text)
                     >= REPEATS_OF_WAITING_SENDER;
             }
             // Only the sender knows whether these are new messages, or retries that are stamped anew.
-            Some((_, sequence))
-                if let Some(id) = message.reused_id
-                    && !is_answered =>
-            {
+            Some((_, sequence)) if message.has_reused_id && !is_answered => {
                 let (sender, who) = self.identify_sender(payload, peer);
                 let text = format!(
-                    "{who} keeps sending other contents under one control id, last as sequence {sequence}; each is \
-                     delivered, so if they are new messages, set identity = \"content\""
+                    "{who} repeats a message with other timestamps, and each copy is delivered, last as sequence {sequence}"
                 );
-                let id = WarningSubject::of(&[b"reused", id.as_bytes()]);
-                self.sender_problems.repeated(sender, id, text);
+                let runs =
+                    payload.chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
+                let timeless: Vec<_> = runs
+                    .filter(|run| !run[0].is_ascii_digit() || run.len() < TIME_DIGITS_MIN)
+                    .collect();
+                self.sender_problems
+                    .repeated(sender, WarningSubject::of(&timeless), text);
             }
             Some((_, sequence)) if matches!(message.verdict, StageVerdict::Rejected(_)) => {
                 let (sender, who) = self.identify_sender(payload, peer);

@@ -37,8 +37,8 @@ pub(super) struct InboundMessageResult {
     /// The message's id and sequence. `None` if the message was not stored.
     pub(super) stored_as: Option<(Uuid, u64)>,
     pub(super) is_duplicate: bool,
-    /// The id that the message would have had, if it was stored under a substitute.
-    pub(super) reused_id: Option<Uuid>,
+    /// True if the message was stored under a substitute for its id.
+    pub(super) has_reused_id: bool,
     pub(super) verdict: StageVerdict,
     /// The expected HL7 sequence number, for MSA-4 of the reply. `None` if the sequence number protocol does not apply.
     pub(super) expected: Option<i64>,
@@ -51,7 +51,7 @@ impl InboundMessageResult {
             interface: interface.map(str::to_owned),
             stored_as: None,
             is_duplicate: false,
-            reused_id: None,
+            has_reused_id: false,
             verdict: StageVerdict::NotRejected,
             expected: None,
         }

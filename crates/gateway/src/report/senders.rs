@@ -50,6 +50,8 @@ struct SenderProblemTable {
     warned_by_leader: BTreeSet<WarningSubject>,
     /// The senders that wait for replies although they request none, at most `PASSES_MAX`.
     waiting: BTreeSet<WarningSubject>,
+    /// The ids under which senders that get no replies have sent other contents, at most `PASSES_MAX`.
+    reused_ids: BTreeSet<WarningSubject>,
 }
 
 struct SenderProblem {
@@ -96,6 +98,19 @@ impl SenderProblems {
     ) -> usize {
         let key = (sender, Kind::GatewayUnansweredRepeats);
         self.record(key, message, WARNING_THRESHOLD, text)
+    }
+
+    pub(crate) fn is_reused(&self, id: WarningSubject) -> bool {
+        self.table().reused_ids.contains(&id)
+    }
+
+    /// Remembers a reused id. One that has to make room is remembered again at its next conflict.
+    pub(crate) fn set_reused(&self, id: WarningSubject) {
+        let ids = &mut self.table().reused_ids;
+        if ids.len() >= PASSES_MAX {
+            ids.pop_first();
+        }
+        ids.insert(id);
     }
 
     pub(crate) fn is_waiting(&self, sender: WarningSubject) -> bool {

@@ -56,10 +56,13 @@ pub fn recode<'a>(
     let target = known.unwrap_or(posted);
 
     // Servers often name no set, or a single-byte one by default, whatever they send. Text in another set is hardly
-    // ever valid UTF-8, unless it already was in the request.
+    // ever valid UTF-8, unless the same bytes were in the request.
     let seems_utf_8 = has_utf_8(result)
         && label.is_none_or(|label| label.0.is_single_byte())
-        && (target.0 == UTF_8 || !is_hl7(request) || !has_utf_8(request));
+        && (target.0 == UTF_8
+            || !is_hl7(request)
+            || !has_utf_8(request)
+            || !posted.adds_only_ascii(request, result));
     // That does not hold for a few double-byte characters, if they are the only ones.
     let is_double_byte = !target.0.is_single_byte() && target.0 != UTF_8;
     if seems_utf_8 && is_double_byte && request.is_ascii() && target.decode(result).is_some() {
@@ -261,6 +264,7 @@ mod tests {
             ("8859/1", b"", "latin1", UTF, Ok(LATIN)),
             // The sender's own bytes stay, although they are probably not what its MSH-18 says.
             ("8859/1", UTF, "", UTF, Ok(UTF)),
+            ("8859/1", UTF, "", "MÃ¼ller".as_bytes(), Ok(UTF)),
             (UTF_8_NAME, LATIN, "", LATIN, Ok(LATIN)),
             (UTF_8_NAME, UTF, "latin1", LATIN, Ok(UTF)),
             (UTF_8_NAME, UTF, "latin1", UTF, Ok(UTF)),

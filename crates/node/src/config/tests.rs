@@ -229,7 +229,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
             "storage.erase_within_ms is 24 (node.toml); allowed: a number of milliseconds from 5000",
         ),
         (
-            "storage.erase_within_ms = '30s'\nbackup.to = '/b'",
+            "storage.erase_within_ms = '30s'\nbackup.to = '/b'\nbackup.unencrypted = true",
             "storage.erase_within_ms is 30000; allowed: at least 4 times backup.archive_interval_ms (10000)",
         ),
         (

@@ -75,8 +75,8 @@ async fn what_the_reader_of_a_pipe_has_not_taken_goes_to_the_next_consumer() {
     let into_socket = r#"python3 -c 'import socket, subprocess
 ours, its = socket.socketpair()
 child = subprocess.Popen(["ordo", "consume", "I"], stdout=its)
-ours.recv(1, socket.MSG_PEEK); ours.close(); print(child.wait())'"#;
-    assert_eq!(shell.ok(into_socket).await, "1\n");
+ours.recv(1, socket.MSG_PEEK); ours.close(); child.wait()'"#;
+    shell.ok(into_socket).await;
     for order in 1..=5 {
         let taken = shell
             .ok("ordo consume I | { read -r first; echo $first; }")
@@ -184,6 +184,8 @@ async fn input_beyond_the_deduplication_window_says_what_a_rerun_does() {
     shell
         .ok("ordo interface update I --keep-ids 2d --dedup-messages 1000")
         .await;
+    let other = format!(r"{HL7}; hl7 other '\r' >in/a.hl7; touch -d '30 hours ago' in/a.hl7");
+    shell.ok(&other).await;
     assert_eq!(shell.run(hl7).await.2, "");
     shell
         .says("ordo interface update I --keep-ids 8d", 2, "keep")

@@ -125,14 +125,14 @@ async fn messages_and_orders_are_known_beyond_memory_and_after_a_restore() {
 async fn nothing_overtakes_a_refused_message() {
     let shell = Shell::new().await;
     shell
-        .ok("ordo interface create lines --payload-bytes-max 20 && ordo interface create lab")
+        .ok("ordo interface create lines --payload-max 20 && ordo interface create lab")
         .await;
     let lines = "{ seq 3; printf '%030d\\n' 4; seq 5 6; } | ordo produce lines";
     shell
-        .says(lines, 2, "stopped at line 4, and stored nothing after it")
+        .says(lines, 1, "stopped at line 4, and stored nothing after it")
         .await;
     shell
-        .says(&format!("{lines} --keep-going"), 2, "5 accepted")
+        .says(&format!("{lines} --keep-going"), 1, "5 accepted")
         .await;
     assert_eq!(
         shell
@@ -281,7 +281,7 @@ async fn a_run_that_stops_says_where_to_continue() {
     }
     assert_ne!(
         shell
-            .run("printf %021d 1 | ordo produce I --producer q")
+            .run("printf %021d 1 | ordo produce I --producer q --keep-going")
             .await
             .0,
         0

@@ -229,7 +229,7 @@ impl ProduceProgress {
             let next = if self.is_repeatable {
                 "run the same command again"
             } else {
-                "send the input from there on"
+                "send the input from there on; a rerun would store what is before it again"
             };
             self.stop_reason.get_or_insert_with(|| {
                 format!("stopped at {label}, and stored nothing after it; repair it and {next}")

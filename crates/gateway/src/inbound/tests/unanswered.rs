@@ -91,34 +91,34 @@ async fn the_open_connections_of_one_address_wait_together_and_keep_their_order(
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_contents_under_a_used_control_id_get_an_id_that_their_repeats_share() {
+async fn once_a_control_id_is_reused_only_exact_repeats_share_an_id() {
     let mut bench = Bench::new(InboundConfig::default());
     let mut sender = listen_in_memory(&bench)();
     let order = String::from_utf8(unanswered("1").into()).unwrap();
-    let mut ids = Vec::new();
-    for order in [
-        &order,
-        &order.replace("20240101", "20240102"),
-        &order.replace("PID|1", "PID|2"),
-    ] {
-        sender.send(order).await.unwrap();
-        let first = bench.request().await;
-        let used_id = first.id;
-        first.answer(refused(Reason::ConflictingPayload, "x"));
-        let second = bench.request().await;
-        assert_ne!(second.id, used_id);
-        ids.push(second.id);
-        second.accept(2);
+    let at = |minute: u32| order.replace("20240101", &format!("2024010108{minute}"));
+    sender.send(&at(10)).await.unwrap();
+    let first = bench.request().await;
+    let mut ids = vec![first.id];
+    first.answer(refused(Reason::ConflictingPayload, "x"));
+    for next in [at(10), at(20), at(30), order.replace("PID|1", "PID|2")] {
+        sender.send(&next).await.unwrap();
     }
-    assert!(ids[0] == ids[1] && ids[0] != ids[2]);
+    for sequence in 2..7 {
+        let request = bench.request().await;
+        ids.push(request.id);
+        request.accept(sequence);
+    }
+    assert_eq!(ids[1], ids[2]);
+    assert_eq!(
+        ids.into_iter()
+            .collect::<std::collections::BTreeSet<_>>()
+            .len(),
+        5
+    );
     assert!(bench.inbound.refusals.list().is_empty());
     assert!(is_silent(&mut sender).await);
     let (warnings, _) = bench.inbound.sender_problems.report();
-    assert!(
-        warnings[0]
-            .text
-            .contains("other contents under one control id")
-    );
+    assert!(warnings[0].text.contains("with other timestamps"));
 
     sender.send(message_in_mode("1", "ER")).await.unwrap();
     bench
@@ -172,6 +172,36 @@ async fn a_repeat_gets_no_reply_if_the_listener_answers_only_as_requested() {
         sender.send(unanswered("1")).await.unwrap();
         bench.request().await.answer(duplicate());
         assert!(timeout(LIMIT, sender.next()).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_with_a_new_time_shows_no_waiting() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    let heartbeat = String::from_utf8(unanswered("1").into()).unwrap();
+    for day in ["20240102", "20240103", "20240104"] {
+        sender
+            .send(&heartbeat.replace("20240101", day))
+            .await
+            .unwrap();
+        bench.request().await.answer(duplicate());
+        assert!(timeout(LIMIT, sender.next()).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_sender_wrote_is_stored_although_it_left_without_its_replies() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    for number in 1..=10 {
+        sender.send(message(&number.to_string())).await.unwrap();
+    }
+    drop(sender);
+    for number in 1..=10 {
+        let request = bench.request().await;
+        assert_eq!(request.payload, message(&number.to_string()));
+        request.accept(number);
     }
 }
 

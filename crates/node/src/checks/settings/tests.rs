@@ -72,7 +72,7 @@ fn every_harmful_difference_is_found_under_its_key_alone() {
     let tls = |port: &str| format!("{TLS}[tls.{port}]\n");
     let oidc = format!("{OIDC}audience = 'a'\n");
     let s3 = "[backup]\nunencrypted = true\nto = 's3://b'\n";
-    let admin = "[access]\nadmin_token_file = 't'\n";
+    let admin = "[access]\nadmin_token_file = 't'\nhide_reasons = true\n";
     let aws = format!("{s3}[backup.s3]\n");
     let recipients = format!("recipients = ['{key}']");
     let cases: &[(&str, &str, &str, &str)] = &[
@@ -223,7 +223,8 @@ fn every_key_is_compared_or_may_differ() {
         first_admins: Some(Vec::new()),
         first_recipients: None,
     };
-    let mut decided = MAY_DIFFER.to_owned() + " peers tls";
+    // `backup.unencrypted` follows from the recipients.
+    let mut decided = MAY_DIFFER.to_owned() + " peers tls backup.unencrypted";
     for keys in ["ca = 'DIR/a.crt'", "jwks_file = 'DIR/a.jwks'"] {
         let text = format!(
             "{TLS}[tls.http]\nclient_certificate = 'required'\n[backup]\nunencrypted = true\nto = 's3://b'\n{OIDC}audience = 'a'\n{keys}"

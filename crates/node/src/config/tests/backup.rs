@@ -43,16 +43,22 @@ fn a_wrong_value_is_named_and_a_secret_is_not_shown() {
         ("to = 'b'\nrecipients = []", "backup.recipients is empty"),
         ("to = ''", "backup.to is invalid: the location is empty"),
         ("to = 's3://id:SECRET@bucket'", "backup.to is invalid"),
-        ("to = 'data/node1/backups'", "outside data_dir"),
+        (
+            "to = 'data/node1/backups'\nunencrypted = true",
+            "outside data_dir",
+        ),
         ("to = 'b'\nkeep = 0", "backup.keep is 0"),
         (
             "to = 'b'\nrecipients_file = 'k'\nunencrypted = true",
             "backup.unencrypted is true",
         ),
         ("to = 'b'\ninterval = '1h'", "backup.interval is not a key"),
-        ("to = 'b'\ns3.region = 'eu-1'", "backup.s3 is invalid"),
         (
-            "to = 'b'\nunarchived_bytes = '1MiB'\narchive_bytes = '1MiB'",
+            "to = 'b'\nunencrypted = true\ns3.region = 'eu-1'",
+            "backup.s3 is invalid",
+        ),
+        (
+            "to = 'b'\nunencrypted = true\nunarchived_bytes = '1MiB'\narchive_bytes = '1MiB'",
             "at most half of backup.unarchived_bytes (1048576)",
         ),
         (
@@ -74,14 +80,14 @@ fn a_wrong_value_is_named_and_a_secret_is_not_shown() {
 #[test]
 fn the_files_are_checked_and_the_repository_is_not() {
     let check = |section| with(section).unwrap().check_files();
-    check("to = '/missing/backups'").unwrap();
+    check("to = '/missing/backups'\nunencrypted = true").unwrap();
     for (section, key) in [
         (
             "to = 'b'\nrecipients_file = '/missing/keys'",
             "backup.recipients_file",
         ),
         (
-            "to = 's3://bucket'\ns3.endpoint = 'http://127.0.0.1:1'\ns3.credentials_file = '/missing/keys'",
+            "to = 's3://bucket'\nunencrypted = true\ns3.endpoint = 'http://127.0.0.1:1'\ns3.credentials_file = '/missing/keys'",
             "backup.s3",
         ),
     ] {
