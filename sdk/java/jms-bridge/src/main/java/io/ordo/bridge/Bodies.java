@@ -28,10 +28,6 @@ final class Bodies {
   static final int PAYLOAD_BYTES_MAX = 16 << 20;
   static final String ENCODING = "ENCODING";
 
-  /** Follows the reason why HL7 text cannot be encoded. */
-  private static final String CHARSET_ADVICE =
-      "for HL7 without a set in MSH-18, give the route the receivers' set, as in charset = \"UTF-8\"";
-
   private Bodies() {}
 
   /** Whether the message has none of the five standard types of body. */
@@ -95,12 +91,11 @@ final class Bodies {
 
   private static byte[] encodeHl7(String text, Charset charset) throws UnusableMessageException {
     try {
-      byte[] payload =
-          charset == null ? Payloads.encodeHl7(text) : Payloads.encodeHl7(text, charset);
+      byte[] payload = Payloads.encodeHl7(text, requireNonNullElse(charset, UTF_8));
       checkSize(payload.length);
       return payload;
     } catch (PayloadTextException e) {
-      throw new UnusableMessageException(ENCODING, e.getMessage() + "; " + CHARSET_ADVICE);
+      throw new UnusableMessageException(ENCODING, e.getMessage());
     }
   }
 

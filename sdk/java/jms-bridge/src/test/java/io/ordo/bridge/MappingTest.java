@@ -166,9 +166,7 @@ class MappingTest {
 
     for (String msh18 : List.of("", "ASCII")) {
       Message undeclared = session.createTextMessage(order(msh18, "Müller"));
-      assertThatThrownBy(() -> Bodies.read(undeclared, null))
-          .hasFieldOrPropertyWithValue("code", "ENCODING")
-          .hasMessageContaining("charset = ");
+      assertThat(Bodies.read(undeclared, null)).isEqualTo(order(msh18, "Müller").getBytes(UTF_8));
       assertThat(Bodies.read(undeclared, ISO_8859_1))
           .isEqualTo(order(msh18, "Müller").getBytes(ISO_8859_1));
     }

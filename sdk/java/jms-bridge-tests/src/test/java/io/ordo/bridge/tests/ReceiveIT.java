@@ -144,7 +144,7 @@ class ReceiveIT {
   void hl7TextThatOrdoHasInUtf8StaysADuplicate(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
     String order = "MSH|^~\\&" + "|".repeat(16) + "%s\rPID|Müller";
-    List<String> msh18 = List.of("8859/1", "", "unknown");
+    List<String> msh18 = List.of("8859/1", "8859/5", "", "8859/5");
     // These bytes are what earlier versions made of the first two texts.
     rig.broker.send(
         "hl7",
@@ -158,7 +158,7 @@ class ReceiveIT {
     rig.cluster.consume("hl7", 2);
     rig.broker.send(
         "hl7",
-        3,
+        4,
         (session, index) -> {
           Message message = session.createTextMessage(order.formatted(msh18.get(index)));
           message.setJMSType("id" + index);
@@ -166,9 +166,9 @@ class ReceiveIT {
         });
 
     Message refused = rig.broker.receive("hl7.errors", 1).get(0);
-    assertThat(refused.getJMSType()).isEqualTo("id2");
-    assertThat(refused.getStringProperty("OrdoErrorText")).contains("charset = ");
-    assertThat(rig.cluster.lastSequence("hl7")).isEqualTo(2);
+    assertThat(refused.getJMSType()).isEqualTo("id3");
+    assertThat(refused.getStringProperty("OrdoError")).isEqualTo("ENCODING");
+    assertThat(rig.cluster.lastSequence("hl7")).isEqualTo(3);
   }
 
   @EachProvider
