@@ -193,7 +193,11 @@ class Nodes(Chart):
         self.assertEqual(self.upgrade([Pod(maintenance=True), Pod(), Pod(runs=False)], job="start/Job")[0], [3, 1])
 
     def test_any_setting_is_passed_through(self):
-        config = {"access": {"hide_reasons": False}, "storage": {"erase_within_ms": "24h"}, "limits": {"connections": 7}}
+        config = {
+            "access": {"hide_reasons": False},
+            "storage": {"erase_within_ms": "24h"},
+            "limits": {"connections": 7},
+        }
         node = self.check_nodes(self.render(config=config, limits={"connections": 5, "dead_letters": 9000}))[0]
         self.assertEqual((node["access"]["mode"], node["access"]["hide_reasons"]), ("required", False))
         self.assertEqual((node["limits"]["connections"], node["limits"]["dead_letters"]), (7, 9000))

@@ -86,7 +86,8 @@ def reload():
         run(on(machine, f"systemctl reload {unit}"))
         eventually(on(machine, f"journalctl -u {unit} | grep reloaded"))
         assert run(process) == before
-    run(on(5, """printf '[backup]\nunencrypted = true\nto = "/var/tmp/ordo"' >>/etc/ordo/node.toml; systemctl restart ordo"""))
+    backup = '[backup]\nunencrypted = true\nto = "/var/tmp/ordo"'
+    run(on(5, f"printf '{backup}' >>/etc/ordo/node.toml; systemctl restart ordo"))
     eventually(on(5, "(ordo status || true) | grep PrivateTmp"))
     eventually(on(5, "journalctl -u ordo -p warning | grep 'WARN.*backup.to'"))
     assert " INFO " not in run(on(5, "journalctl -u ordo -p warning; systemctl stop ordo"))
