@@ -43,6 +43,8 @@ class Chart(Case):
             volume, path = volumes.get(mount["name"], {}), Path(f"{root}{mount['mountPath']}")
             path.mkdir(parents=True)
             if "secret" in volume:
+                if volume["secret"].get("optional") and volume["secret"]["secretName"] not in secrets:
+                    continue
                 files = secrets[volume["secret"]["secretName"]]
                 for item in volume["secret"].get("items", [{"key": key, "path": key} for key in files]):
                     (path / item["path"]).symlink_to(self.work / "pki" / files[item["key"]])
