@@ -517,7 +517,7 @@ pub struct InboundConfig {
     pub frame_end: Duration,
     /// The interface in which refused frames are stored.
     pub refused_interface: Option<String>,
-    /// Maximum number of bytes that are stored in `refused_interface` per hour.
+    /// Maximum number of bytes of refused frames that are stored per hour.
     pub refused_bytes_per_hour: usize,
 }
 

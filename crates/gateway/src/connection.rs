@@ -20,7 +20,7 @@ use crate::mllp::{FrameError, MllpCodec, MllpError, START_OF_FRAME};
 
 /// Space reserved in the buffer for one read, in bytes.
 const READ_BYTES: usize = 8 * 1024;
-/// Maximum number of bytes that are buffered while a reply is pending. The gateway reads then only to notice that the
+/// Default for the number of bytes that are buffered while a reply is pending. The gateway reads then only to notice that the
 /// peer has closed the connection.
 const PREFETCH_BYTES_MAX: usize = 64 * 1024;
 /// The timeout of an incoming frame restarts each time this many more bytes of the frame have arrived.
@@ -122,6 +122,7 @@ pub(crate) struct MllpConnection<S> {
     received_at: Instant,
     /// How long to wait for the CR after a frame's end byte (FS), before the frame counts as complete without the CR.
     frame_end: Duration,
+    prefetch_bytes_max: usize,
     /// True if the peer has closed its sending side.
     is_eof: bool,
     /// True if the peer has reset the connection without closing it first, which discards what it had not sent yet.
@@ -137,6 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
             frame_progress: None,
             received_at: Instant::now(),
             frame_end: FRAME_END,
+            prefetch_bytes_max: PREFETCH_BYTES_MAX,
             is_eof: false,
             was_reset: false,
         }
@@ -149,10 +151,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
         self
     }
 
+    /// Sets how many bytes are buffered while a reply is pending.
+    pub(crate) const fn read_ahead(&mut self, bytes: usize) {
+        self.prefetch_bytes_max = bytes;
+    }
+
     /// Returns true if the decoder can still find the start of the next frame, so that reading can continue after a
     /// framing error.
     pub(crate) fn is_in_sync(&self) -> bool {
         !self.codec.is_out_of_sync()
+    }
+
+    /// Lets reading go on after any framing error or stalled frame, with the next frame that begins with `MSH`.
+    pub(crate) fn skip_to_next_message(&mut self) {
+        self.codec.skip_to_next_message(&mut self.buffer);
+        self.frame_progress = None;
     }
 
     /// Reads the next frame. Returns `None` if the peer closed its sending side between frames. Cancel-safe.
@@ -281,7 +294,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
 
     /// Reads more bytes into the buffer without decoding them. Never completes if the buffer is at its limit.
     async fn prefetch(&mut self) -> io::Result<()> {
-        if self.buffer.len() >= PREFETCH_BYTES_MAX {
+        if self.buffer.len() >= self.prefetch_bytes_max {
             return std::future::pending().await;
         }
         self.buffer.reserve(READ_BYTES);

@@ -18,7 +18,7 @@ use crate::config::{ConfigErrors, GatewayConfig, ListenConfig};
 use crate::inbound::{
     ClusterDirectory, ConnectionLimiter, InboundListener, IngestTarget, Intake,
     InterfaceNamingRules, InterfaceProducer, InterfaceRouter, LogThrottle, ReplyIds, SHARE_BYTES,
-    SequenceNumberStore, StageWait, WAITING_CALLS_MAX,
+    SenderHabits, SequenceNumberStore, StageWait, WAITING_CALLS_MAX,
 };
 use crate::metrics::Metrics;
 use crate::outbound::dial::ReceiverDialer;
@@ -98,6 +98,8 @@ pub struct Gateway {
     metrics: Metrics,
     producers: Vec<Producer>,
     consumer: Option<Arc<Consumer>>,
+    /// `None` without listeners.
+    refused_frames: Option<RefusedFrames>,
     shutdown_max: std::time::Duration,
     tasks: TaskTracker,
     /// Begins a graceful shutdown: no new connections, frames or deliveries are accepted.
@@ -120,10 +122,17 @@ impl Gateway {
         config: GatewayConfig,
         cluster: &Cluster,
     ) -> BoxFuture<'_, Result<Self, StartError>> {
-        Self::start_with(config, cluster, Arc::new(SystemSockets))
+        Box::pin(async move {
+            let gateway = Self::start_with(config, cluster, Arc::new(SystemSockets)).await?;
+            if let Some(frames) = &gateway.refused_frames {
+                frames.resume();
+            }
+            Ok(gateway)
+        })
     }
 
-    /// Starts a gateway like [`Gateway::start`], but on the given sockets. Simulations use this.
+    /// Starts a gateway like [`Gateway::start`], but on the given sockets, and without looking for refused frames that an
+    /// earlier gateway has left. Simulations use this.
     ///
     /// # Errors
     /// See [`Gateway::start`].
@@ -185,6 +194,7 @@ impl Gateway {
             metrics,
             producers: Vec::new(),
             consumer: None,
+            refused_frames: None,
             shutdown_max: config.shutdown,
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -203,19 +213,14 @@ impl Gateway {
                 .await
         });
         let reply_ids = Arc::new(ReplyIds::new());
-        let refused_frames = config.inbound.refused_interface.as_ref().map(|interface| {
-            let bytes = config.inbound.refused_bytes_per_hour;
-            let metrics = gateway.metrics.clone();
-            RefusedFrames::start(
-                cluster,
-                interface,
-                bytes,
-                metrics,
-                &gateway.tasks,
-                &gateway.stop,
-            )
-        });
-        let refused_frames = refused_frames.transpose()?;
+        let refused_frames = RefusedFrames::start(
+            cluster,
+            &config.inbound,
+            gateway.metrics.clone(),
+            &gateway.tasks,
+            &gateway.stop,
+        )?;
+        gateway.refused_frames = (!config.listen.is_empty()).then(|| refused_frames.clone());
         let tables: Vec<_> = config
             .send
             .iter()
@@ -267,8 +272,9 @@ impl Gateway {
                 numbers,
                 stage_wait,
                 refusals: refusals.clone(),
-                refused_frames: refused_frames.clone(),
+                refused_frames: Some(refused_frames.clone()),
                 sender_problems: Arc::clone(&gateway.report.senders),
+                habits: SenderHabits::default(),
                 partners: Arc::clone(&tls.partners),
                 late_replies: has_receivers.then(|| late.clone()),
                 admin: Some(cluster.admin()),

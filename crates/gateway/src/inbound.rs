@@ -23,20 +23,22 @@
 //!
 //! The replies to a frame also wait for a stage with `on_reject = final` (see [`stage_wait`]). A
 //! duplicate is refused as long as the first copy's final rejection stands (see [`verdicts`]). A sender that waits for
-//! a reply without requesting one gets it too (see [`unrequested`]).
+//! a reply without requesting one gets it too (see [`sender`]).
 //!
 //! # Refusals
 //! A well-framed payload is rejected if it is not an HL7 message, or if it contains several messages and the listener
 //! is not configured for that. The connection stays open. The same holds for a malformed frame, as long as the start of
 //! the next frame is clear. Every frame gets one reply, so that a sender that counts replies stays in step. Every
 //! refusal adds a row to the list in [`crate::refusals`], whether or not the sender asks for a reply, and may become a
-//! warning in the cluster's status (see [`troubles`]).
+//! warning in the cluster's status (see [`troubles`]). A frame whose sender is not told is also kept as a dead letter
+//! (see [`crate::refused_frames`]).
 //!
 //! # End of a connection
 //! The gateway closes a connection in these cases:
 //! - A framing error hides the start of the next frame. One error reply is sent first if the malformed frame's header
 //!   is complete.
-//! - A frame does not end in time.
+//! - A frame does not end in time. In both cases, a sender that requests no replies keeps its connection, since it
+//!   would not notice the close, and the gateway skips to its next message.
 //! - The connection has been idle for an hour, or for a second if another connection needs its slot (see
 //!   [`connection_limiter`]), and all its messages have asked for replies.
 //! - The peer does not read its reply. If it has left, the frames that it has written are still stored.
@@ -45,6 +47,7 @@
 mod answer;
 mod arrival;
 mod connection_limiter;
+mod habits;
 mod identity;
 mod intake;
 mod key;
@@ -52,10 +55,10 @@ mod known;
 mod numbers;
 mod replies;
 mod route;
+mod sender;
 mod stage_wait;
 mod stall;
 mod troubles;
-mod unrequested;
 mod verdicts;
 
 use std::net::SocketAddr;
@@ -73,6 +76,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub(crate) use self::connection_limiter::ConnectionLimiter;
+pub(crate) use self::habits::SenderHabits;
 pub use self::identity::without_time;
 pub(crate) use self::intake::{IngestSink, Intake, InterfaceProducer, SHARE_BYTES};
 pub use self::key::{control_id_of, patient_of};
@@ -86,7 +90,7 @@ pub(crate) use self::stage_wait::{StageWait, WAITING_CALLS_MAX};
 use self::connection_limiter::ConnectionSlot;
 
 use self::arrival::FrameArrival;
-use self::unrequested::UnrequestedReplies;
+use self::sender::ConnectedSender;
 use crate::config::{InboundConfig, MessageConfig};
 use crate::connection::{MllpConnection, ReadError, WriteError};
 use crate::denials::DenialTracker;
@@ -125,8 +129,10 @@ pub(crate) struct InboundListener<K> {
     /// Delays replies until a stage has processed the messages. `None` in tests without a cluster.
     pub(crate) stage_wait: Option<Arc<StageWait>>,
     pub(crate) refusals: RefusalList,
+    /// `None` in tests without a cluster.
     pub(crate) refused_frames: Option<RefusedFrames>,
     pub(crate) sender_problems: Arc<SenderProblems>,
+    pub(crate) habits: SenderHabits,
     pub(crate) partners: Arc<PartnerCertificates>,
     /// The queue for late HL7 replies that receivers send to this listener. `None` if the gateway has no MLLP
     /// receivers.
@@ -283,20 +289,14 @@ impl<K: IngestSink> InboundListener<K> {
     {
         let interface = self.interface.as_str();
         tracing::debug!(interface, %peer, "MLLP connection begins");
-        let mut is_first = true;
-        let mut is_unanswered = false;
+        let mut sender = ConnectedSender::new(&self.habits);
         let mut idle_max = self.limits.idle;
-        let mut unrequested = UnrequestedReplies::default();
-        // Who sent the connection's first message that asks for no reply.
-        let mut sender = None;
-        // The last frame of a sender that has shown that it does not read its replies.
-        let mut unread = None;
-        let error = loop {
+        let is_broken = loop {
             let read = tokio::select! {
                 biased;
                 // At shutdown, finish a frame that has begun if the sender asks for no replies, because that sender
                 // would not resend it.
-                () = self.stop.cancelled(), if !(is_unanswered && connection.has_partial_frame()) => break None,
+                () = self.stop.cancelled(), if !(sender.is_unanswered && connection.has_partial_frame()) => break false,
                 read = connection.read(slot.idle(idle_max), self.limits.frame) => read,
             };
             let mut arrival = FrameArrival::now(peer);
@@ -304,34 +304,30 @@ impl<K: IngestSink> InboundListener<K> {
             let replies = match read {
                 Ok(Some(payload)) => {
                     let unanswered = self.no_reply_interface(&payload);
-                    is_unanswered = unanswered.is_some();
+                    let is_first = !std::mem::replace(&mut sender.has_sent, true);
+                    sender.is_unanswered = unanswered.is_some();
                     slot.record_frame(unanswered.as_deref(), payload.len());
-                    if is_unanswered && sender.is_none() {
+                    if let Some(interface) = &unanswered
+                        && !sender.is_identified()
+                    {
                         idle_max = Duration::MAX;
                         let (subject, _) = self.identify_sender(&payload, peer);
-                        sender = Some(subject);
                         if is_first {
                             slot.set_only_sender(subject);
+                            slot.wait_for_earlier_connections(interface).await;
                         }
-                        if self.sender_problems.is_waiting(subject) {
-                            unrequested = UnrequestedReplies::Awaited;
-                        }
+                        sender.identify(subject);
                     }
-                    arrival.has_waited = unrequested == UnrequestedReplies::Awaited;
-                    if std::mem::take(&mut is_first)
-                        && let Some(interface) = &unanswered
-                    {
-                        slot.wait_for_earlier_connections(interface).await;
-                    }
+                    arrival.has_waited = sender.is_waiting();
                     let mut answer = pin!(self.answer(&payload, &arrival));
                     let gone = async {
                         if connection.wait_for_eof().await.is_ok() {
-                            if !is_unanswered && unread.is_none() {
+                            if sender.would_resend() {
                                 arrival.mark_sender_left();
                             }
                             sleep(self.limits.frame).await;
                         } else if connection.has_next_frame() {
-                            unread = Some(payload.clone());
+                            sender.unread = Some(payload.clone());
                         }
                     };
                     tokio::select! {
@@ -341,41 +337,63 @@ impl<K: IngestSink> InboundListener<K> {
                             tracing::debug!(interface, %peer, "the sender left before its reply");
                             // A sender that expects a reply will resend the message. One that expects none will not, so
                             // keep submitting its message.
-                            if !is_unanswered && unread.is_none() {
+                            if sender.would_resend() {
                                 return;
                             }
                             answer.await
                         }
                     }
                 }
-                Ok(None) => break None,
-                Err(ReadError::Idle) if is_first => {
+                Ok(None) => break false,
+                Err(ReadError::Idle) if !sender.has_sent => {
                     self.metrics.unread_close();
                     // The sender may be one that never reads. Only half-close, so that whatever it writes without
                     // noticing the close is still read, until the listener evicts this connection.
                     if slot.is_evicted() || !connection.end_writing().await {
-                        break None;
+                        break false;
                     }
                     idle_max = Duration::MAX;
                     continue;
                 }
                 Err(error @ ReadError::Frame(_)) if connection.is_in_sync() => {
                     let broken = connection.broken_frame();
-                    self.answer_malformed_frame(broken, peer, &error).await
+                    self.answer_malformed_frame(broken, peer, &error, sender.is_unanswered)
+                        .await
                 }
-                Err(error) => break Some(error),
+                Err(error @ (ReadError::Frame(_) | ReadError::Slow(_))) => {
+                    self.metrics.refused(interface, "FRAMING");
+                    if self.warnings.may_warn(interface) {
+                        tracing::warn!(interface, %peer, %error, "an MLLP frame is broken");
+                    }
+                    let broken = connection.broken_frame();
+                    let is_unread = self.expects_no_reply(broken.as_ref(), sender.is_unanswered);
+                    let reply = match broken {
+                        Some(broken) => {
+                            self.answer_fatal_frame(&broken, peer, &error, is_unread)
+                                .await
+                        }
+                        None => None,
+                    };
+                    if let Some(reply) = reply
+                        && let Err(error) = connection.write(&reply, self.limits.frame).await
+                    {
+                        self.log_unwritten(peer, &error);
+                    }
+                    if !is_unread {
+                        break true;
+                    }
+                    connection.skip_to_next_message();
+                    continue;
+                }
+                Err(error) => {
+                    tracing::debug!(interface, %peer, %error, "an MLLP connection cannot be read");
+                    break false;
+                }
             };
             if replies.are_unrequested {
-                unrequested
-                    .offer(&mut connection, &replies.frames, self.limits.frame)
+                sender
+                    .offer(&mut connection, frame, &replies.frames, self.limits.frame)
                     .await;
-                let is_waiting = unrequested == UnrequestedReplies::Awaited;
-                if let Some(sender) = sender
-                    && is_waiting != arrival.has_waited
-                {
-                    self.sender_problems.set_waiting(sender, is_waiting);
-                    unread = if is_waiting { None } else { frame };
-                }
                 continue;
             }
             for reply in replies.frames {
@@ -384,62 +402,27 @@ impl<K: IngestSink> InboundListener<K> {
                     // A sender that has written further frames and left will not send them again.
                     let has_left = matches!(error, WriteError::Io(_));
                     if !has_left
-                        || unread.is_none() && !connection.begins_frame_within(Duration::ZERO).await
+                        || sender.unread.is_none()
+                            && !connection.begins_frame_within(Duration::ZERO).await
                     {
                         return;
                     }
-                    unread = frame.or(unread);
+                    sender.unread = frame.or(sender.unread);
                     break;
                 }
             }
         };
-        if let Some(frame) = unread
-            && connection.was_reset()
-        {
-            self.report_reset(&frame, peer);
-        }
-        match error {
-            Some(error) => self.close_after_read_error(connection, peer, &error).await,
-            None => {
-                tracing::debug!(interface, %peer, "MLLP connection ends");
-                connection.close().await;
+        if connection.was_reset() {
+            sender.remember_waiting(false);
+            if let Some(frame) = &sender.unread {
+                self.report_reset(frame, peer);
             }
         }
-    }
-
-    /// Closes a connection after a fatal read error. A malformed frame gets an error reply first, if its header
-    /// identifies the message.
-    async fn close_after_read_error<S>(
-        &self,
-        mut connection: MllpConnection<S>,
-        peer: SocketAddr,
-        error: &ReadError,
-    ) where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        let interface = self.interface.as_str();
-        match error {
-            ReadError::Idle | ReadError::Io(_) => {
-                tracing::debug!(interface, %peer, %error, "MLLP connection ends");
-                connection.close().await;
-            }
-            ReadError::Slow(_) | ReadError::Frame(_) => {
-                self.metrics.refused(interface, "FRAMING");
-                if self.warnings.may_warn(interface) {
-                    tracing::warn!(interface, %peer, %error, "MLLP connection is closed");
-                }
-                let reply = match connection.broken_frame() {
-                    Some(broken) => self.answer_fatal_frame(&broken, peer, error).await,
-                    None => None,
-                };
-                if let Some(reply) = reply
-                    && let Err(error) = connection.write(&reply, self.limits.frame).await
-                {
-                    self.log_unwritten(peer, &error);
-                    return;
-                }
-                connection.close_after_draining().await;
-            }
+        tracing::debug!(interface, %peer, "MLLP connection ends");
+        if is_broken {
+            connection.close_after_draining().await;
+        } else {
+            connection.close().await;
         }
     }
 

@@ -116,7 +116,7 @@ ordo_server::metrics! {
         unmatched_rejections: Family<InterfaceLabel, Counter>,
         #[metric("dropped_replies", "Number of late replies that were dropped because too many waited to be stored")]
         dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
-        #[metric("refused_frames", "Number of refused frames that were stored in inbound.refused_interface, or dropped")]
+        #[metric("refused_frames", "Number of refused frames that were stored, or dropped instead")]
         refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
         #[metric("unanswered",
             "Number of messages that a receiver committed (CA) without sending an application acknowledgement in time")]
@@ -367,7 +367,7 @@ impl Metrics {
             .get()
     }
 
-    /// Counts refused frames that were stored in `inbound.refused_interface`, and those that were dropped instead.
+    /// Counts refused frames that were stored, and those that were dropped instead.
     pub(crate) fn refused_frames(&self, stored: u64, dropped: u64) {
         for (result, count) in [("stored", stored), ("dropped", dropped)] {
             self.0

@@ -21,7 +21,8 @@
 //! of the broken frame is yielded, so no message is split or joined. Only a VT followed by `MSH` ends a broken frame
 //! earlier, because the sender has started over. If no end can be found (the limit is exceeded, silence follows the
 //! text, or the connection ends), the error is permanent: the codec [no longer knows](MllpCodec::is_out_of_sync) where
-//! a message begins, drops everything that arrives and repeats the error.
+//! a message begins, drops everything that arrives and repeats the error, unless it is told to
+//! [skip to the next message](MllpCodec::skip_to_next_message).
 //!
 //! [`MllpCodec::take_rejected`] returns the beginning of the broken frame. That is usually enough to read its MSH, so
 //! that the reply can name the message.
@@ -165,6 +166,10 @@ pub struct MllpCodec {
     /// The permanent framing error, after which nothing more can be decoded.
     fatal_error: Option<FrameError>,
     rejected: Option<Bytes>,
+    /// What was buffered at the permanent error, after the broken frame's VT.
+    dropped: BytesMut,
+    /// True while everything before the next VT that is followed by `MSH` is dropped.
+    is_skipping: bool,
 }
 
 /// The scan state of a frame that is being received, or of a broken frame that is being skipped.
@@ -201,6 +206,8 @@ impl MllpCodec {
             frame: FrameScan::default(),
             fatal_error: None,
             rejected: None,
+            dropped: BytesMut::new(),
+            is_skipping: false,
         }
     }
 
@@ -214,6 +221,18 @@ impl MllpCodec {
     /// begins.
     pub fn is_out_of_sync(&self) -> bool {
         self.fatal_error.is_some()
+    }
+
+    /// Gives up the current frame, also after a permanent error, and goes on with the next one that begins with `MSH`.
+    pub fn skip_to_next_message(&mut self, src: &mut BytesMut) {
+        if self.fatal_error.take().is_some() {
+            *src = std::mem::take(&mut self.dropped);
+            self.offset -= src.len() as u64;
+        } else {
+            self.advance(src, self.frame.start.map_or(0, |start| start + 1));
+        }
+        self.padding = 0;
+        self.is_skipping = true;
     }
 
     /// Returns true if the buffered bytes would yield a frame or an error should the peer send nothing more. Call this
@@ -355,8 +374,9 @@ impl MllpCodec {
     fn fail_permanently(&mut self, src: &mut BytesMut, error: FrameError) -> MllpError {
         let error = self.record_rejected(src, self.frame.scanned.min(src.len()), error);
         self.fatal_error = Some(error);
-        let length = src.len();
-        self.advance(src, length);
+        self.advance(src, self.frame.start.map_or(0, |start| start + 1));
+        self.offset += src.len() as u64;
+        self.dropped = src.split();
         error.into()
     }
 
@@ -454,6 +474,17 @@ impl Decoder for MllpCodec {
             self.advance(src, length);
             return Err(error.into());
         }
+        if self.is_skipping {
+            let may_begin = |at: &usize| {
+                src[*at] == START_OF_FRAME && begins_message(&src[at + 1..]) != Some(false)
+            };
+            let at = (0..src.len()).find(may_begin).unwrap_or(src.len());
+            self.advance(src, at);
+            if src.get(1..).and_then(begins_message).is_none() {
+                return Ok(None);
+            }
+            self.is_skipping = false;
+        }
         if self.frame.start.is_none() && self.frame.fault.is_none() {
             if !self.skip_padding(src)? {
                 return Ok(None);
@@ -489,7 +520,7 @@ impl Decoder for MllpCodec {
         if let Some(frame) = self.decode(src)? {
             return Ok(Some(frame));
         }
-        if src.is_empty() {
+        if src.is_empty() || self.is_skipping {
             return Ok(None);
         }
         if self.frame.ends_in_silence {

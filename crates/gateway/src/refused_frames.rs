@@ -1,5 +1,8 @@
 //! Stores refused frames, each with its reply, in the interface that `inbound.refused_interface` names.
 //!
+//! A frame whose sender is not told of the refusal exists nowhere else, so it becomes a dead letter. Without that
+//! setting, only such frames are stored, in [`DEFAULT_INTERFACE`], which the gateway creates for the first one.
+//!
 //! A listener only puts the frame into a bounded queue, so no reply waits for the cluster. The gateway itself acts as
 //! the interface's worker and consumer: it filters each frame in the stage [`STAGE`], with the refusal's reason, and
 //! acknowledges the resulting skip markers. So the interface needs no other client, and message listings do not show a
@@ -7,25 +10,34 @@
 //!
 //! Receivers' rejections that match no message are stored here too.
 
+use std::error::Error;
 use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ordo_client::{Cluster, Consumer, Message, OnRefusal, Outcome, Producer};
+use ordo_client::proto::{Interface, InterfaceConfig, ListInterfacesRequest, StageConfig};
+use ordo_client::{CallError, Cluster, Consumer, Message, OnRefusal, Outcome, Producer, Reason};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
+use crate::config::InboundConfig;
 use crate::gateway::{NAME, StartError};
 use crate::metrics::Metrics;
 use crate::refusals::Refused;
 
+const DEFAULT_INTERFACE: &str = "refused-frames";
 /// Name of the only stage of the interface for refused frames.
 const STAGE: &str = "refused";
-/// Name of the header that marks an unmatched rejection that could not be counted in the cluster. The gateway turns
-/// such a frame into a dead letter, so that `ordo status` still shows the rejection.
+/// Name of the header that marks a frame of which the cluster has no other lasting record: one whose sender was not
+/// told, or an unmatched rejection that could not be counted. The gateway turns such a frame into a dead letter, so that
+/// `ordo status` shows it.
 const UNCOUNTED: &str = "uncounted";
+/// Ends the reason of such a dead letter.
+const NO_REDRIVE: &str =
+    "a redrive cannot deliver it, so deal with it at its source, and discard it";
 /// Maximum number of frames that are queued for storage.
 const QUEUED_MAX: usize = 256;
 /// Maximum number of bytes that are stored of a refused frame. The rest is truncated.
@@ -43,11 +55,24 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before the worker or the consumer for refused frames is restarted after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// A handle for queueing frames to be stored in `inbound.refused_interface`.
+/// Returns the name of the interface for refused frames.
+pub(crate) fn interface_of(config: &InboundConfig) -> &str {
+    (config.refused_interface.as_deref()).unwrap_or(DEFAULT_INTERFACE)
+}
+
+/// A handle for queueing refused frames to be stored.
 #[derive(Clone)]
 pub(crate) struct RefusedFrames {
-    queue: mpsc::Sender<Message>,
+    queue: mpsc::Sender<WriterJob>,
+    /// True if `inbound.refused_interface` is set.
+    stores_all: bool,
     metrics: Metrics,
+}
+
+enum WriterJob {
+    Store(Box<Message>),
+    /// Serve the interface if it exists.
+    Resume,
 }
 
 /// The budget that enforces `inbound.refused_bytes_per_hour`.
@@ -61,59 +86,87 @@ impl RefusedFrames {
     /// Starts the tasks that store, filter and acknowledge refused frames. The tasks end after `stop` is cancelled.
     pub(crate) fn start(
         cluster: &Cluster,
-        interface: &str,
-        bytes_per_hour: usize,
+        config: &InboundConfig,
         metrics: Metrics,
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Result<Self, StartError> {
-        let producer = cluster.producer().on_refusal(OnRefusal::GiveUp);
-        let producer = producer.give_up_after(STORE_TIMEOUT).start()?;
-        let consumer = cluster.consumer().name(NAME).start()?;
         let (queue, frames) = mpsc::channel(QUEUED_MAX);
-        let store = RefusedFrameWriter {
-            producer,
-            interface: interface.to_owned(),
-            allowance: HourlyByteBudget::new(bytes_per_hour),
+        let mut writer = RefusedFrameWriter {
+            cluster: cluster.clone(),
+            producer: None,
+            interface: interface_of(config).to_owned(),
+            allowance: HourlyByteBudget::new(config.refused_bytes_per_hour),
             metrics: metrics.clone(),
             is_failing: false,
+            tasks: tasks.clone(),
+            stop: stop.clone(),
         };
+        let stores_all = config.refused_interface.is_some();
+        if stores_all {
+            writer.serve()?;
+        }
         metrics.refused_frames(0, 0);
-        tasks.spawn(store.run(frames, stop.clone()));
-        tasks.spawn(filter(cluster.clone(), interface.to_owned(), stop.clone()));
-        tasks.spawn(acknowledge(consumer, interface.to_owned(), stop.clone()));
-        Ok(Self { queue, metrics })
+        tasks.spawn(writer.run(frames));
+        Ok(Self {
+            queue,
+            stores_all,
+            metrics,
+        })
     }
 
-    /// Queues a refused frame for storage, or drops the frame if the queue is full.
+    /// Serves the default interface if an earlier gateway has created it, and may have left frames in its stage.
+    pub(crate) fn resume(&self) {
+        // A full queue has a frame, which has the same effect.
+        let _ = self.queue.try_send(WriterJob::Resume);
+    }
+
+    /// Queues a frame whose sender knows of the refusal, or drops the frame if the queue is full.
     pub(crate) fn add(&self, frame: &[u8], refused: &Refused, reply: &[u8]) {
+        if !self.stores_all {
+            return;
+        }
+        let message = Self::message(frame, refused, reply, true);
         if self
             .queue
-            .try_send(Self::message(frame, refused, reply))
+            .try_send(WriterJob::Store(message.into()))
             .is_err()
         {
             self.metrics.refused_frames(0, 1);
         }
     }
 
-    /// Queues a receiver's rejection that matches no message. Waits if the queue is full, because a receiver that works
-    /// off a backlog sends its rejections in a burst. `is_counted` is true if the cluster has counted the rejection.
+    /// Queues a frame whose sender is not told of the refusal. Its repeats are duplicates.
+    pub(crate) async fn add_untold(&self, frame: &[u8], refused: &Refused) {
+        let mut message = Self::message(frame, refused, b"", false).known_by(frame);
+        let interface = Uuid::new_v5(&Uuid::nil(), refused.interface.as_bytes());
+        message.message_id = Some(Uuid::new_v5(&interface, frame));
+        self.enqueue(message).await;
+    }
+
+    /// Queues a receiver's rejection that matches no message. `is_counted` is true if the cluster has counted the
+    /// rejection.
     pub(crate) async fn add_rejection(&self, frame: &[u8], refused: &Refused, is_counted: bool) {
-        let mut message = Self::message(frame, refused, b"");
-        if !is_counted {
-            message = message.with_header(UNCOUNTED, "true");
-        }
-        if self
-            .queue
-            .send_timeout(message, STORE_TIMEOUT)
-            .await
-            .is_err()
-        {
-            self.metrics.refused_frames(0, 1);
+        if self.stores_all {
+            self.enqueue(Self::message(frame, refused, b"", is_counted))
+                .await;
         }
     }
 
-    fn message(frame: &[u8], refused: &Refused, reply: &[u8]) -> Message {
+    /// Waits for room in the queue, because a peer that works off a backlog causes a burst.
+    async fn enqueue(&self, message: Message) {
+        let queued = self
+            .queue
+            .send_timeout(WriterJob::Store(message.into()), STORE_TIMEOUT);
+        if queued.await.is_err() {
+            self.metrics.refused_frames(0, 1);
+            tracing::warn!(
+                "a refused frame is dropped, because {QUEUED_MAX} others wait for the cluster"
+            );
+        }
+    }
+
+    fn message(frame: &[u8], refused: &Refused, reply: &[u8], is_known: bool) -> Message {
         let reply = String::from_utf8_lossy(&reply[..reply.len().min(REPLY_BYTES_MAX)]);
         let stored = Bytes::copy_from_slice(&frame[..frame.len().min(FRAME_BYTES_MAX)]);
         let mut message = Message::new(stored);
@@ -124,6 +177,7 @@ impl RefusedFrames {
             ("reason", &refused.reason),
             ("reply", &reply),
             ("frame-bytes", &frame.len().to_string()),
+            (UNCOUNTED, if is_known { "" } else { "true" }),
         ] {
             if !value.is_empty() {
                 message = message.with_header(name, value);
@@ -154,17 +208,107 @@ impl HourlyByteBudget {
     }
 }
 
+type WriterError = Box<dyn Error + Send + Sync>;
+
 struct RefusedFrameWriter {
-    producer: Producer,
+    cluster: Cluster,
+    /// `None` until the interface is served.
+    producer: Option<Producer>,
     interface: String,
     allowance: HourlyByteBudget,
     metrics: Metrics,
     /// True if the last frame could not be stored, so that a series of failures is logged only once.
     is_failing: bool,
+    tasks: TaskTracker,
+    stop: CancellationToken,
 }
 
 impl RefusedFrameWriter {
-    async fn run(mut self, mut frames: mpsc::Receiver<Message>, stop: CancellationToken) {
+    /// Starts the interface's producer, worker and consumer.
+    fn serve(&mut self) -> Result<&Producer, StartError> {
+        let producer = self.cluster.producer().on_refusal(OnRefusal::GiveUp);
+        let producer = producer.give_up_after(STORE_TIMEOUT).start()?;
+        let consumer = self.cluster.consumer().name(NAME).start()?;
+        let worker = filter(
+            self.cluster.clone(),
+            self.interface.clone(),
+            self.stop.clone(),
+        );
+        self.tasks.spawn(worker);
+        self.tasks.spawn(acknowledge(
+            consumer,
+            self.interface.clone(),
+            self.stop.clone(),
+        ));
+        Ok(self.producer.insert(producer))
+    }
+
+    async fn find_interface(&self) -> Result<Option<Interface>, CallError> {
+        let request = ListInterfacesRequest {
+            prefix: self.interface.clone(),
+            limit: 1,
+            ..ListInterfacesRequest::default()
+        };
+        let listed = self.cluster.admin().list_interfaces(request).await?;
+        Ok(listed
+            .interfaces
+            .into_iter()
+            .find(|it| it.name == self.interface))
+    }
+
+    /// Serves the default interface, and creates it unless `found`. Without its stage, it would deliver the frames.
+    async fn open(&mut self, found: Option<Interface>) -> Result<&Producer, WriterError> {
+        let interface = if let Some(found) = found {
+            found
+        } else {
+            let config = InterfaceConfig {
+                stages: vec![StageConfig {
+                    name: STAGE.to_owned(),
+                    ..StageConfig::default()
+                }],
+                breaker_failures: Some(0),
+                ..InterfaceConfig::default()
+            };
+            let admin = self.cluster.admin();
+            match admin.create_interface(&self.interface, config).await {
+                Err(error) if error.refusal().reason == Reason::InterfaceExists => {
+                    admin.get_interface(&self.interface).await?
+                }
+                created => created?,
+            }
+        };
+        let stages = interface.config.unwrap_or_default().stages;
+        if stages.iter().map(|stage| &stage.name).ne([STAGE]) {
+            return Err(format!("the interface needs the single stage {STAGE:?}").into());
+        }
+        Ok(self.serve()?)
+    }
+
+    async fn resume(&mut self) {
+        if self.producer.is_none()
+            && let Ok(found @ Some(_)) = self.find_interface().await
+            && let Err(error) = self.open(found).await.map(drop)
+        {
+            tracing::warn!(interface = self.interface, %error, "the interface for refused frames cannot be served");
+        }
+    }
+
+    async fn send(&mut self, frame: Message) -> Result<(), WriterError> {
+        if !self.allowance.take(frame.payload.len()) {
+            return Err("inbound.refused_bytes_per_hour is used up".into());
+        }
+        let producer = if let Some(producer) = &self.producer {
+            producer.clone()
+        } else {
+            let found = self.find_interface().await?;
+            self.open(found).await?.clone()
+        };
+        producer.send(&self.interface, frame).await?;
+        Ok(())
+    }
+
+    async fn run(mut self, mut frames: mpsc::Receiver<WriterJob>) {
+        let stop = self.stop.clone();
         let store_all = async {
             loop {
                 let frame = tokio::select! {
@@ -173,7 +317,8 @@ impl RefusedFrameWriter {
                     () = stop.cancelled() => None,
                 };
                 match frame {
-                    Some(frame) => self.store(frame).await,
+                    Some(WriterJob::Store(frame)) => self.store(*frame).await,
+                    Some(WriterJob::Resume) => self.resume().await,
                     None => return,
                 }
             }
@@ -189,18 +334,13 @@ impl RefusedFrameWriter {
     }
 
     async fn store(&mut self, frame: Message) {
-        let stored = if self.allowance.take(frame.payload.len()) {
-            let sent = self.producer.send(&self.interface, frame).await;
-            sent.map(drop).map_err(|error| error.to_string())
-        } else {
-            Err("inbound.refused_bytes_per_hour is used up".to_owned())
-        };
+        let stored = self.send(frame).await;
         self.metrics
             .refused_frames(stored.is_ok().into(), stored.is_err().into());
         if let (Err(error), false) = (&stored, self.is_failing) {
             tracing::warn!(
                 interface = self.interface,
-                error,
+                %error,
                 "refused frames are not being stored"
             );
         }
@@ -215,7 +355,9 @@ async fn filter(cluster: Cluster, interface: String, stop: CancellationToken) {
         let worker = cluster.worker().name(NAME).interface_prefix(prefix);
         let worker = worker.stage_spawned(STAGE, |assignment| async move {
             match assignment.header("reason") {
-                Some(reason) if assignment.header(UNCOUNTED).is_some() => Outcome::reject(reason),
+                Some(reason) if assignment.header(UNCOUNTED).is_some() => {
+                    Outcome::reject(format!("{reason}; {NO_REDRIVE}"))
+                }
                 Some(reason) => Outcome::filter(reason),
                 // Without a `reason` header this is a real message, such as a lab order that a listener's template
                 // routed here. Make it a dead letter, so that it is not lost.

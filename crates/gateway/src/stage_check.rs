@@ -6,6 +6,7 @@ use ordo_client::proto::{Interface, OnReject};
 use ordo_client::{Admin, CallError, Reason};
 
 use crate::config::{GatewayConfig, ListenConfig, OnUnknownInterface};
+use crate::refused_frames::interface_of;
 use crate::template::Template;
 
 /// Maximum number of interfaces that one warning lists by name.
@@ -28,8 +29,8 @@ pub async fn warnings(config: &GatewayConfig, admin: &Admin) -> Vec<String> {
                 continue;
             }
         };
-        let refused_interface = config.inbound.refused_interface.as_ref();
-        interfaces.retain(|interface| Some(&interface.name) != refused_interface);
+        let refused_interface = interface_of(&config.inbound);
+        interfaces.retain(|interface| interface.name != refused_interface);
         for (fault, found) in [
             ("there is no such stage", None),
             ("that stage lacks on_reject = \"final\"", Some(false)),

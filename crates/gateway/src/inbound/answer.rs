@@ -88,7 +88,8 @@ impl<K: IngestSink> InboundListener<K> {
         } else {
             reply(addressed).into_iter().collect()
         };
-        self.store_refused_frame(payload, refused, replies.first());
+        self.store_refused_frame(payload, refused, replies.first(), true)
+            .await;
         FrameReplies::requested(replies)
     }
 
@@ -135,7 +136,8 @@ impl<K: IngestSink> InboundListener<K> {
             // expected number (MSA-4) is determined before waiting for the stage's outcome.
             message.expected = self.expected_number(payload, outcome.verdict()).await;
             let reply = self.reply(payload, outcome, message.expected);
-            self.store_refused_frame(payload, refused, reply.as_ref());
+            self.store_refused_frame(payload, refused, reply.as_ref(), !arrival.has_waited)
+                .await;
             messages.push(message);
             replies.push(reply);
         }
@@ -143,9 +145,11 @@ impl<K: IngestSink> InboundListener<K> {
         // wherever the refused messages are in the batch.
         let mut may_wait = arrival.has_waited;
         for (at, message) in messages.iter().enumerate() {
+            let is_answered = replies[at].is_some() || arrival.has_waited;
             if message.outcome == AckOutcome::Accepted {
-                let is_answered = replies[at].is_some() || arrival.has_waited;
                 may_wait |= self.report_stored(&payloads[at], peer, message, is_answered);
+            } else if !is_answered {
+                may_wait |= self.report_unanswered_refusal(&payloads[at], peer);
             }
         }
         self.await_verdicts(payloads, &mut messages).await;
@@ -269,7 +273,7 @@ impl<K: IngestSink> InboundListener<K> {
         // Under an id that is known to be reused, the contents of its first message with another time are new too.
         let reused =
             WarningSubject::of(&[target.interface.as_bytes(), read.identity.id.as_bytes()]);
-        let mut has_reused_id = may_change_id && self.sender_problems.is_reused(reused);
+        let mut has_reused_id = may_change_id && self.habits.is_reused(reused);
         loop {
             if std::mem::take(&mut has_reused_id) {
                 may_change_id = false;
@@ -287,7 +291,7 @@ impl<K: IngestSink> InboundListener<K> {
             };
             if is_refused_for(&answer, Reason::ConflictingPayload) && may_change_id {
                 has_reused_id = true;
-                self.sender_problems.set_reused(reused);
+                self.habits.set_reused(reused);
                 // The conflict has consumed the message's sequence number.
                 numbered = None;
                 continue;
@@ -394,12 +398,14 @@ impl<K: IngestSink> InboundListener<K> {
     }
 
     /// Builds the reply to a malformed frame after which the connection stays usable. If the frame's message cannot be
-    /// identified, the reply names no message, so that every frame still gets one reply.
+    /// identified, the reply names no message, so that every frame still gets one reply. `is_unanswered` is true
+    /// if the connection's last message requested none.
     pub(super) async fn answer_malformed_frame(
         &self,
         broken: Option<Bytes>,
         peer: SocketAddr,
         error: &ReadError,
+        is_unanswered: bool,
     ) -> FrameReplies {
         self.metrics.refused(&self.interface, "FRAMING");
         let outcome = replies::of_broken_frame(error);
@@ -418,18 +424,34 @@ impl<K: IngestSink> InboundListener<K> {
         } else {
             None
         };
-        let reply = self.reply(header, &outcome, expected);
-        self.store_refused_frame(&broken, refused, reply.as_ref());
+        let reply = if known || !self.expects_no_reply(None, is_unanswered) {
+            self.reply(header, &outcome, expected)
+        } else {
+            None
+        };
+        self.store_refused_frame(&broken, refused, reply.as_ref(), true)
+            .await;
         FrameReplies::requested(reply.into_iter().collect())
     }
 
-    /// Builds the reply to a frame whose error forces the connection to close. Returns `None` if the frame's header
-    /// does not identify the message.
+    /// Returns true if the sender of a broken frame expects no reply on success. Without a header in the frame, that is
+    /// `is_unanswered`, which says so of the connection's last message.
+    pub(super) fn expects_no_reply(&self, broken: Option<&Bytes>, is_unanswered: bool) -> bool {
+        let known = broken.filter(|broken| self.identifying_header(broken).is_some());
+        self.messages.replies != ListenerReplies::Always
+            && known.map_or(is_unanswered, |known| {
+                self.no_reply_interface(known).is_some()
+            })
+    }
+
+    /// Builds the reply to a frame whose end cannot be found. Returns `None` if the frame's header does not identify the
+    /// message. `is_unread` is true if the sender would not notice that its connection is closed.
     pub(super) async fn answer_fatal_frame(
         &self,
         broken: &[u8],
         peer: SocketAddr,
         error: &ReadError,
+        is_unread: bool,
     ) -> Option<Bytes> {
         let outcome = replies::of_broken_frame(error);
         let known = self.identifying_header(broken).is_some();
@@ -460,7 +482,8 @@ impl<K: IngestSink> InboundListener<K> {
         } else {
             None
         };
-        self.store_refused_frame(broken, refused, reply.as_ref());
+        self.store_refused_frame(broken, refused, reply.as_ref(), is_unread)
+            .await;
         reply
     }
 
@@ -492,7 +515,7 @@ impl<K: IngestSink> InboundListener<K> {
     }
 
     /// If `outcome` is a refusal, logs it, reports it to the cluster and adds it to the gateway's list of refusals for
-    /// operators. Returns the list's new row. The control id counts as message content, so it goes only into that list.
+    /// operators. The control id counts as message content, so it goes only into that list.
     fn record_refusal(
         &self,
         interface: &str,
@@ -517,11 +540,20 @@ impl<K: IngestSink> InboundListener<K> {
         Some(refused)
     }
 
-    /// Queues a refused frame and its reply for storage in `inbound.refused_interface`. Does nothing if that is not
-    /// configured, or if `refused` is `None`.
-    fn store_refused_frame(&self, frame: &[u8], refused: Option<Refused>, reply: Option<&Bytes>) {
+    /// Offers a frame and its reply for storage, if the frame was refused. `needs_reply` is true if nothing
+    /// else would tell its sender of the refusal.
+    async fn store_refused_frame(
+        &self,
+        frame: &[u8],
+        refused: Option<Refused>,
+        reply: Option<&Bytes>,
+        needs_reply: bool,
+    ) {
         if let Some((frames, refused)) = self.refused_frames.as_ref().zip(refused) {
-            frames.add(frame, &refused, reply.map_or(&[], |reply| reply));
+            match reply {
+                None if needs_reply => frames.add_untold(frame, &refused).await,
+                _ => frames.add(frame, &refused, reply.map_or(&[], |reply| reply)),
+            }
         }
     }
 }

@@ -139,6 +139,7 @@ impl Bench {
             tasks,
             refused_frames: Default::default(),
             sender_problems: Arc::default(),
+            habits: SenderHabits::default(),
             partners: Arc::default(),
             late_replies: None,
             admin: None,

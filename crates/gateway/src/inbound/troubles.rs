@@ -92,7 +92,7 @@ impl<K: IngestSink> InboundListener<K> {
         let (sender, who) = self.identify_sender(payload, peer);
         let text = format!("the last refusal of {who}: {reason}");
         let is_told = self.messages.replies == ListenerReplies::Always
-            || self.sender_problems.is_waiting(sender)
+            || self.habits.is_waiting(sender)
             || (self.parse_for_reply(payload))
                 .map_or(true, |message| asks_reply(&message, verdict));
         if is_told {
@@ -100,6 +100,15 @@ impl<K: IngestSink> InboundListener<K> {
         } else {
             self.sender_problems.refused_silently(sender, text);
         }
+    }
+
+    /// Records a refused message that gets no reply. Returns true if it has been repeated so often that its sender may be
+    /// waiting for one.
+    pub(super) fn report_unanswered_refusal(&self, payload: &[u8], peer: SocketAddr) -> bool {
+        let (sender, who) = self.identify_sender(payload, peer);
+        let text = format!("{who} repeats a refused message, which requests no reply");
+        let bytes = WarningSubject::of(&[payload]);
+        self.sender_problems.repeated(sender, bytes, text) > REPEATS_OF_WAITING_SENDER
     }
 
     /// Records for the gateway's report that a sender closed its connection with replies unread. Its system then

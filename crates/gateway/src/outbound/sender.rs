@@ -358,7 +358,9 @@ impl<'a> SendDriver<'a> {
             SocketEvent::Wrote(is_written) => self.machine().on_written(id, is_written),
             SocketEvent::Transmitted => self.machine().on_transmitted(id),
             SocketEvent::Received(frame) => self.machine().on_frame(id, &frame),
-            SocketEvent::Unframed(why) => self.machine().ignore_frame(id, why),
+            SocketEvent::Unframed(why, is_acceptance) => {
+                self.machine().ignore_frame(id, why, is_acceptance)
+            }
             SocketEvent::Ended(end, interrupted) => {
                 self.links.remove(&id);
                 self.machine()

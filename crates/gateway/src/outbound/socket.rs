@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::Delivery;
+use ordo_hl7::ack::ReceivedAck;
 use ordo_tls::{HandshakeError, HandshakeFailureCause, Io};
 use ordo_wire::phrases::gateway::{
     CLOSED, CONNECTION_FAILED, NO_ACKNOWLEDGEMENT, TCP_UNACKNOWLEDGED, WITHIN,
@@ -45,8 +46,9 @@ pub(super) enum SocketEvent {
     /// The receiver's TCP has acknowledged all messages that were written.
     Transmitted,
     Received(Bytes),
-    /// The receiver sent bytes that are not a valid MLLP frame, for the given reason.
-    Unframed(String),
+    /// The receiver sent bytes that are not a valid MLLP frame, for the given reason. The flag is true if they are
+    /// an HL7 acceptance.
+    Unframed(String, bool),
     /// The connection has ended; always the last event. The second field is set if a message was only partly written,
     /// and holds the frames that arrived during that write.
     Ended(SocketEnd, Option<Vec<Bytes>>),
@@ -255,7 +257,12 @@ impl SocketSession<'_> {
             Ok(Some(frame)) => SocketEvent::Received(frame),
             Ok(None) => return Err(self.end_by_receiver().await),
             Err(error @ ReadError::Frame(_)) if self.connection.is_in_sync() => {
-                SocketEvent::Unframed(describe(&error))
+                self.unframed(&error)
+            }
+            Err(error @ ReadError::Frame(_)) => {
+                let event = self.unframed(&error);
+                self.socket.send_event(event).await;
+                return Err(SocketEnd::Failed(describe(&error)));
             }
             Err(error) => {
                 // TLS 1.3 reports a refused handshake only at the first read. `Other` and `Plaintext` are excluded,
@@ -278,6 +285,12 @@ impl SocketSession<'_> {
         self.is_unanswered = false;
         self.socket.send_event(event).await;
         self.check_transit().await
+    }
+
+    fn unframed(&mut self, error: &ReadError) -> SocketEvent {
+        let text = self.connection.broken_frame().unwrap_or_default();
+        let is_acceptance = ReceivedAck::read(&text).is_ok_and(|ack| !ack.is_rejection());
+        SocketEvent::Unframed(describe(error), is_acceptance)
     }
 
     /// Determines how the connection ended after the receiver closed its side. The close is clean only if the receiver

@@ -48,10 +48,6 @@ struct SenderProblemTable {
     /// The senders about which the leader has a warning. This includes warnings that were raised before this gateway
     /// started.
     warned_by_leader: BTreeSet<WarningSubject>,
-    /// The senders that wait for replies although they request none, at most `PASSES_MAX`.
-    waiting: BTreeSet<WarningSubject>,
-    /// The ids under which senders that get no replies have sent other contents, at most `PASSES_MAX`.
-    reused_ids: BTreeSet<WarningSubject>,
 }
 
 struct SenderProblem {
@@ -98,37 +94,6 @@ impl SenderProblems {
     ) -> usize {
         let key = (sender, Kind::GatewayUnansweredRepeats);
         self.record(key, message, WARNING_THRESHOLD, text)
-    }
-
-    pub(crate) fn is_reused(&self, id: WarningSubject) -> bool {
-        self.table().reused_ids.contains(&id)
-    }
-
-    /// Remembers a reused id. One that has to make room is remembered again at its next conflict.
-    pub(crate) fn set_reused(&self, id: WarningSubject) {
-        let ids = &mut self.table().reused_ids;
-        if ids.len() >= PASSES_MAX {
-            ids.pop_first();
-        }
-        ids.insert(id);
-    }
-
-    pub(crate) fn is_waiting(&self, sender: WarningSubject) -> bool {
-        self.table().waiting.contains(&sender)
-    }
-
-    /// Remembers for a sender's next connection whether it waits for replies that it does not request.
-    pub(crate) fn set_waiting(&self, sender: WarningSubject, is_waiting: bool) {
-        let waiting = &mut self.table().waiting;
-        if !is_waiting {
-            waiting.remove(&sender);
-        } else if waiting.len() < PASSES_MAX {
-            waiting.insert(sender);
-        } else {
-            tracing::warn!(
-                "more than {PASSES_MAX} senders wait for replies that they do not request; set listen.replies = \"always\""
-            );
-        }
     }
 
     /// Records that a sender's message or connection was accepted, which ends the warnings about its repeated refusals

@@ -142,6 +142,44 @@ async fn silence_rejections_and_refused_frames_are_recorded_as_what_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_order_whose_sender_is_not_told_is_kept_as_a_dead_letter() {
+    let nodes = Nodes::stable().await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    create_without_breaker(&cluster, "LAB").await;
+    let settings = "[[listen]]\naddress = '127.0.0.1:0'\ninterface = 'LAB'\n";
+    let first = gateway(&nodes, settings).await.unwrap();
+    let order = |modes| {
+        format!("MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|1|P|2.5|||{modes}\rPID|1||\x01\r")
+    };
+    let mut sender = TcpStream::connect(first.listening()[0]).await.unwrap();
+    for modes in ["AL|NE", "NE|NE", "NE|NE"] {
+        let frame = framed(order(modes).as_bytes());
+        sender.write_all(&frame).await.unwrap();
+    }
+    let kept = eventually("the dead letter", async || {
+        let kept = admin.get_interface("refused-frames").await.ok()?;
+        (kept.dead_letters == 1).then_some(kept)
+    })
+    .await;
+    assert_eq!(kept.last_sequence, 1);
+    let stored = read(&admin, "refused-frames", 1, MessagePart::Unspecified).await;
+    assert_eq!(stored.payload, order("NE|NE").as_bytes());
+    first.shutdown().await;
+
+    let second = gateway(&nodes, settings).await.unwrap();
+    let left_over = Message::new("left in the stage").with_header("reason", "invalid");
+    let producer = cluster.producer().start().unwrap();
+    producer.send("refused-frames", left_over).await.unwrap();
+    eventually("the next gateway to serve the interface", async || {
+        let kept = admin.get_interface("refused-frames").await.ok()?;
+        (kept.destinations[0].checkpoint == 2).then_some(())
+    })
+    .await;
+    second.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn rejections_in_a_backlog_in_an_order_response_and_after_a_restart_all_reach_the_operator() {
     let mut shell = Shell::new().await;

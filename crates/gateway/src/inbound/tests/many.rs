@@ -112,6 +112,7 @@ pub(super) fn many_into<K: IngestSink>(
         tasks,
         refused_frames: Default::default(),
         sender_problems: Arc::default(),
+        habits: SenderHabits::default(),
         partners: Arc::default(),
         late_replies: None,
         admin: None,

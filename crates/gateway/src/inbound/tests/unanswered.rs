@@ -14,6 +14,20 @@ fn duplicate() -> IngestResult {
     })
 }
 
+/// Sends one message three times, as a sender does that waits for its reply.
+async fn repeat_twice<S: AsyncRead + AsyncWrite + Unpin>(
+    bench: &mut Bench,
+    sender: &mut Sender<S>,
+) {
+    sender.send(unanswered("1")).await.unwrap();
+    bench.request().await.accept(1);
+    for _ in 0..2 {
+        assert!(is_silent(sender).await);
+        sender.send(unanswered("1")).await.unwrap();
+        bench.request().await.answer(duplicate());
+    }
+}
+
 /// Makes a bench listen on connections in memory, all from one address. Returns a function that opens one.
 fn listen_in_memory(bench: &Bench) -> impl Fn() -> Sender<DuplexStream> + use<> {
     let (accept, accepted) = mpsc::unbounded_channel();
@@ -133,13 +147,7 @@ async fn a_sender_that_repeats_and_waits_is_answered_for_as_long_as_it_waits() {
     let mut bench = Bench::new(InboundConfig::default());
     let connect = listen_in_memory(&bench);
     let mut sender = connect();
-    sender.send(unanswered("1")).await.unwrap();
-    bench.request().await.accept(1);
-    for _ in 0..2 {
-        assert!(timeout(LIMIT, sender.next()).await.is_err());
-        sender.send(unanswered("1")).await.unwrap();
-        bench.request().await.answer(duplicate());
-    }
+    repeat_twice(&mut bench, &mut sender).await;
     assert_reply(&mut sender, AckCode::ApplicationAccept, "1").await;
     drop(sender);
     let mut sender = connect();
@@ -158,6 +166,77 @@ async fn a_sender_that_repeats_and_waits_is_answered_for_as_long_as_it_waits() {
     bench.request().await.answer(duplicate());
     bench.request().await.accept(4);
     assert!(timeout(LIMIT, sender.next()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_sender_that_leaves_its_reply_unread_is_not_answered_on_its_next_connection() {
+    let (mut bench, mut sender) = Bench::new(InboundConfig::default()).with_sender().await;
+    repeat_twice(&mut bench, &mut sender).await;
+    let (subject, _) = bench.inbound.identify_sender(&unanswered("1"), PEER);
+    sender.get_ref().peek(&mut [0]).await.unwrap();
+    assert!(bench.inbound.habits.is_waiting(subject));
+    drop(sender);
+    bench.inbound.tasks.close();
+    bench.inbound.tasks.wait().await;
+    assert!(!bench.inbound.habits.is_waiting(subject));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_of_a_burst_stays_at_a_sender_that_has_an_unread_reply() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    repeat_twice(&mut bench, &mut sender).await;
+    sleep(LIMIT).await;
+    for number in 2..=900 {
+        let written = sender.send(unanswered(&number.to_string()));
+        timeout(SILENCE, written).await.unwrap().unwrap();
+    }
+    drop(sender);
+    for number in 2..=900 {
+        let request = bench.request().await;
+        assert_eq!(request.payload, unanswered(&number.to_string()));
+        request.accept(number);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_orders_after_a_broken_frame_are_stored() {
+    let stalled = [b"\x0b", &unanswered("9")[..]].concat();
+    let oversized = framed(&[&unanswered("9")[..], &[b'x'; 2 << 20]].concat());
+    for broken in [vec![0; 100], vec![b'x'; 140], stalled, oversized] {
+        for pause in [Duration::ZERO, Duration::from_secs(40)] {
+            // Text that runs into a frame makes that frame a refused one.
+            if pause.is_zero() && broken[0] == b'x' {
+                continue;
+            }
+            let mut bench = Bench::new(InboundConfig::default());
+            let mut sender = bench.connect();
+            sender.write_all(&framed(&unanswered("1"))).await.unwrap();
+            bench.request().await.accept(1);
+            sender.write_all(&broken).await.unwrap();
+            sleep(pause).await;
+            sender.write_all(&framed(&unanswered("2"))).await.unwrap();
+            let request = bench.request().await;
+            assert_eq!(request.payload, unanswered("2"));
+            request.accept(2);
+            assert!(is_silent(&mut Framed::new(sender, MllpCodec::default())).await);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sender_that_repeats_a_refused_message_and_waits_is_told() {
+    let mut bench = Bench::new(InboundConfig::default());
+    let mut sender = listen_in_memory(&bench)();
+    for _ in 0..3 {
+        assert!(timeout(LIMIT, sender.next()).await.is_err());
+        sender.send(unanswered("1")).await.unwrap();
+        bench
+            .request()
+            .await
+            .answer(refused(Reason::InvalidField, "no"));
+    }
+    assert_reply(&mut sender, AckCode::ApplicationReject, "1").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -41,7 +41,7 @@ pub(crate) struct Reporter {
     pub(crate) cluster: Cluster,
     pub(crate) metrics: Metrics,
     pub(crate) refusals: RefusalList,
-    pub(crate) frames: Option<RefusedFrames>,
+    pub(crate) frames: RefusedFrames,
     pub(crate) abort: CancellationToken,
 }
 
@@ -326,12 +326,10 @@ impl Reporter {
         if let Err(error) = &counted {
             tracing::warn!(interface, destination, %error, "could not count an unmatched rejection in the cluster");
         }
-        if let Some(frames) = &self.frames {
-            refused.reason = format!("{reason}: {}", reply.describe());
-            frames
-                .add_rejection(&reply.body, &refused, counted.is_ok())
-                .await;
-        }
+        refused.reason = format!("{reason}: {}", reply.describe());
+        self.frames
+            .add_rejection(&reply.body, &refused, counted.is_ok())
+            .await;
     }
 }
 

@@ -42,6 +42,8 @@ pub(super) enum TryFailure {
     Held,
 }
 
+const PROBABLY_ACCEPTED: &str = "the receiver seems to have accepted it twice; if it has the message, use `ordo delivery received`";
+
 impl SendMachine {
     /// Settles an interface's message: answers the cluster according to the receiver's `reply`, where `None` is silence
     /// that counts as acceptance.
@@ -348,7 +350,8 @@ impl SendMachine {
     }
 
     /// Answers `Unavailable` for a try that got no reply. After `repeats_max` tries that may have reached the receiver,
-    /// also logs an error once, and holds the destination if `hold_after_repeats` is set.
+    /// also logs an error once, and holds the destination if `hold_after_repeats` is set. It is also held if two tries in a
+    /// row got an acceptance that matches no message, because the receiver then seems to file every copy.
     pub(super) fn fail(&mut self, id: InterfaceId, reason: &str, mut failure: TryFailure) {
         let sent = failure != TryFailure::Unsent;
         log!(warn, self, id, sent, reason, "the receiver is unavailable");
@@ -364,7 +367,21 @@ impl SendMachine {
                 failure = TryFailure::Held;
             }
         }
-        self.answer_unavailable(id, with_address(&self.to(id).address, reason), failure);
+        let mut reason = with_address(&self.to(id).address, reason);
+        let interface = &mut *self.interfaces[id];
+        if sent {
+            let may_be_accepted = interface
+                .flight
+                .as_ref()
+                .is_some_and(|it| it.may_be_accepted);
+            if std::mem::replace(&mut interface.tries.may_be_accepted, may_be_accepted)
+                && may_be_accepted
+            {
+                failure = TryFailure::Held;
+                reason = format!("{PROBABLY_ACCEPTED} ({reason})");
+            }
+        }
+        self.answer_unavailable(id, reason, failure);
     }
 
     /// Holds the destination for a message that the receiver has committed, but whose awaited application reply has not

@@ -764,6 +764,7 @@ impl SendMachine {
             begun_at,
             waiting_since: begun_at,
             is_transmitted: false,
+            may_be_accepted: false,
             commit: None,
             progress: FlightPhase::Writing,
         }));

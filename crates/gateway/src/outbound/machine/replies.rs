@@ -36,11 +36,12 @@ impl SendMachine {
         let commits = self.commits(to);
         let reply = match MllpReply::read(frame, to.charset) {
             Ok(reply) => reply,
-            Err(error) => return self.ignore_frame(id, error.to_string()),
+            Err(error) => return self.ignore_frame(id, error.to_string(), false),
         };
         self.connection(id).replied_at = Some(self.now);
         if reply.is_lower_case && matching == ReplyMatching::Strict {
-            self.ignore_frame(id, format!("{}; {LENIENT}", AckError::CodeInLowerCase));
+            let why = format!("{}; {LENIENT}", AckError::CodeInLowerCase);
+            self.ignore_frame(id, why, reply.is_plain_acceptance());
             return self.pass_on(id, reply, None);
         }
         let (places, is_nameless) = self.candidates(id, &reply);
@@ -78,7 +79,7 @@ impl SendMachine {
                     Some(last) => describe_mismatch(&reply, &last.job.header, matching),
                     None => "the receiver sent a reply before any message".to_owned(),
                 };
-                self.ignore_frame(id, why);
+                self.ignore_frame(id, why, reply.is_plain_acceptance());
             }
             if places.is_empty() {
                 self.confirm_presumed_by_id(id, &reply);
@@ -496,7 +497,7 @@ impl SendMachine {
 
     /// Counts a frame that settles no message, and logs the first such frame of each connection. The receiver is
     /// evidently not just slow, so the newest waiting message times out after `ack_ms` instead of `ack_ms_max`.
-    pub fn ignore_frame(&mut self, id: ConnectionId, why: String) {
+    pub fn ignore_frame(&mut self, id: ConnectionId, why: String, is_acceptance: bool) {
         let connection = self.connections.get_mut(&id).expect("it has just received");
         let user = connection.last_interface;
         self.metrics.surplus_replies(&self.interfaces[user].name, 1);
@@ -511,6 +512,7 @@ impl SendMachine {
             && let FlightPhase::Written { unrecognized } = &mut flight.progress
         {
             *unrecognized = Some(why);
+            flight.may_be_accepted |= is_acceptance;
             self.mark(RowId::Interface(last));
         }
     }

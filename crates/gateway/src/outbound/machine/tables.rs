@@ -90,6 +90,8 @@ pub(super) struct TryHistory {
     pub(super) is_suspect: bool,
     /// True if the error about reaching `repeats_max` has been logged for this message.
     pub(super) is_alarmed: bool,
+    /// True if the previous try that was sent may have been accepted, by a reply that matches no message.
+    pub(super) may_be_accepted: bool,
     /// When the receiver first and last reported an internal error (code 206 or 207) for this message.
     pub(super) internal_errors: Option<(Instant, Instant)>,
     /// The number of the first flight (delivery attempt) whose reply was not accepted because it could also refer to
@@ -163,6 +165,8 @@ pub(super) struct Flight {
     pub(super) waiting_since: Instant,
     /// True if the receiver's TCP has acknowledged all bytes of the message.
     pub(super) is_transmitted: bool,
+    /// True if an acceptance that matches no message has arrived during the wait.
+    pub(super) may_be_accepted: bool,
     /// The receiver's first commit (CA), if the gateway then kept waiting for the application reply. The commit is kept
     /// for the rest of this delivery attempt.
     pub(super) commit: Option<MllpReply>,

@@ -330,6 +330,25 @@ fn only_an_unrequested_acceptance_ends_the_trust_in_silence() {
 }
 
 #[test]
+fn a_receiver_whose_acceptances_name_no_message_gets_only_two_copies() {
+    for (replies, expected) in [
+        (["AA|", "AA|"], "hold"),
+        (["AA|other", "CA|other"], "hold"),
+        (["AE|", "AE|"], "repeat"),
+        (["AE|", "AA|"], "repeat"),
+    ] {
+        let mut script = Script::new("");
+        let outputs = replies.map(|reply| {
+            script.deliver(0, 1, "");
+            script.reply(0, reply);
+            script.wait(30)
+        });
+        assert!(outputs[0].contains("repeat"), "{replies:?}: {outputs:?}");
+        assert!(outputs[1].contains(expected), "{replies:?}: {outputs:?}");
+    }
+}
+
+#[test]
 fn a_repeated_reply_settles_neither_the_next_message_nor_the_next_try() {
     let mut script = Script::new("");
     script.deliver(0, 1, "");
