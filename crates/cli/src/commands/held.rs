@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use anyhow::{Error, Result};
 use ordo_client::Admin;
-use ordo_client::proto::{Held, Interface, ListProblemsRequest};
+use ordo_client::proto::{Held, Interface, ListInterfacesRequest, ListProblemsRequest};
 use ordo_operations::command::option;
 use ordo_operations::holds::{HoldAction, HoldSelection, is_outage, is_unproven};
 use ordo_operations::query::no_such_prefix;
@@ -38,7 +38,7 @@ pub struct Args {
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let prefix = args.prefix_option.unwrap_or(args.prefix);
-    let (mut held, interfaces) = match &args.problem {
+    let (mut held, (interfaces, has_interfaces)) = match &args.problem {
         Some(id) => {
             let selection = HoldSelection {
                 problem_id: id.clone(),
@@ -47,14 +47,14 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 reason_id: args.reason_id.unwrap_or_default(),
             };
             let holds = selection.read(&admin, usize::MAX).await;
-            (holds.map_err(plan_error)?.held, Vec::new())
+            (holds.map_err(plan_error)?.held, (Vec::new(), true))
         }
         None => (
             admin.all_held(&prefix).await?,
-            admin.all_interfaces(&prefix).await?,
+            waiting_interfaces(&admin, &prefix).await?,
         ),
     };
-    if interfaces.is_empty() && !prefix.is_empty() && args.problem.is_none() {
+    if !has_interfaces && !prefix.is_empty() {
         output::note(&no_such_prefix(&prefix));
     }
     let has_holds = held.iter().any(|held| {
@@ -109,6 +109,31 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     output::line(
         "\nReplace `retry` with `skip` to skip the message, or with `edit` to retry it with new contents.",
     )
+}
+
+/// Returns the interfaces under `prefix` that have a hold or dead letters, and whether there is any interface at all.
+async fn waiting_interfaces(admin: &Admin, prefix: &str) -> Result<(Vec<Interface>, bool)> {
+    let waits = |interface: &Interface| {
+        let mut destinations = interface.destinations.iter();
+        interface.dead_letters > 0
+            || interface.ingest_held
+            || interface.delivery_held
+            || destinations.any(|at| at.operator_hold.is_some() || at.repair_hold.is_some())
+    };
+    let mut request = ListInterfacesRequest {
+        prefix: prefix.to_owned(),
+        ..ListInterfacesRequest::default()
+    };
+    let mut waiting = Vec::new();
+    loop {
+        let page = admin.list_interfaces(request.clone()).await?;
+        let last = page.interfaces.last().map(|last| last.name.clone());
+        waiting.extend(page.interfaces.into_iter().filter(waits));
+        match last {
+            Some(last) if page.more => request.after = last,
+            _ => return Ok((waiting, last.is_some() || !request.after.is_empty())),
+        }
+    }
 }
 
 /// Converts a hold to a table row. For a final rejection, the suggested command retries all of the problem's failed

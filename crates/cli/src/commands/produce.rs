@@ -152,12 +152,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             &args,
             has_random_ids,
         ),
-        is_numbered: !args.producer.is_empty(),
         takes_patient_as_key: args.takes_patient_as_key(),
         summary: Summary::default(),
         worst: None,
     };
-    let relies_on_ids = !has_random_ids && !run.is_numbered;
+    let relies_on_ids = !has_random_ids && !run.progress.is_numbered;
     let sending = async {
         if relies_on_ids && args.hl7_dir.is_some() {
             let admin = cluster.admin().timeout(global.call_timeout());
@@ -202,9 +201,6 @@ struct ProduceRun {
     used_ids: Option<UsedIds>,
     verdicts: Verdicts,
     progress: ProduceProgress,
-    /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
-    /// alone, as for HL7 files, works only for a limited time.
-    is_numbered: bool,
     /// True if each key comes from the payload. A duplicate is then about the same patient, whatever key the first
     /// copy has.
     takes_patient_as_key: bool,
@@ -233,7 +229,7 @@ impl ProduceRun {
         args: &Args,
     ) -> Result<()> {
         let mut number = 0;
-        let is_numbered = !args.producer.is_empty();
+        let is_numbered = self.progress.is_numbered;
         while self.progress.stop_reason.is_none()
             && let Some(item) = self.next(&mut items).await?
         {

@@ -24,10 +24,11 @@ pub async fn check_ages(admin: &Admin, args: &Args, files: Vec<PathBuf>) -> Resu
             .and_then(|file| file.modified().ok()?.elapsed().ok());
         age > Some(Duration::from_hours(hours.into()))
     };
-    let old = files.iter().filter(is_old).count();
-    let Some(first) = files.iter().find(is_old) else {
+    let mut old = files.iter().filter(is_old);
+    let Some(first) = old.next() else {
         return Ok(());
     };
+    let old = 1 + old.count();
     // If the first of them is still known, it was sent recently, and so were any after it.
     let ids: Vec<_> = source::hl7(first, args.raw)?
         .iter()

@@ -25,7 +25,9 @@ enum StopsAt {
 pub struct ProduceProgress {
     admin: Admin,
     stops_at: StopsAt,
-    is_numbered: bool,
+    /// True if `--producer` numbers the messages, so that a rerun never stores a message twice. Deduplication by id
+    /// alone, as for HL7 files, works only for a limited time.
+    pub is_numbered: bool,
     /// True if a repaired input keeps its message ids (`--producer` or `--hl7-dir`), so that the same command can
     /// safely be run again.
     is_repeatable: bool,

@@ -103,7 +103,7 @@ impl ProduceRun {
             self.progress.handle_rejection(label);
             self.worst
                 .get_or_insert_with(|| anyhow!("{label}: #{sequence} was rejected"));
-            let how = if self.is_numbered {
+            let how = if self.progress.is_numbered {
                 " under a new --producer name"
             } else {
                 ""
@@ -168,14 +168,16 @@ impl ProduceRun {
                 "sending {label} to {} failed after {accepted} accepted messages",
                 self.interface
             );
-            return Err(if may_be_there && !self.is_numbered && !is_denied {
-                anyhow::Error::from(PartialFailureError {
-                    text,
-                    source: error,
-                })
-            } else {
-                error.context(text)
-            });
+            return Err(
+                if may_be_there && !self.progress.is_numbered && !is_denied {
+                    anyhow::Error::from(PartialFailureError {
+                        text,
+                        source: error,
+                    })
+                } else {
+                    error.context(text)
+                },
+            );
         }
         if worse {
             self.worst = Some(error);

@@ -35,10 +35,12 @@ pub(super) async fn are_known(
     Ok(known.flat_map(|ownership| ownership.known).collect())
 }
 
-/// The ids that the interface knew when they were looked up, and those that this run has sent.
+/// The ids that the interface knew at the last lookup, and those that may not have reached it by then.
 pub(super) struct UsedIds {
     admin: Admin,
     ids: HashSet<Uuid>,
+    /// The ids of the last lookup, whose messages may still be in flight at the next.
+    last_batch: Vec<Uuid>,
     was_last_in_use: bool,
 }
 
@@ -47,6 +49,7 @@ impl UsedIds {
         Self {
             admin,
             ids: HashSet::new(),
+            last_batch: Vec::new(),
             was_last_in_use: false,
         }
     }
@@ -55,7 +58,8 @@ impl UsedIds {
         // A reusable id conflicts only while it is in memory.
         let known = are_known(&self.admin, interface, ids, IdStore::Memory).await?;
         let used = ids.iter().zip(known).filter(|(_, is_known)| *is_known);
-        self.ids.extend(used.map(|(id, _)| id));
+        let in_flight = std::mem::replace(&mut self.last_batch, ids.to_vec());
+        self.ids = used.map(|(id, _)| *id).chain(in_flight).collect();
         Ok(())
     }
 
