@@ -24,7 +24,7 @@ pub(super) struct EditablePayload {
     /// Each line as (escaped text, original line ending). The last line's ending is empty.
     lines: Vec<(String, &'static [u8])>,
     /// The character set in which to encode the characters that the user types; `None` for UTF-8.
-    charset: Option<Charset>,
+    pub(super) charset: Option<Charset>,
 }
 
 impl EditablePayload {
@@ -139,7 +139,33 @@ pub(super) fn headers(edited: &str) -> Result<Vec<Header>, String> {
     lines.map(located).collect()
 }
 
-pub(super) fn with_line_feeds(text: &str) -> String {
+/// Brings submitted text into the form in which the editor shows it: with line feeds, and with invisible characters
+/// escaped. A page would show either in another way, and the next submission would take that for the user's text.
+pub(super) fn normalized(text: &str, charset: Option<Charset>) -> String {
+    let mut normalized = String::with_capacity(text.len());
+    for character in with_line_feeds(text).chars() {
+        if character == '\n' || !is_hidden(character) {
+            normalized.push(character);
+        } else {
+            let encoded = charset.and_then(|charset| charset.encode(character));
+            let bytes = encoded.unwrap_or_else(|| character.to_string().into_bytes());
+            escape(&mut normalized, &bytes);
+        }
+    }
+    normalized
+}
+
+fn is_hidden(character: char) -> bool {
+    character != '\t' && is_special(character) || character == '\u{feff}'
+}
+
+fn escape(text: &mut String, bytes: &[u8]) {
+    for byte in bytes {
+        let _ = write!(text, "{OPEN}{byte:02X}{CLOSE}");
+    }
+}
+
+fn with_line_feeds(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
 }
 
@@ -160,16 +186,10 @@ fn check_size(what: &str, bytes: usize, lines: usize) -> Result<(), String> {
 /// as `«XX»`. If `is_utf_8` is false, all non-ASCII bytes are escaped too.
 fn escape_bytes(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
     let mut text = String::with_capacity(bytes.len());
-    let escape = |text: &mut String, bytes: &[u8]| {
-        for byte in bytes {
-            let _ = write!(text, "{OPEN}{byte:02X}{CLOSE}");
-        }
-    };
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
-            let is_hidden = character != '\t' && is_special(character) || character == '\u{feff}';
             let is_reserved = character == OPEN || reserved.contains(&character);
-            if is_hidden || is_reserved || !(is_utf_8 || character.is_ascii()) {
+            if is_hidden(character) || is_reserved || !(is_utf_8 || character.is_ascii()) {
                 escape(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes())
             } else {
                 text.push(character)

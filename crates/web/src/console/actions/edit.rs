@@ -131,12 +131,15 @@ async fn create_draft(visitor: &Visitor, uri: &Uri) -> Result<String, PageFailur
 }
 
 /// Handles the editor's form: redirects to the preview of the edit, or shows the editor again if the input is invalid.
-pub(super) async fn preview(visitor: Visitor, PostedForm(texts): PostedForm<Texts>) -> Response {
+pub(super) async fn preview(
+    visitor: Visitor,
+    PostedForm(mut texts): PostedForm<Texts>,
+) -> Response {
     let draft = match stored_draft(&visitor, &texts.draft) {
         Ok(draft) => draft,
         Err(failure) => return respond(&visitor, Err(failure)),
     };
-    let (edit, diffs) = match draft.apply(&texts) {
+    let (edit, diffs) = match draft.apply(&mut texts) {
         Ok(change) => change,
         Err(error) => {
             let shown = (texts.draft.as_str(), &draft.payload, &texts);
@@ -224,14 +227,18 @@ type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
 
 impl EditDraft {
     /// Converts the editor's fields into a message edit and its diffs. Returns an error message for the user if the
-    /// input is invalid or changes nothing.
-    fn apply(&self, texts: &Texts) -> Result<(MessageEdit, Diffs), String> {
+    /// input is invalid or changes nothing. Leaves `texts` in the form in which the editor can show them again.
+    fn apply(&self, texts: &mut Texts) -> Result<(MessageEdit, Diffs), String> {
+        texts.headers = editable::normalized(&texts.headers, None);
         let (payload, text) = match &self.payload {
-            DraftPayload::Text(editable) => (
-                editable.payload(&texts.payload)?.into(),
-                editable::with_line_feeds(&texts.payload),
-            ),
-            DraftPayload::Order(order) => (order.clone(), String::new()),
+            DraftPayload::Text(editable) => {
+                texts.payload = editable::normalized(&texts.payload, editable.charset);
+                (
+                    editable.payload(&texts.payload)?.into(),
+                    texts.payload.as_str(),
+                )
+            }
+            DraftPayload::Order(order) => (order.clone(), ""),
         };
         let edit = MessageEdit {
             payload,
@@ -240,7 +247,7 @@ impl EditDraft {
         };
         let headers = editable::headers_text(&edit.headers);
         let mut diffs = vec![
-            ("Payload", diff::lines(&self.original.payload, &text)),
+            ("Payload", diff::lines(&self.original.payload, text)),
             ("Headers", diff::lines(&self.original.headers, &headers)),
             ("Key", diff::lines("", texts.key.trim())),
         ];
@@ -358,10 +365,10 @@ mod tests {
             original: texts("MSH|1\nPID|2\n", "a=1\nb=2"),
             edited: Mutex::default(),
         };
-        let same = draft.apply(&texts("MSH|1\r\nPID|2\r\n", "a=1\r\nb=2\r\n"));
+        let same = draft.apply(&mut texts("MSH|1\r\nPID|2\r\n", "a=1\r\nb=2\r\n"));
         assert!(same.unwrap_err().starts_with("Nothing is changed"));
         let (edit, diffs) = draft
-            .apply(&texts("MSH|1\r\nPID|3\r\n", "a=1\r\nb=2"))
+            .apply(&mut texts("MSH|1\r\nPID|3\r\n", "a=1\r\nb=2"))
             .unwrap();
         assert_eq!(
             (&edit.payload[..], edit.headers.len()),
@@ -397,7 +404,7 @@ mod tests {
         let shown = ("id", &draft.payload, &draft.original);
         let html = render(page(&subject(), Some(shown), ""));
         assert!(!html.contains("name=\"payload\"") && html.contains("--item KEY"));
-        let (edit, _) = draft.apply(&texts("text", "a=1")).unwrap();
+        let (edit, _) = draft.apply(&mut texts("text", "a=1")).unwrap();
         assert_eq!((edit.payload, edit.headers.len()), (order, 1));
     }
 }
