@@ -285,7 +285,7 @@ describe("users' text", () => {
       "/holds": ["prefix"],
       "/audit": ["actor", "action", "before"],
       "/clients": ["kind"],
-      "/search": ["id"],
+      "/search": ["id", "after"],
       "/actions/pause": ["interface"],
       "/actions/resume-delivery": ["problem"],
       "/actions/end-hold": ["problem"],

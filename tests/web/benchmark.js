@@ -238,7 +238,7 @@ async function pages(session, problems, options) {
 
   async function searchToEnd(q) {
     let html = await session.post("/search", { q });
-    while (html.includes("data-continue")) html = await session.get(`/search?id=${hidden(html, "id")}`);
+    while (html.includes("data-continue")) html = await session.get(`/search?id=${hidden(html, "id")}&after=${hidden(html, "after")}`);
     return html;
   }
   const controlId = `C${INTERFACES - 1}`;

@@ -6,6 +6,8 @@ mod row;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use ordo_client::proto::{BrowseMessagesRequest, BrowseMessagesResponse, PayloadFilter};
 use ordo_client::{Admin, CallError};
 use ordo_format::grid;
@@ -269,7 +271,8 @@ impl Page {
         !self.columns.is_empty() && self.messages.iter().any(is_bare)
     }
 
-    /// Formats the rows for a terminal. Columns that are empty in every row are left out.
+    /// Formats the rows for a terminal. Columns that are empty in every row are left out, and so is that of
+    /// the destinations if there is only one.
     pub fn table(&self, with_interface: bool) -> String {
         let mut headings = vec!["interface".to_owned(), ">sequence".to_owned()];
         headings.extend(["accepted", "outcome"].map(str::to_owned));
@@ -283,12 +286,19 @@ impl Page {
                 title.to_owned()
             }
         }));
-        headings.extend(["key", "answer"].map(str::to_owned));
-        let rows: Vec<_> = self
-            .messages
-            .iter()
-            .map(|message| self.cells(message, time))
-            .collect();
+        headings.extend(["key", "answer", "destinations"].map(str::to_owned));
+        let results = self.messages.iter().flat_map(|message| &message.results);
+        let names: BTreeSet<_> = results.map(|result| &result.destination).collect();
+        let row = |message| {
+            let mut cells = self.cells(message, time);
+            cells.push(if names.len() > 1 {
+                message.destinations()
+            } else {
+                String::new()
+            });
+            cells
+        };
+        let rows: Vec<_> = self.messages.iter().map(row).collect();
         let has_text = |place: usize| rows.iter().any(|row| !row[place].is_empty());
         let first = usize::from(!with_interface);
         let shown: Vec<_> = (first..headings.len())
@@ -307,11 +317,18 @@ impl Page {
     pub fn file(&self, format: SpreadsheetFormat) -> Vec<u8> {
         let titles = self.columns.iter().map(|column| column.title.as_str());
         let mut headings = vec!["Interface", "Sequence", "Accepted", "Outcome"];
-        headings.extend(titles.chain(["Key", "Answer", "Message id", "Payload bytes"]));
+        headings.extend(titles.chain([
+            "Key",
+            "Answer",
+            "Message id",
+            "Payload bytes",
+            "Destinations",
+        ]));
         let rows = self.messages.iter().map(|message| {
             let mut cells = self.cells(message, iso_time);
             cells.push(message.message_id.clone());
             cells.push(message.payload_bytes.to_string());
+            cells.push(message.destinations());
             cells
         });
         let cut = [(&self.newer_cursor, "newer"), (&self.older_cursor, "older")].into_iter();

@@ -91,6 +91,17 @@ impl DeliveryResult {
 }
 
 impl ReceiverAnswer {
+    /// The answer for a message that its receiver has accepted as the later sequence `copy`.
+    pub fn accepted_as(copy: u64) -> Self {
+        Self {
+            kind: "accepted".to_owned(),
+            is_committed: false,
+            destination: String::new(),
+            reason: String::new(),
+            text: format!("accepted as #{copy}"),
+        }
+    }
+
     /// Picks the most significant receiver reply among all destinations, or for the destination `only` if that is not
     /// empty. Replies that do not accept the message take priority.
     pub(crate) fn most_significant(results: &[DeliveryResult], only: &str) -> Option<Self> {

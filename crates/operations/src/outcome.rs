@@ -65,6 +65,15 @@ impl Outcome {
             continued_as,
         }
     }
+
+    /// Returns the later copy that `destination` has accepted in place of `sequence`.
+    pub fn delivered_as(&self, destination: &str, sequence: u64) -> Option<u64> {
+        let there = self
+            .destinations
+            .iter()
+            .find(|it| it.destination == destination)?;
+        (there.status == "delivered" && there.sequence > sequence).then_some(there.sequence)
+    }
 }
 
 fn status_word(status: MessageStatus) -> String {

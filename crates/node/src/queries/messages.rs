@@ -404,7 +404,13 @@ async fn describe(
     let (body, header_rows) = match &known.slot {
         Some(slot) => {
             let stages = stages_of(slot.body, slot.details.as_deref());
-            message.events = history(&MessageMilestones::of_slot(sequence, slot), &stages, rows);
+            let past = MessageMilestones::of_slot(sequence, slot, &message.results);
+            message.events = history(&past, &stages, rows);
+            // The slot stays until even those destinations have passed the message that do not get it.
+            let has = |state| message.results.iter().any(|result| result.state() == state);
+            if has(v1::DeliveryState::Delivered) && !has(v1::DeliveryState::Waiting) {
+                message.set_status(v1::MessageStatus::Delivered);
+            }
             (slot.body, slot.header_rows)
         }
         None => {
@@ -421,7 +427,8 @@ async fn describe(
             if record.config_version < known.stages_known_from {
                 stages.clear();
             }
-            let past = MessageMilestones::of_record(sequence, &record, was_delivered);
+            let past =
+                MessageMilestones::of_record(sequence, &record, &message.results, was_delivered);
             message.events = history(&past, &stages, rows);
             (record.body_of(sequence), record.header_rows)
         }

@@ -75,7 +75,7 @@ pub struct ListedMessage {
     /// The destinations for which alone an operator has edited it.
     pub edited_for: Vec<String>,
     /// What a receiver said last; null if nothing was sent or tried. Of several destinations, one that has not accepted
-    /// the message comes first.
+    /// the message comes first. If a receiver has accepted only a copy, it is the answer to that.
     pub answer: Option<ReceiverAnswer>,
     /// Size of the payload.
     pub payload_bytes: u64,
@@ -133,8 +133,14 @@ impl ListedMessage {
         } else {
             detail.clone()
         };
+        let mut latest = results.clone();
+        for result in &mut latest {
+            if let Some(copy) = outcome.delivered_as(&result.destination, wire.sequence) {
+                result.answer = Some(ReceiverAnswer::accepted_as(copy));
+            }
+        }
         Self {
-            answer: ReceiverAnswer::most_significant(&results, destination),
+            answer: ReceiverAnswer::most_significant(&latest, destination),
             made_at_ms: made_at_ms(&wire),
             origin: wire.origin,
             is_reprocessed: wire.is_reprocessed,
@@ -164,6 +170,15 @@ impl ListedMessage {
             0 => self.accepted_at_ms,
             made_at_ms => made_at_ms,
         }
+    }
+
+    /// Returns the names of the destinations that the message is meant for.
+    pub fn destinations(&self) -> String {
+        let names = self
+            .results
+            .iter()
+            .map(|result| result.destination.as_str());
+        names.collect::<Vec<_>>().join(", ")
     }
 
     /// Returns the message's value for a header column, or an empty string if it has none.

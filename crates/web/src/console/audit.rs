@@ -2,8 +2,9 @@
 
 use axum::http::Uri;
 use axum::response::Response;
-use ordo_client::proto::{ListAuditRowsRequest, SearchAuditRowsRequest};
+use ordo_client::proto::{self, ListAuditRowsRequest, SearchAuditRowsRequest};
 use ordo_operations::AuditRow;
+use ordo_wire::audit::scope_of;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -26,6 +27,8 @@ struct Query {
     actor: String,
     action: String,
     prefix: String,
+    /// The whole name of one interface, in place of `prefix`.
+    interface: String,
     before: Option<u64>,
 }
 
@@ -66,6 +69,13 @@ async fn find(
     calls_max: usize,
 ) -> Result<(Query, AuditListing), PageFailure> {
     let query: Query = parse_query(uri)?;
+    let interface = query.interface.trim();
+    let is_wanted = |row: &proto::AuditRow| match scope_of(&row.interface, &row.action, &row.detail)
+    {
+        _ if interface.is_empty() => true,
+        Some(prefix) => interface.starts_with(prefix),
+        None => row.interface == interface,
+    };
     let admin = visitor.admin();
     let mut found = AuditListing {
         next_before: query.before,
@@ -81,10 +91,17 @@ async fn find(
             }),
             actor: query.actor.trim().to_owned(),
             action: query.action.trim().to_owned(),
-            interface_prefix: query.prefix.trim().to_owned(),
+            interface_prefix: if interface.is_empty() {
+                query.prefix.trim()
+            } else {
+                interface
+            }
+            .to_owned(),
         };
         let part = admin.search_audit_rows(request).await?;
-        found.rows.extend(part.rows.into_iter().map(AuditRow::from));
+        found
+            .rows
+            .extend(part.rows.into_iter().filter(is_wanted).map(AuditRow::from));
         found.next_before = part.more.then_some(part.through_number);
         found.retention_days = part.retention_days;
         if !part.more || found.rows.len() >= rows_max as usize {

@@ -191,6 +191,7 @@ fn page(
             "result": result.map(DeliveryResult::from),
             "name": state.name,
             "outcome": outcome.destinations.iter().find(|own| own.destination == state.name),
+            "delivered_as": outcome.delivered_as(&state.name, message.sequence),
             "is_done": state.checkpoint >= message.sequence,
             "is_next": message.released && state.checkpoint + 1 == message.sequence,
             "head": state.checkpoint + 1,

@@ -3,11 +3,11 @@
 
 use axum::http::Uri;
 use axum::response::Response;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use ordo_client::proto::SearchMessagesRequest;
-use ordo_client::{Admin, CallError, MessageSelector, Reason};
+use ordo_client::proto::{QueryInterfacesRequest, SearchMessagesRequest};
+use ordo_client::{Admin, CallError};
 use ordo_operations::browse::{Gap, INDEX_BEGINS};
 use ordo_operations::search::SearchResults;
+use ordo_wire::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -23,8 +23,8 @@ const HITS_MAX: usize = 500;
 /// Maximum number of search calls in one HTTP request. If the search is unfinished, the page continues it automatically
 /// with another request.
 const CALLS_MAX: usize = 2;
-/// Maximum number of concurrent calls while the hits of earlier requests are refreshed.
-const CONCURRENT_REFRESHES_MAX: usize = 16;
+/// Maximum number of interfaces that are listed because their names contain the search text.
+const INTERFACES_MAX: u32 = 10;
 /// Maximum size of a search text, which is the limit that the nodes enforce.
 const TEXT_BYTES_MAX: usize = 1_024;
 
@@ -38,14 +38,26 @@ pub(super) struct Form {
 /// A message search and its results so far, stored in the session.
 struct StoredSearch {
     form: Form,
+    progress: Mutex<SearchProgress>,
+}
+
+#[derive(Default)]
+struct SearchProgress {
+    /// The number of pages that were shown. Only a link from the last one continues the search, so that reloading a
+    /// page runs the search again.
+    pages: u64,
     /// The hits so far; `None` until a node has first responded.
-    results: Mutex<Option<SearchResults>>,
+    results: Option<SearchResults>,
+    /// The first interfaces whose names contain the text, and the number of all such interfaces.
+    interfaces: (Vec<String>, u64),
 }
 
 #[derive(Deserialize)]
 struct SearchPageQuery {
     id: Option<String>,
     limit: Option<usize>,
+    /// The number of the page that this one continues.
+    after: Option<u64>,
 }
 
 pub(super) async fn start(visitor: Visitor, PostedForm(form): PostedForm<Form>) -> Response {
@@ -57,10 +69,10 @@ pub(super) async fn start(visitor: Visitor, PostedForm(form): PostedForm<Form>) 
         // Do not search for an empty text, because the nodes would match every message.
         _ if form.q.is_empty() => Ok("/search".to_owned()),
         ..=TEXT_BYTES_MAX => {
-            let results = Mutex::new(None);
+            let progress = Mutex::default();
             Ok(link(
                 "/search",
-                &[("id", &visitor.store(StoredSearch { form, results }))],
+                &[("id", &visitor.store(StoredSearch { form, progress }))],
             ))
         }
         bytes => Err(PageFailure::invalid(format!(
@@ -75,19 +87,27 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 }
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
-    let SearchPageQuery { id, limit } = parse_query(uri)?;
+    let SearchPageQuery { id, limit, after } = parse_query(uri)?;
     let limit = limit.unwrap_or(PAGE_HITS).clamp(1, HITS_MAX);
     let Some(id) = id else {
-        return Ok(page("", &Form::default(), None, limit));
+        return Ok(page(
+            "",
+            &Form::default(),
+            &SearchProgress::default(),
+            limit,
+        ));
     };
     let search = visitor
         .get_stored::<StoredSearch>(&id)
         .ok_or_else(|| expired_error("search"))?;
     let admin = admin_without_contents(visitor);
-    let mut results = search.results.lock().await;
-    if let Some(results) = &mut *results {
-        refresh(&admin, results).await?;
+    let mut progress = search.progress.lock().await;
+    if after != Some(progress.pages) {
+        progress.results = None;
+        progress.interfaces = interfaces_named(&admin, &search.form).await?;
     }
+    progress.pages += 1;
+    let results = &mut progress.results;
     for _ in 0..CALLS_MAX {
         let (cursor, found) = match &*results {
             Some(results) if !is_searching(results, limit) => break,
@@ -104,63 +124,39 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, PageFailure> {
         let response = admin.search_messages(request).await?;
         results.get_or_insert_default().add(response);
     }
-    Ok(page(&id, &search.form, results.as_ref(), limit))
+    Ok(page(&id, &search.form, &progress, limit))
 }
 
-/// Re-reads the undelivered hits of earlier requests, because an operator may have redriven them since. Removes a hit
-/// if its record has expired, or if its sequence now belongs to another message because the interface was recreated or
-/// restored.
-async fn refresh(admin: &Admin, results: &mut SearchResults) -> Result<(), CallError> {
-    let hits = results.hits.iter().map(|hit| &hit.message).enumerate();
-    let open = hits.filter(|(_, message)| message.outcome.status != "delivered");
-    let open: Vec<_> = open
-        .map(|(at, message)| (at, message.interface.clone(), message.sequence))
-        .collect();
-    let reads = stream::iter(open).map(|(at, interface, sequence)| {
-        let admin = admin.clone();
-        async move {
-            match admin
-                .get_message(&interface, MessageSelector::Sequence(sequence))
-                .await
-            {
-                Err(error) if is_gone(&error) => Ok((at, None)),
-                read => read.map(|message| (at, Some(message))),
-            }
-        }
-    });
-    let read: Vec<_> = reads
-        .buffered(CONCURRENT_REFRESHES_MAX)
-        .try_collect()
-        .await?;
-    for (at, message) in read.into_iter().rev() {
-        let old = &mut results.hits[at].message;
-        let message = message.map(|message| ordo_operations::Message::new(message, true));
-        match message.filter(|message| message.message_id == old.message_id) {
-            Some(message) => *old = message,
-            None => _ = results.hits.remove(at),
-        }
+async fn interfaces_named(admin: &Admin, form: &Form) -> Result<(Vec<String>, u64), CallError> {
+    if form.q.len() > NAME_BYTES_MAX {
+        return Ok((Vec::new(), 0));
     }
-    Ok(())
-}
-
-fn is_gone(error: &CallError) -> bool {
-    matches!(
-        error.refusal().reason,
-        Reason::UnknownMessage | Reason::UnknownInterface
-    )
+    let request = QueryInterfacesRequest {
+        contains: form.q.clone(),
+        prefix: form.prefix.clone(),
+        limit: INTERFACES_MAX,
+        ..QueryInterfacesRequest::default()
+    };
+    let found = admin.query_interfaces(request).await?;
+    let interfaces = found.interfaces.into_iter().filter_map(|row| row.interface);
+    Ok((interfaces.map(|it| it.name).collect(), found.total))
 }
 
 fn is_searching(results: &SearchResults, limit: usize) -> bool {
     !results.next_cursor.is_empty() && results.hits.len() < limit
 }
 
-fn page(id: &str, form: &Form, results: Option<&SearchResults>, limit: usize) -> Page {
+fn page(id: &str, form: &Form, progress: &SearchProgress, limit: usize) -> Page {
+    let results = progress.results.as_ref();
     let found = results.map_or(0, |results| results.hits.len());
     let gaps = results.into_iter().flat_map(|results| &results.gaps);
     let values = json!({
         "notes": gaps.map(Gap::sentence).collect::<Vec<_>>(),
         "index_begins": INDEX_BEGINS,
         "id": id,
+        "after": progress.pages,
+        "interfaces": progress.interfaces.0,
+        "interfaces_total": progress.interfaces.1,
         "form": form,
         "results": results,
         "limit": limit,
@@ -202,7 +198,12 @@ mod tests {
             q: MARKUP.to_owned(),
             prefix: MARKUP.to_owned(),
         };
-        render(page("id", &form, Some(&results), limit))
+        let progress = SearchProgress {
+            pages: 1,
+            results: Some(results),
+            interfaces: (vec![MARKUP.to_owned()], 2),
+        };
+        render(page("id", &form, &progress, limit))
     }
 
     #[test]
@@ -214,6 +215,9 @@ mod tests {
         let complete = html("", 0, 2);
         assert!(complete.contains("No message found") && !complete.contains("data-continue"));
         assert!(complete.contains("only by message id and sequence"));
-        assert!(render(page("", &Form::default(), None, 1)).contains("name=\"prefix\""));
+        assert!(
+            render(page("", &Form::default(), &SearchProgress::default(), 1))
+                .contains("name=\"prefix\"")
+        );
     }
 }

@@ -10,28 +10,41 @@ pub(crate) struct MessageMilestones<'a> {
     /// The text "as sequence N" if the message was first accepted under another sequence, and otherwise empty.
     accepted_as: String,
     stage_times: &'a [u32],
-    /// When the last destination was done with the message, in Unix milliseconds, and whether the message was delivered
-    /// or skipped. `None` if unfinished or unknown.
-    finished: Option<(u64, MessageEventKind)>,
+    /// The `Delivered` event of each destination that has the message, or else the event with which it has finished.
+    endings: Vec<v1::MessageEvent>,
 }
 
 impl<'a> MessageMilestones<'a> {
-    pub(crate) fn of_slot(sequence: Sequence, slot: &'a Slot) -> Self {
+    pub(crate) fn of_slot(
+        sequence: Sequence,
+        slot: &'a Slot,
+        results: &[v1::DeliveryResult],
+    ) -> Self {
         Self {
             accepted_at: slot.accepted_at.0,
             accepted_as: accepted_as(sequence, slot.body, slot.details.as_deref()),
             stage_times: slot.stage_times(),
-            finished: None,
+            endings: deliveries(results, 0),
         }
     }
 
-    pub(crate) fn of_record(sequence: Sequence, record: &'a Record, was_delivered: bool) -> Self {
-        let kind = if was_delivered {
-            MessageEventKind::Delivered
-        } else {
-            MessageEventKind::Skipped
-        };
-        let finished = Some((record.finished_at.0, kind));
+    pub(crate) fn of_record(
+        sequence: Sequence,
+        record: &'a Record,
+        results: &[v1::DeliveryResult],
+        was_delivered: bool,
+    ) -> Self {
+        let finished_at = record.finished_at.0;
+        let mut endings = deliveries(results, finished_at);
+        // The destination that got the message may have been removed.
+        if endings.is_empty() {
+            let kind = if was_delivered {
+                MessageEventKind::Delivered
+            } else {
+                MessageEventKind::Skipped
+            };
+            endings.push(build_event(kind, finished_at, String::new(), String::new()));
+        }
         Self {
             accepted_at: record.accepted_at.0,
             accepted_as: accepted_as(
@@ -40,7 +53,7 @@ impl<'a> MessageMilestones<'a> {
                 record.details.as_deref(),
             ),
             stage_times: &record.stage_times,
-            finished,
+            endings,
         }
     }
 
@@ -49,9 +62,23 @@ impl<'a> MessageMilestones<'a> {
             accepted_at: dead_letter.accepted_at.0,
             accepted_as: accepted_as(sequence, dead_letter.body, dead_letter.details.as_deref()),
             stage_times: &dead_letter.stage_times,
-            finished: None,
+            endings: Vec::new(),
         }
     }
+}
+
+/// Returns the `Delivered` events. Below feature level 5 a delivery has no time of its own, so it gets `finished_at`, or
+/// no event while that is 0.
+fn deliveries(results: &[v1::DeliveryResult], finished_at: u64) -> Vec<v1::MessageEvent> {
+    let event = |result: &v1::DeliveryResult| {
+        let at_ms = [result.decided_at_ms, finished_at]
+            .into_iter()
+            .find(|at_ms| *at_ms > 0)?;
+        let place = result.destination.clone();
+        (result.state() == v1::DeliveryState::Delivered)
+            .then(|| build_event(MessageEventKind::Delivered, at_ms, place, String::new()))
+    };
+    results.iter().filter_map(event).collect()
 }
 
 /// Returns the text of the `Accepted` event. A copy keeps its origin's time of acceptance, so the text names the
@@ -76,8 +103,8 @@ pub(crate) fn history(
 ) -> Vec<v1::MessageEvent> {
     let mut events = convert_rows(rows);
     let from = insert_completions(&mut events, past, stages);
-    if let Some((at_ms, kind)) = past.finished {
-        insert_finish(&mut events, from, kind, at_ms);
+    for ending in &past.endings {
+        insert_ending(&mut events, from, ending.clone());
     }
     events.insert(
         0,
@@ -173,22 +200,18 @@ fn insert_completions(
     from
 }
 
-/// Inserts the event that finishes a message, `Delivered` or `Skipped`: at `from` or later, after all events of stages
-/// and of delivery, and otherwise by time.
-fn insert_finish(
-    events: &mut Vec<v1::MessageEvent>,
-    from: usize,
-    kind: MessageEventKind,
-    at_ms: u64,
-) {
+/// Inserts a `Delivered` or `Skipped` event: at `from` or later, after all events of stages and of the delivery that it
+/// ends, and otherwise by time. An event without a place ends the delivery at all destinations.
+fn insert_ending(events: &mut Vec<v1::MessageEvent>, from: usize, ending: v1::MessageEvent) {
     let from = from.max(after_last(events, |event| {
-        is_of_stage(event.kind()) || is_of_delivery(event.kind())
+        let is_there = ending.place.is_empty() || event.place == ending.place;
+        is_of_stage(event.kind()) || is_of_delivery(event.kind()) && is_there
     }));
     let is_before = |event: &&v1::MessageEvent| {
-        event.at_ms < at_ms || event.at_ms == at_ms && !is_after_finish(event.kind())
+        event.at_ms < ending.at_ms || event.at_ms == ending.at_ms && !is_after_finish(event.kind())
     };
     let at = from + events[from..].iter().take_while(is_before).count();
-    events.insert(at, build_event(kind, at_ms, String::new(), String::new()));
+    events.insert(at, ending);
 }
 
 /// Builds an event that has no code and no related sequence.
@@ -291,12 +314,21 @@ mod tests {
         }
     }
 
+    fn skipped(at_ms: u64) -> Vec<v1::MessageEvent> {
+        vec![build_event(
+            MessageEventKind::Skipped,
+            at_ms,
+            String::new(),
+            String::new(),
+        )]
+    }
+
     fn kinds(finished_at: u64, rows: Vec<EventRow>) -> Vec<MessageEventKind> {
         let past = MessageMilestones {
             accepted_at: 10,
             accepted_as: String::new(),
             stage_times: &[5],
-            finished: Some((finished_at, MessageEventKind::Skipped)),
+            endings: skipped(finished_at),
         };
         let events = history(&past, &[], rows);
         events.iter().map(v1::MessageEvent::kind).collect()
@@ -337,7 +369,7 @@ mod tests {
                 accepted_at: 100,
                 accepted_as: String::new(),
                 stage_times,
-                finished: Some((finished_at, Skipped)),
+                endings: skipped(finished_at),
             };
             let rows = rows.iter().map(|(kind, at, place)| EventRow {
                 place: (*place).to_owned(),

@@ -127,25 +127,25 @@ pub(super) enum TimeRangeBasis {
     Processing,
 }
 
-/// Builds the repair request with its destinations. A resend goes to the destination in the list's filter, and
-/// reprocessing goes to the destinations selected in the form.
+/// Builds the repair request with the destinations that are ticked in the form. Without any, a resend goes to the
+/// destination in the list's filter, or else to all.
 fn repair_of(
     query: &Query,
     form: &FormFields,
     kind: RepairKind,
 ) -> Result<RepairOptions, PageFailure> {
     let mut repair = RepairOptions::from(kind);
-    if kind == RepairKind::Resend {
-        repair
-            .destinations
-            .extend(Some(query.destination.clone()).filter(|name| !name.is_empty()));
-        return Ok(repair);
-    }
     repair.destinations.extend(
         form.iter()
             .filter(|(field, _)| field == "to")
             .map(|(_, name)| name.clone()),
     );
+    if kind == RepairKind::Resend {
+        if repair.destinations.is_empty() && !query.destination.is_empty() {
+            repair.destinations.push(query.destination.clone());
+        }
+        return Ok(repair);
+    }
     if repair.destinations.is_empty() {
         return Err(PageFailure::invalid(
             "No destination is selected. Go back and tick at least one.",
