@@ -162,9 +162,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpConnection<S> {
         !self.codec.is_out_of_sync()
     }
 
-    /// Lets reading go on after any framing error or stalled frame, with the next frame that begins with `MSH`.
-    pub(crate) fn skip_to_next_message(&mut self) {
-        self.codec.skip_to_next_message(&mut self.buffer);
+    /// Lets reading go on after any framing error or stalled frame, with the next frame.
+    pub(crate) fn skip_to_next_frame(&mut self) {
+        self.codec.skip_to_next_frame(&mut self.buffer);
         self.frame_progress = None;
     }
 

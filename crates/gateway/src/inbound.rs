@@ -38,7 +38,7 @@
 //! - A framing error hides the start of the next frame. One error reply is sent first if the malformed frame's header
 //!   is complete.
 //! - A frame does not end in time. In both cases, a sender that requests no replies keeps its connection, since it
-//!   would not notice the close, and the gateway skips to its next message.
+//!   would not notice the close, and the gateway skips to its next frame.
 //! - The connection has been idle for an hour, or for a second if another connection needs its slot (see
 //!   [`connection_limiter`]), and all its messages have asked for replies.
 //! - The peer does not read its reply. If it has left, the frames that it has written are still stored.
@@ -382,7 +382,7 @@ impl<K: IngestSink> InboundListener<K> {
                     if !is_unread {
                         break true;
                     }
-                    connection.skip_to_next_message();
+                    connection.skip_to_next_frame();
                     continue;
                 }
                 Err(error) => {

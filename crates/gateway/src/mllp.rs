@@ -22,7 +22,7 @@
 //! earlier, because the sender has started over. If no end can be found (the limit is exceeded, silence follows the
 //! text, or the connection ends), the error is permanent: the codec [no longer knows](MllpCodec::is_out_of_sync) where
 //! a message begins, drops everything that arrives and repeats the error, unless it is told to
-//! [skip to the next message](MllpCodec::skip_to_next_message).
+//! [skip to the next frame](MllpCodec::skip_to_next_frame).
 //!
 //! [`MllpCodec::take_rejected`] returns the beginning of the broken frame. That is usually enough to read its MSH, so
 //! that the reply can name the message.
@@ -168,7 +168,7 @@ pub struct MllpCodec {
     rejected: Option<Bytes>,
     /// What was buffered at the permanent error, after the broken frame's VT.
     dropped: BytesMut,
-    /// True while everything before the next VT that is followed by `MSH` is dropped.
+    /// True while everything before the next VT is dropped.
     is_skipping: bool,
 }
 
@@ -223,8 +223,8 @@ impl MllpCodec {
         self.fatal_error.is_some()
     }
 
-    /// Gives up the current frame, also after a permanent error, and goes on with the next one that begins with `MSH`.
-    pub fn skip_to_next_message(&mut self, src: &mut BytesMut) {
+    /// Gives up the current frame, also after a permanent error, and goes on at the next VT.
+    pub fn skip_to_next_frame(&mut self, src: &mut BytesMut) {
         if self.fatal_error.take().is_some() {
             *src = std::mem::take(&mut self.dropped);
             self.offset -= src.len() as u64;
@@ -475,15 +475,9 @@ impl Decoder for MllpCodec {
             return Err(error.into());
         }
         if self.is_skipping {
-            let may_begin = |at: &usize| {
-                src[*at] == START_OF_FRAME && begins_message(&src[at + 1..]) != Some(false)
-            };
-            let at = (0..src.len()).find(may_begin).unwrap_or(src.len());
-            self.advance(src, at);
-            if src.get(1..).and_then(begins_message).is_none() {
-                return Ok(None);
-            }
-            self.is_skipping = false;
+            let start = src.iter().position(|byte| *byte == START_OF_FRAME);
+            self.is_skipping = start.is_none();
+            self.advance(src, start.unwrap_or(src.len()));
         }
         if self.frame.start.is_none() && self.frame.fault.is_none() {
             if !self.skip_padding(src)? {
@@ -520,7 +514,7 @@ impl Decoder for MllpCodec {
         if let Some(frame) = self.decode(src)? {
             return Ok(Some(frame));
         }
-        if src.is_empty() || self.is_skipping {
+        if src.is_empty() {
             return Ok(None);
         }
         if self.frame.ends_in_silence {
