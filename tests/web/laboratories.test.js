@@ -126,7 +126,7 @@ test("a resend goes to the ticked laboratory, and each delivery is shown with it
   assert.match(await user.text(), /Same origin.*#4\s+Delivered/s);
   assert.match(await ordo("message", "show", WARD, "4"), /#4 delivered.*delivered +hematology/s);
   const exported = await (await user.page.request.get(`/messages.csv?interface=${WARD}`)).text();
-  assert.match(exported, /Destinations\r?\n[^\n]*,"?hematology"?\r?\n/);
+  assert.match(exported, /"Destinations"\r\n[^\n]*,"hematology"\r\n/);
 });
 
 test("an order that was accepted on a retry shows the acceptance", async () => {
