@@ -39,8 +39,7 @@ table! {
     ProbeStage | ExpireDeadline | ExpireOrder | Continue => Actor(Faults),
     // Commands of operators.
     CreateInterface | UpdateInterface | DeleteInterface | HoldDelivery | EndDeliveryHold => Actor(Faults),
-    Resolve | ResolveKey | Cancel | DiscardDeadLetter | RedriveDeadLetter | RedriveDeadLetters => Actor(Faults),
-    Resend | Reprocess | DismissRejections => Actor(Faults),
+    Resolve | ResolveKey | Cancel | DiscardDeadLetter | RedriveDeadLetter | DismissRejections => Actor(Faults),
     Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
     ReleaseInterfaces | MarkReceived => Actor(Disaster),
     // Commands of the gateway.
@@ -49,6 +48,7 @@ table! {
     // retention to a second.
     RepairMessages | ManageRepair | ForgetFinished => Actor(Repairs),
 
+    RedriveDeadLetters | Resend | Reprocess => NoActor("only old logs have them; these calls now run as repairs"),
     Restore => NoActor("disasters apply it offline, without a leader"),
     DismissUnmatched | DismissOverdue => NoActor("the checks of the gateway need the problems that they would end"),
     DismissFinalRejections => NoActor("the checks of outages need the rejections that it would unlist"),
@@ -73,6 +73,13 @@ pub fn count(notes: &Notes, command: &Command, reply: &Reply) {
         (_, Reply::Refused(_) | Reply::Dismissed { dismissed: 0, .. }) => return,
         (Command::Operate(operated), _) => count(notes, &operated.command, reply),
         (Command::NoteDelivery(note), _) if note.is_rejection => notes.count(REJECTED_LATE),
+        (Command::RepairMessages(repair), _)
+            if repair
+                .redrives()
+                .any(|it| it.edit.as_ref().is_some_and(|it| it.is_original)) =>
+        {
+            notes.count(FROM_ORIGINAL)
+        }
         (Command::RedriveDeadLetter(redrive), _)
             if redrive.edit.as_ref().is_some_and(|it| it.is_original) =>
         {

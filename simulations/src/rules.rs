@@ -174,8 +174,8 @@ impl Rules for FaultyRules {
         }
     }
 
-    fn drops_repeat(&self, have_failed: bool) -> bool {
-        have_failed || has(Bug::NeededRepeatDropped)
+    fn drops_repeat(&self, is_needless: bool) -> bool {
+        is_needless || has(Bug::NeededRepeatDropped)
     }
 
     fn moves_behind_repair(&self) -> bool {

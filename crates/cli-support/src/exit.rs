@@ -147,6 +147,7 @@ impl Exit {
             | Reason::OrderExpired
             | Reason::ConflictingItem
             | Reason::NotHeld
+            | Reason::OutOfOrder
             | Reason::Acknowledged
             | Reason::NotAcknowledged
             | Reason::AlreadyInitialized

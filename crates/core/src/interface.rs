@@ -68,8 +68,9 @@ pub use look_ahead::{LookAhead, RefusedMessage};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use rejected::RejectedMessages;
 pub use repairs::{
-    NEEDLESS_REPEAT, OpenRepairs, REPAIR_HOLD_REASON, RepairCheck, RepairHold, RepairProgress,
-    RepairVerdict, Repairs, StoredRepair, UnfinishedRepair, WaitingCopy, WaitingPlace,
+    NEEDLESS_REPEAT, OpenRepairs, PendingRepeats, REPAIR_HOLD_REASON, RepairCheck, RepairHold,
+    RepairProgress, RepairVerdict, Repairs, StoredRepair, UNREACHED_REPEAT, UnfinishedRepair,
+    WaitingCopy, WaitingPlace,
 };
 pub use restored::{BranchPoint, ReceiverAhead, ReceiverProgress, RestoreState};
 pub use settlement::{

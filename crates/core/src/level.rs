@@ -260,6 +260,9 @@ impl FeatureLevel {
     pub const INDEXED_CONTROL_IDS: Self = Self::V10;
     /// Below this level, other contents under an id that is only on disk are a new message.
     pub const FIRST_USES: Self = Self::V10;
+    /// Below this level, a repair repeats later messages also at a destination to which the stages send none of its
+    /// copies.
+    pub(crate) const ROUTED_REPEATS: Self = Self::V10;
 }
 
 impl Default for FeatureLevel {

@@ -84,13 +84,14 @@ pub use interface::{
     FailCause, FinalRejections, FormerDestinationNumber, GapPhase, GiveUpCause, GrantHolder,
     HeadRefusal, HeldKey, ImpliedSettlement, Interface, InterfaceActivity, InterfaceExtras,
     KeptBody, Lineage, ListedRejection, LookAhead, MessageDetails, NEEDLESS_REPEAT, OpenRepairs,
-    OperatorEdit, OperatorHold, Order, OrderItem, OrderRow, Outage, Producer, Quarantine,
-    REPAIR_HOLD_REASON, ReceiverAhead, ReceiverGap, ReceiverProgress, RefusedMessage,
+    OperatorEdit, OperatorHold, Order, OrderItem, OrderRow, Outage, PendingRepeats, Producer,
+    Quarantine, REPAIR_HOLD_REASON, ReceiverAhead, ReceiverGap, ReceiverProgress, RefusedMessage,
     RejectedMessages, RejectionAlarm, RejectionPlace, ReleaseWait, RepairCheck, RepairHold,
     RepairProgress, RepairVerdict, Repairs, ReplyClock, ReplyHabits, ReplyKey, ReplyKind,
     ReplyPace, RestoreState, Setback, Setbacks, Settlement, Slot, StageLists, StageState, StageUse,
-    Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trial, TryKind, UncountedFailure,
-    UndeliveredCause, UnfinishedRepair, UnmatchedRejections, Waiter, WaitingCopy, WaitingPlace,
+    Status, Stopwatch, StoredRepair, SuspectMessage, TimeOrder, Trial, TryKind, UNREACHED_REPEAT,
+    UncountedFailure, UndeliveredCause, UnfinishedRepair, UnmatchedRejections, Waiter, WaitingCopy,
+    WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

@@ -244,11 +244,11 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         destination
     }
 
-    /// Returns true if a later message, which a repair repeats after its redrives to keep a key in order, is dropped as
-    /// unnecessary. `have_failed` is true if all of those redrives have failed again (guarantee 10).
+    /// Returns true if a later message, which a repair repeats after its copies to keep a key in order, is dropped as
+    /// unnecessary. `is_needless` is true if none of those copies goes to its destination (guarantee 10).
     #[must_use]
-    fn drops_repeat(&self, have_failed: bool) -> bool {
-        have_failed
+    fn drops_repeat(&self, is_needless: bool) -> bool {
+        is_needless
     }
 
     /// Returns true if later messages move behind the copies that a repair appends. Correct rules always move them

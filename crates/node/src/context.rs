@@ -25,6 +25,7 @@ use ordo_wire::lease::BEGIN_WITHIN;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -71,6 +72,8 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// Data for the status pages: the cached survey of all interfaces, the open streams and recent activity.
     pub(crate) overview: Overview,
+    /// The ids of the repairs that calls to this node are running for their clients.
+    pub(crate) repair_calls: Mutex<BTreeSet<String>>,
     /// The wall clock, which returns milliseconds since the Unix epoch.
     pub wall: WallClock,
     /// The node's random number generator, which simulations seed.

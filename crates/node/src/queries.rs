@@ -16,7 +16,6 @@ mod interfaces;
 mod messages;
 pub(crate) mod orders;
 mod outcomes;
-pub(crate) mod overtaken;
 mod ownership;
 mod pipeline;
 mod problems;

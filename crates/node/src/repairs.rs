@@ -1,15 +1,17 @@
 //! Connects the `ordo-repair` crate to this node: gives it access to the state and the store, and runs the leader's
-//! task that checks the results of repairs.
+//! task that checks the results of repairs, and ends those whose calls were interrupted.
 
 use crate::calls::change::propose;
 use crate::context::Context;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::queries::StateReader;
 use futures_util::{StreamExt, stream};
-use ordo_core::{Interface, InterfaceId};
-use ordo_repair::{RepairReader, RepairSnapshot, SentDeliveries};
+use ordo_core::{Command, Interface, InterfaceId, Reply};
+use ordo_repair::{CALL_ID_PREFIX, RepairProposer, RepairReader, RepairSnapshot, SentDeliveries};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
@@ -18,6 +20,37 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of interfaces whose repairs are checked concurrently.
 const CONCURRENT_CHECKS_MAX: usize = 64;
+
+/// A call that is running a repair under an id that its client does not know. Once this is dropped, the leader's task
+/// ends what is left of that repair.
+pub(crate) struct RunningCall<'a> {
+    context: &'a Context,
+    pub(crate) id: String,
+}
+
+impl<'a> RunningCall<'a> {
+    pub(crate) fn begin(context: &'a Context) -> Self {
+        let id = format!(
+            "{CALL_ID_PREFIX}{:016x}",
+            context.rng.lock().random::<u64>()
+        );
+        context.repair_calls.lock().insert(id.clone());
+        Self { context, id }
+    }
+}
+
+impl Drop for RunningCall<'_> {
+    fn drop(&mut self) {
+        self.context.repair_calls.lock().remove(&self.id);
+    }
+}
+
+/// Proposes for the leader itself, without an audit row.
+impl RepairProposer for StateReader {
+    fn change(&self, command: Command) -> impl Future<Output = Result<Reply, Failure>> + Send {
+        propose(&self.context, None, command, Vec::new())
+    }
+}
 
 impl RepairReader for StateReader {
     fn snapshot(
@@ -87,6 +120,7 @@ pub(crate) async fn check_repairs(context: Arc<Context>, closing: CancellationTo
 }
 
 async fn check(reader: &StateReader, id: InterfaceId) -> Result<(), Failure> {
+    end_interrupted_call(reader, id).await?;
     let read = reader.read(true, move |view| {
         let interface = view
             .state
@@ -101,7 +135,24 @@ async fn check(reader: &StateReader, id: InterfaceId) -> Result<(), Failure> {
         return Ok(());
     };
     let command = ordo_repair::check(reader, &snapshot, &check).await?;
-    propose(&reader.context, None, command, Vec::new())
-        .await
-        .map(drop)
+    reader.change(command).await.map(drop)
+}
+
+/// Continues the unfinished repair of a call that no longer runs on this node, because nobody else can. If that repair
+/// has appended nothing, it ends without a change.
+async fn end_interrupted_call(reader: &StateReader, id: InterfaceId) -> Result<(), Failure> {
+    let read = reader.read(true, move |view| {
+        let interface = view.state.interface(id)?;
+        Some(v1::RepairMessagesRequest {
+            interface: interface.name.to_string(),
+            id: ordo_repair::unfinished_call(interface)?.to_owned(),
+            ..Default::default()
+        })
+    });
+    match read.await? {
+        Some(request) if !reader.context.repair_calls.lock().contains(&request.id) => {
+            ordo_repair::run(reader, reader, request).await.map(drop)
+        }
+        _ => Ok(()),
+    }
 }

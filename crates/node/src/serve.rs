@@ -326,6 +326,7 @@ impl NodeFoundation {
             stop,
             started: tokio::time::Instant::now(),
             has_caught_up: false.into(),
+            repair_calls: Default::default(),
         }
     }
 }

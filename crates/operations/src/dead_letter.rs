@@ -60,6 +60,11 @@ pub struct DeadLetterRow {
     pub edits: u32,
     /// True if it waits for the decision about its key.
     pub parked: bool,
+    /// True if its failure holds its key. It can be redriven, but not discarded before the hold has ended.
+    pub holds_key: bool,
+    /// The stages that its redrive passes.
+    #[serde(skip)]
+    pub stages_left: Vec<String>,
     /// The turn that a decision names, so that it is refused if the state has changed since.
     pub turn: u32,
     /// True if contents are empty because the caller lacks the role `reader`.
@@ -91,6 +96,8 @@ impl DeadLetterRow {
             origin: wire.origin,
             edits: wire.edits,
             parked: wire.parked,
+            holds_key: wire.holds_key,
+            stages_left: wire.stages_left,
             turn: wire.turn,
             withheld,
         }
@@ -141,66 +148,6 @@ impl Row for DeadLetterRow {
             time(self.failed_at_ms),
             unless_zero(self.redriven_as),
             self.reason.clone(),
-        ]
-    }
-}
-
-/// What a redrive did, or would do, to a dead letter and to the order of messages.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct RedriveRow {
-    /// The message's position in its interface.
-    pub sequence: u64,
-    /// Name of the destination; empty for a failure in a stage.
-    pub destination: String,
-    /// True if it keeps its sequence; otherwise it goes to the tail.
-    pub in_place: bool,
-    /// The sequence that redrives it; 0 for none.
-    pub redriven_as: u64,
-    /// Number of later messages that were released before it.
-    pub overtaken_by: u64,
-    /// Number of later messages with the same key that are delivered before it.
-    pub overtaken_by_key: u64,
-    /// True if later records have expired, so that `overtaken_by_key` may be too low.
-    pub is_order_unknown: bool,
-}
-
-impl From<proto::Redrive> for RedriveRow {
-    fn from(wire: proto::Redrive) -> Self {
-        Self {
-            sequence: wire.sequence,
-            destination: wire.destination,
-            in_place: wire.in_place,
-            redriven_as: wire.redriven_as,
-            overtaken_by: wire.overtaken_by,
-            overtaken_by_key: wire.overtaken_by_key,
-            is_order_unknown: wire.is_order_unknown,
-        }
-    }
-}
-
-impl Row for RedriveRow {
-    const HEADINGS: &'static [&'static str] = &[
-        ">sequence",
-        "destination",
-        "position",
-        ">new sequence",
-        ">overtaken by",
-        ">with same key",
-    ];
-
-    fn cells(&self) -> Vec<String> {
-        let goes = if self.in_place { "in place" } else { "tail" };
-        vec![
-            self.sequence.to_string(),
-            self.destination.clone(),
-            goes.to_owned(),
-            unless_zero(self.redriven_as),
-            self.overtaken_by.to_string(),
-            if self.is_order_unknown {
-                "unknown".to_owned()
-            } else {
-                self.overtaken_by_key.to_string()
-            },
         ]
     }
 }
@@ -355,7 +302,5 @@ mod tests {
         let row = DeadLetterRow::new(wire(b"").dead_letter.unwrap(), true);
         assert_eq!(row.cells()[5], "withheld (needs the role reader)");
         assert_eq!(row.cells().len(), DeadLetterRow::HEADINGS.len());
-        let redrive = RedriveRow::from(proto::Redrive::default());
-        assert_eq!(redrive.cells().len(), RedriveRow::HEADINGS.len());
     }
 }

@@ -27,6 +27,18 @@ const READ_FOR_REASONS_MAX: u64 = 5_000;
 /// Maximum number of exact reasons shown per group in a table with several groups.
 const REASONS_SHOWN_MAX: usize = 5;
 
+/// Says which stages will check the new contents of an edited message, given the stages that it has left to pass.
+pub fn where_edit_resumes(stages_left: &[String]) -> String {
+    match stages_left.first() {
+        Some(stage) => format!(
+            "The edited message resumes at the stage {stage}. No earlier stage checks the new contents."
+        ),
+        None => {
+            "The edited message passes no stage, so nothing checks the new contents.".to_owned()
+        }
+    }
+}
+
 /// The warning that is shown when a key hold is resolved by restarting the failed message from its original.
 pub const PARKED_KEEP_RESULTS: &str = "The parked messages of this key do not pass the stages again. If the same fault \
                                        has affected them, repair them with `ordo resend --reprocess`.";

@@ -2,6 +2,7 @@
 
 mod batches;
 mod plan;
+mod unheld;
 
 pub use plan::{HoldAction, HoldFailure, HoldOutcome, HoldPlan, PlannedHold};
 
@@ -81,6 +82,19 @@ pub const fn is_unproven(kind: ProblemKind) -> bool {
     )
 }
 
+/// Returns true if this kind of problem concerns a stage or destination that is suspended, and whose first waiting
+/// message is tried again after a delay.
+const fn is_suspension(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::StageSuspended
+            | ProblemKind::DestinationUnreachable
+            | ProblemKind::DestinationRetrying
+            | ProblemKind::MessageSuspendsStage
+            | ProblemKind::MessageSuspendsDestination
+    )
+}
+
 /// Returns true if this kind of problem concerns a failing dependency. Besides holds, such a problem covers plain dead
 /// letters, final rejections, and messages that wait for the circuit breaker.
 pub const fn is_outage(kind: ProblemKind) -> bool {
@@ -93,9 +107,8 @@ pub const fn is_outage(kind: ProblemKind) -> bool {
     )
 }
 
-/// For each interface of a problem, by name: the `(sequence, turn)` of the blocking message when the leader detected
-/// the problem.
-type BlockedHeads = BTreeMap<String, (u64, u32)>;
+/// For each interface of a problem, by name: the blocking message when the leader detected the problem.
+type BlockedHeads = BTreeMap<String, proto::ProblemExample>;
 
 impl HoldSelection {
     /// Reads the selected holds or expired orders, keeping the first `limit` and counting the rest.
@@ -110,6 +123,23 @@ impl HoldSelection {
         is_wanted: impl Fn(ProblemKind, &Held) -> bool,
     ) -> Result<SelectedHolds, PlanError> {
         let (problem, heads) = self.find(admin).await?;
+        let kind = problem.kind();
+        if is_suspension(kind) {
+            let mut held = unheld::waiting_heads(&problem, heads);
+            held.retain(|held| is_wanted(kind, held));
+            let omitted = held.split_off(limit.min(held.len())).len() as u64;
+            return Ok(SelectedHolds {
+                problem,
+                held,
+                omitted,
+            });
+        }
+        if !is_decidable(kind) && kind != ProblemKind::OrdersExpired {
+            return Err(PlanError::WrongKind(format!(
+                "problem {} has no held message to which that applies; see `ordo status` for its commands",
+                self.problem_id
+            )));
+        }
         let mut request = ListHeldRequest {
             prefix: problem.common_prefix.clone(),
             ..ListHeldRequest::default()
@@ -175,17 +205,12 @@ impl HoldSelection {
         };
         let found = query::statuses_of_problem(admin, id, prefix).await?;
         let (problem, statuses) = found.ok_or_else(gone)?;
-        if !is_decidable(problem.kind()) && problem.kind() != ProblemKind::OrdersExpired {
-            return Err(PlanError::WrongKind(format!(
-                "problem {id} is not about held messages, held keys, expired orders or an outage; see `ordo status` for its commands"
-            )));
-        }
         let examples = statuses
             .into_iter()
             .filter_map(|status| status.problem?.examples.pop());
         let heads: BlockedHeads = examples
             .filter(|example| self.interface.is_empty() || example.interface == self.interface)
-            .map(|example| (example.interface, (example.sequence, example.turn)))
+            .map(|example| (example.interface.clone(), example))
             .collect();
         if heads.is_empty() {
             Err(gone())
@@ -208,7 +233,11 @@ impl HoldSelection {
             ProblemKind::OrdersExpired => held.expired_orders > 0,
             // Require the sequence and turn that the leader saw, because a message that has failed since then may have
             // a different reason.
-            _ => !is_key_hold(held) && held.ahead.is_none() && *head == (held.sequence, held.turn),
+            _ => {
+                !is_key_hold(held)
+                    && held.ahead.is_none()
+                    && (head.sequence, head.turn) == (held.sequence, held.turn)
+            }
         };
         is_of_problem
             && held.destination == problem.destination

@@ -53,7 +53,7 @@ pub use audit::{AuditRow, ExportedAuditRow, InterfaceReconciliation};
 pub use audit_cursor::AuditCursor;
 pub use calls::refused;
 pub use cluster::{Reclaimed, Status, StatusResponses};
-pub use dead_letter::{DeadLetter, DeadLetterRow, Payload, RedriveRow};
+pub use dead_letter::{DeadLetter, DeadLetterRow, Payload};
 pub use explanation::Explanation;
 pub use held::{HeldRow, is_key_hold, is_key_withheld};
 pub use interface::{Interface, InterfaceRow};

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use crate::browse::MessageListFilter;
 use crate::calls::{self, is_futile};
 use crate::query::require_interfaces;
-use crate::resend::{RepairOptions, RepairPlan, SelectedSequences};
+use crate::resend::{OrderChoice, RepairOptions, RepairPlan, SelectedSequences};
 use crate::{instance, word};
 
 /// Maximum number of interfaces that are changed concurrently.
@@ -228,7 +228,7 @@ impl OpenRepair {
             interface: self.interface.clone(),
             instance: self.instance.clone(),
             sequences,
-            places: Vec::new(),
+            ..SelectedSequences::default()
         }
     }
 }
@@ -388,7 +388,7 @@ impl OpenRepairs {
             .collect();
         let repair = RepairOptions {
             destinations: destinations.into_iter().collect(),
-            repeat_later: true,
+            order: OrderChoice::REPEAT_LATER,
             plan_id,
             ..RepairKind::Reprocess.into()
         };

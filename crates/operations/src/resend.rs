@@ -5,7 +5,7 @@
 //! idempotent: running the plan again only continues it.
 
 mod execution;
-mod plain;
+mod order;
 mod report;
 mod selection;
 mod sentences;
@@ -21,7 +21,8 @@ use ordo_client::proto::{
 use ordo_client::{Admin, CallError, MessageSelector, Reason, Uuid};
 use ordo_wire::status::Failure;
 
-pub use self::plain::PlainResend;
+pub use self::execution::PlanCurrency;
+pub use self::order::OrderChoice;
 pub use self::report::{Report, Step, reason_text};
 use self::selection::{FilterMatches, in_scope, interfaces_of};
 use crate::browse::MessageListFilter;
@@ -43,9 +44,10 @@ pub struct RepairOptions {
     pub kind: RepairKind,
     /// The destinations to send to; empty for all.
     pub destinations: Vec<String>,
-    /// Whether to also resend the later delivered messages of each affected key, which restores the order within the
-    /// key.
-    pub repeat_later: bool,
+    /// What to do if later messages of the same keys were delivered.
+    pub order: OrderChoice,
+    /// True if final rejections are left out although their sequences are named, as for a range.
+    pub without_final_rejections: bool,
     /// The replacement contents or, for a redrive, the instruction to start from the original. `None` leaves the
     /// contents unchanged.
     pub edit: Option<MessageEdit>,
@@ -82,27 +84,14 @@ impl RepairOptions {
         selection: RepairSelection,
     ) -> RepairMessagesRequest {
         let contents = self.contents().cloned().unwrap_or_default();
-        let mut destinations = self.destinations.clone();
-        let mut dead_letter_places = Vec::new();
-        for place in &selected.places {
-            if !place.is_empty() && !destinations.contains(place) {
-                destinations.push(place.clone());
-            }
-            dead_letter_places.push(
-                destinations
-                    .iter()
-                    .position(|name| name == place)
-                    .map_or(0, |index| index as u32 + 1),
-            );
-        }
-        RepairMessagesRequest {
+        let mut request = RepairMessagesRequest {
             interface: selected.interface,
             kind: self.kind.into(),
-            destinations,
-            sequences: selected.sequences,
-            dead_letter_places,
+            destinations: self.destinations.clone(),
             selection: selection.into(),
-            repeat_later: self.repeat_later,
+            repeat_later: self.order.repeat_later,
+            out_of_order: self.order.out_of_order,
+            without_final_rejections: self.without_final_rejections,
             payload: contents.payload,
             headers: contents.headers,
             key: self.key.clone().into(),
@@ -111,7 +100,12 @@ impl RepairOptions {
             id: self.plan_id.clone().unwrap_or_default(),
             finish: self.kind == RepairKind::Unspecified,
             ..RepairMessagesRequest::default()
+        };
+        for (sequence, place) in selected.sequences.iter().zip(&selected.places) {
+            request.select_dead_letter(*sequence, place);
         }
+        request.sequences = selected.sequences;
+        request
     }
 }
 
@@ -127,10 +121,12 @@ pub struct SelectedSequences {
     /// For dead letters, the destination of each entry in `sequences`, or an empty string for a failure in a stage.
     /// Empty for other messages.
     pub places: Vec<String>,
+    /// The stages that the dead letters have left to pass, as far as they are known.
+    pub stages_left: BTreeSet<String>,
 }
 
 /// The plan of a repair: which messages will be sent again, on each interface.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RepairPlan {
     /// The options that the operator requested.
     pub repair: RepairOptions,
@@ -140,10 +136,12 @@ pub struct RepairPlan {
     pub parts: Vec<RepairPlanPart>,
     /// Human-readable notes on messages that the search could not examine.
     notes: Vec<String>,
+    /// Warnings that need no confirmation: stages that no worker serves, and dead letters that cannot be selected.
+    remarks: Vec<String>,
 }
 
 /// One interface's part of a repair plan, and its progress.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct RepairPlanPart {
     /// The request that executes this interface's part of the repair plan.
     pub request: RepairMessagesRequest,
@@ -158,30 +156,21 @@ pub struct RepairPlanPart {
     is_unknown: bool,
 }
 
-/// Returns warnings about those of `sequences` that are outdated, for example canceled or replaced. It serves callers
-/// that send through the plain resend or reprocess calls, which take no repair id.
-pub async fn outdated_warnings(
+/// Returns sentences about those of `sequences` that a repair leaves out, or sends although they are outdated. It serves
+/// callers of `ResendMessages` and `ReprocessMessages`, whose responses do not say that.
+pub async fn findings_about(
     admin: &Admin,
     interface: &str,
     sequences: Vec<u64>,
-    kind: RepairKind,
-    destinations: Vec<String>,
+    repair: RepairOptions,
 ) -> Vec<String> {
     let selected = SelectedSequences {
         interface: interface.to_owned(),
         sequences,
         ..SelectedSequences::default()
     };
-    RepairPlan::for_warnings(
-        admin,
-        vec![selected],
-        RepairOptions {
-            destinations,
-            ..kind.into()
-        },
-    )
-    .await
-    .outdated()
+    let plan = RepairPlan::for_warnings(admin, vec![selected], repair);
+    plan.await.findings()
 }
 
 /// Returns the sequence of the newest version of a message at `destinations`, or at any destination if that is empty.
@@ -199,6 +188,7 @@ pub async fn newest_version(
         destinations: destinations.to_vec(),
         selection: RepairSelection::Named.into(),
         dry_run: true,
+        out_of_order: true,
         ..RepairMessagesRequest::default()
     };
     let response = admin.repair_messages(request).await?;
@@ -245,14 +235,14 @@ pub async fn last_edited_for(
 }
 
 impl RepairPlan {
-    /// Plans a repair only to obtain warnings, for a caller that sends through the plain calls, which take no repair
-    /// id. A planning failure becomes one of the warnings.
+    /// Plans a repair only to obtain warnings. A planning failure becomes one of them.
     pub async fn for_warnings(
         admin: &Admin,
         selected: Vec<SelectedSequences>,
         repair: RepairOptions,
     ) -> Self {
-        let mut plan = Self::new(repair);
+        let order = OrderChoice::OUT_OF_ORDER;
+        let mut plan = Self::new(RepairOptions { order, ..repair });
         // Use a short timeout. If the cluster is down, the caller's real request will report that after the usual
         // timeout.
         let admin = admin.clone().timeout(WARNING_DRY_RUN_TIMEOUT);
@@ -262,44 +252,6 @@ impl RepairPlan {
             ));
         }
         plan
-    }
-
-    /// Plans a plain redrive (one that is not run as a repair), only to obtain warnings.
-    pub async fn of_plain_redrive(
-        admin: &Admin,
-        dead_letters: Vec<SelectedSequences>,
-        is_from_original: bool,
-    ) -> Self {
-        let repair = RepairOptions {
-            edit: is_from_original.then(crate::dead_letters::from_original),
-            ..RepairKind::Redrive.into()
-        };
-        Self::for_warnings(admin, dead_letters, repair).await
-    }
-
-    /// Replans with `repeat_later` if the plan would deliver messages out of order within a key. Does nothing if a
-    /// selected message has no key, because all later messages would then be repeated.
-    pub async fn keep_order_of_keys(&mut self, admin: &Admin) -> Result<(), CallError> {
-        if self.repair.repeat_later
-            || self.without_key() > 0
-            || self.total(|counts| counts.out_of_order) == 0
-        {
-            return Ok(());
-        }
-        self.repair.repeat_later = true;
-        let selection = self.parts[0].request.selection();
-        let selected = self
-            .parts
-            .drain(..)
-            .map(|part| SelectedSequences {
-                interface: part.request.interface,
-                instance: part.instance,
-                sequences: part.request.sequences,
-                places: Vec::new(),
-            })
-            .collect();
-        self.add(admin, selected, selection).await?;
-        self.identify(time_range_of(&self.id))
     }
 
     /// Plans a repair of sequences that come from a list which the repair itself shortens, such as the messages for
@@ -317,16 +269,18 @@ impl RepairPlan {
         Ok(plan)
     }
 
-    /// Plans the redrive of the selected dead letters. When a plan is being confirmed, dead letters that failed after
-    /// its dry run are excluded.
+    /// Plans the redrive of the selected dead letters, or of the first `limit`. When a plan is being confirmed, dead
+    /// letters that failed after its dry run are excluded.
     pub async fn of_dead_letters(
         admin: &Admin,
         selection: dead_letters::DeadLetterCriteria,
+        limit: Option<u32>,
         repair: RepairOptions,
     ) -> Result<Self, CallError> {
         let confirmed = repair.plan_id.as_deref().and_then(time_range_of);
         let selection = selection.until_preview(repair.plan_id.as_deref());
-        let (selected, last_ms) = selection::dead_letters(admin, &selection).await?;
+        let mut found = selection::dead_letters(admin, &selection, limit).await?;
+        let selected = std::mem::take(&mut found.selected);
         let scope = MessageListFilter {
             interface: selection.interface,
             prefix: selection.prefix,
@@ -335,10 +289,12 @@ impl RepairPlan {
         let mut plan = Self::new(repair);
         plan.add(admin, selected, RepairSelection::Unspecified)
             .await?;
+        let remarks = found.remarks(plan.total(|counts| counts.moved));
+        plan.remarks.extend(remarks);
         plan.identify_in(
             admin,
             &scope,
-            confirmed.or(last_ms.map(|last_ms| (0, last_ms + 1))),
+            confirmed.or(found.last_ms.map(|last_ms| (0, last_ms + 1))),
         )
         .await?;
         Ok(plan)
@@ -486,6 +442,8 @@ impl RepairPlan {
         selection: RepairSelection,
     ) -> Result<(), CallError> {
         let repair = &self.repair;
+        let unserved = selection::unserved_stages(admin, &selected, repair.redrives_original());
+        self.remarks.extend(unserved.await?);
         let planning: Vec<RepairPlanPart> = selected
             .into_iter()
             .map(|selected| RepairPlanPart {
@@ -543,7 +501,7 @@ impl RepairPlan {
         });
         let what = instance::step((
             i32::from(repair.kind),
-            repair.repeat_later,
+            repair.order.repeat_later,
             repair.redrives_original(),
             contents,
         ));

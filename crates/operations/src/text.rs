@@ -86,8 +86,8 @@ pub fn overtaken(count: u64) -> String {
 
 /// The warning for resending a message when the records of later messages have expired, so that the order cannot be
 /// checked.
-pub const ORDER_UNKNOWN: &str = "Later records have expired, so it is unknown whether later messages with the same key were \
-                                 delivered. Check at the receiver that no canceled order comes back.";
+pub const ORDER_UNKNOWN: &str = "Later records have expired or are too many to examine, so it is unknown whether later messages \
+                                 with the same key were delivered. Check at the receiver that no canceled order comes back.";
 
 #[cfg(test)]
 mod tests {

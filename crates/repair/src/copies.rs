@@ -2,6 +2,7 @@
 
 use super::families::{FamilyMember, OriginFamily};
 use super::plan::{Planner, add_finding};
+use super::request::relates_keyless_to_all;
 use super::standing::DeliveryHistory;
 use ordo_core::{
     DestinationSet, EditStart, MessageKey, OperatorEdit, RepairCopy, RepairRedrive, Status,
@@ -90,9 +91,12 @@ impl Planner<'_> {
         let is_held = reached
             .iter()
             .all(|standing| standing.target.state.operator_hold().is_some());
+        // A message without a key is kept in order with all later ones, whichever key it gets.
+        let may_get_other_key = self.awaits_key(member)
+            && (member.message.key.is_some() || !relates_keyless_to_all(request));
         match undone {
             Some(reason) if request.selection() != RepairSelection::Named => Err(reason),
-            None if !in_place && !is_held && self.awaits_key(member) => {
+            None if !in_place && !is_held && may_get_other_key => {
                 Ok(Some(RepairReason::KeyUnknown))
             }
             undone => Ok(undone),
@@ -280,11 +284,13 @@ impl Planner<'_> {
             add_finding(&mut response.left_out, reason, sequence);
             return copies;
         }
-        let misses_edit =
-            self.request.kind() == RepairKind::Edit && reason == RepairReason::NotDelivered;
+        let misses_named = reason == RepairReason::NotDelivered
+            && (self.request.kind() == RepairKind::Edit
+                || self.request.selection() == RepairSelection::Named
+                    && !self.request.destinations.is_empty());
         if rank(reason).0 < RepairReason::NotDelivered
             || matches!(reason, RepairReason::HistoryExpired | RepairReason::Parked)
-            || misses_edit
+            || misses_named
         {
             add_finding(&mut response.partly_left_out, reason, sequence);
         }

@@ -10,7 +10,7 @@ use super::plan::LISTED_MAX;
 use super::standing::{DeliveryHistory, DestinationVersion, VersionState};
 use ordo_core::{
     DestinationNumber, EventKind, MessageKey, NEEDLESS_REPEAT, RepairCheck, RepairVerdict,
-    Sequence, Status, WaitingPlace,
+    Sequence, Status, UNREACHED_REPEAT, WaitingPlace,
 };
 use ordo_wire::v1::{self, DifferenceKind, RepairDifference};
 use prost::Message;
@@ -330,8 +330,10 @@ fn withdrawal_difference<'a>(
         .iter()
         .rfind(|copy| copy.member.details.planned_as().is_some() || reaches_destination(copy))?;
     let mut events = copy.member.events.iter();
-    let is_needless =
-        events.any(|event| event.kind == EventKind::Cancelled && event.reason == NEEDLESS_REPEAT);
+    let is_needless = events.any(|event| {
+        event.kind == EventKind::Cancelled
+            && matches!(&*event.reason, NEEDLESS_REPEAT | UNREACHED_REPEAT)
+    });
     let is_withdrawn = copy.is_resend
         && !is_needless
         && matches!(

@@ -1,7 +1,7 @@
 //! Reads the planner's input: the selected messages, the later messages whose order a repair may disturb, and all
 //! copies of both. A *family* is an origin together with all its copies.
 
-use super::request::restarts_stages;
+use super::request::{relates_keyless_to_all, restarts_stages};
 use crate::RepairReader;
 use crate::originals::bytes_of;
 use ordo_core::limits::{DESTINATIONS_MAX, EDITS_MAX};
@@ -19,6 +19,9 @@ use std::sync::Arc;
 /// Maximum number of sequences that planning a new repair may examine. A repair that has begun is exempt: it must be
 /// able to finish, although its own copies and newly ingested messages add to the count.
 pub(super) const EXAMINED_MAX: usize = 1_000_000;
+/// Maximum number of finished messages that are examined after a message without a key, unless they are to be repeated.
+/// They are only counted, to tell the operator that later messages were delivered.
+const COUNTED_MAX: u64 = 10_000;
 /// Number of sequences or origins per query to the machine thread, and per read of the store.
 const READ_BATCH_SIZE: usize = 500;
 
@@ -32,6 +35,8 @@ pub struct RepairSnapshot {
     pub(super) stages_set_keys: bool,
     pub(super) is_switched_back: bool,
     pub(super) has_held_keys: bool,
+    /// The messages up to `forgotten_through` that hold their keys. Nothing of such a key was delivered after them.
+    pub(super) expired_key_holders: BTreeSet<Sequence>,
     pub(super) finished_through: Sequence,
     pub(super) forgotten_through: Sequence,
     pub(super) backlog: u64,
@@ -127,11 +132,39 @@ impl RepairSnapshot {
             stages_set_keys: interface.may_have_keys_of_stages(),
             is_switched_back: interface.forwarding,
             has_held_keys: interface.hold_scopes().next().is_some(),
+            expired_key_holders: interface
+                .hold_scopes()
+                .flat_map(|scope| interface.holds(scope).values().map(|hold| hold.failed))
+                .filter(|failed| *failed <= interface.forgotten_through)
+                .collect(),
             finished_through: interface.finished_through(),
             forgotten_through: interface.forgotten_through,
             backlog: interface.backlog(),
             targets: targets.collect(),
         }
+    }
+}
+
+impl RepairSnapshot {
+    /// Returns true if expired records may hide later messages of the key of `origin` that were delivered.
+    pub(super) fn hides_later(
+        &self,
+        origin: Sequence,
+        request: &v1::RepairMessagesRequest,
+    ) -> bool {
+        let is_held =
+            request.kind() == RepairKind::Redrive && self.expired_key_holders.contains(&origin);
+        origin < self.forgotten_through && !is_held
+    }
+
+    /// Returns the sequence after which the later messages are examined for a selected message without a key.
+    pub(super) fn examined_after(&self, request: &v1::RepairMessagesRequest) -> Sequence {
+        let counted = match request.kind() {
+            _ if request.repeat_later => u64::MAX,
+            RepairKind::HandBack => 0,
+            _ => COUNTED_MAX,
+        };
+        Sequence(self.finished_through.0.saturating_sub(counted)).max(self.forgotten_through)
     }
 }
 
@@ -316,14 +349,15 @@ impl Families {
         let mut all_after = snapshot.basis.last_sequence;
         for (origin, family) in &self.by_origin {
             let keys = family.ordering_keys(request);
-            let is_keyless = keys.is_empty() && request.kind() != RepairKind::Redrive;
+            let is_keyless = keys.is_empty() && relates_keyless_to_all(request);
             for key in keys {
                 earliest.entry(key).or_insert(*origin);
             }
-            if is_keyless && (request.repeat_later || family.has_lost_key()) {
+            if is_keyless && family.has_lost_key() {
                 all_after = all_after.min(snapshot.forgotten_through.max(*origin));
-            } else if snapshot.stages_set_keys || is_keyless && request.kind() != RepairKind::Resend
-            {
+            } else if is_keyless {
+                all_after = all_after.min(snapshot.examined_after(request).max(*origin));
+            } else if snapshot.stages_set_keys {
                 all_after = all_after.min(snapshot.finished_through.max(*origin));
             }
         }

@@ -26,4 +26,5 @@ mod tests;
 pub use check::check;
 pub use families::{RepairSnapshot, SentDeliveries};
 pub use node::{RepairProposer, RepairReader};
-pub use run::{manage, run};
+pub use plan::PlannedRedrive;
+pub use run::{CALL_ID_PREFIX, CompletedRepair, manage, run, run_to_end, unfinished_call};

@@ -4,9 +4,9 @@ use ordo_core::Edit;
 use ordo_storage::Body;
 
 /// Maximum number of messages in one repair command, or in one read of originals.
-pub const BATCH_MESSAGES_MAX: usize = 500;
+pub(crate) const BATCH_MESSAGES_MAX: usize = 500;
 /// Maximum total size of the originals in one repair command or one read. A single larger message is still allowed.
-pub const BATCH_BYTES_MAX: usize = 1 << 20;
+pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Wraps a message's original contents in the `Edit` with which a copy restarts its stages.
 #[must_use]
@@ -19,8 +19,7 @@ pub fn edit_of_original(original: Body) -> Edit {
 }
 
 /// Returns the combined size of a body's payload and headers.
-#[must_use]
-pub fn bytes_of(body: &Body) -> usize {
+pub(crate) fn bytes_of(body: &Body) -> usize {
     let headers = body
         .headers
         .iter()

@@ -10,7 +10,7 @@
 
 use super::copies::copy_for;
 use super::families::{Families, FamilyMember, OriginFamily, RepairSnapshot};
-use super::request::restarts_stages;
+use super::request::{relates_keyless_to_all, restarts_stages};
 use super::standing::DeliveryHistory;
 use ordo_core::{
     BodyId, DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, Sequence, Status,
@@ -18,7 +18,7 @@ use ordo_core::{
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of entries in any one list of a repair's response.
 pub(super) const LISTED_MAX: usize = 1_000;
@@ -34,6 +34,25 @@ pub(super) struct InterfaceRepairPlan {
     pub(super) withdraws_from: DestinationSet,
     /// True if messages ingested during the repair must also move behind the repaired ones.
     pub(super) moves_arrivals: bool,
+    /// True if the plan ends a key hold of one destination, and moves its parked messages.
+    pub(super) unparks_for_destination: bool,
+    /// The dead letters that the plan redrives, in order of origin.
+    pub(super) redrives: Vec<PlannedRedrive>,
+}
+
+/// The redrive of one dead letter, with its effect on the order of its key.
+#[derive(Clone, Debug)]
+pub struct PlannedRedrive {
+    /// The dead letter.
+    pub at: DeadLetterKey,
+    /// True if the message keeps its sequence.
+    pub in_place: bool,
+    /// Number of later messages of its key that were delivered, and are not repeated.
+    pub overtaken_by_key: u64,
+    /// True if later records have expired, so that `overtaken_by_key` may be too low.
+    pub is_order_unknown: bool,
+    origin: Sequence,
+    keys: BTreeSet<MessageKey>,
 }
 
 /// The planned changes for one origin and its copies.
@@ -83,6 +102,8 @@ pub(super) struct Planner<'a> {
     /// The dead letters that a redrive request selects.
     pub(super) dead_letters: BTreeSet<DeadLetterKey>,
     affected: Vec<AffectedKeys>,
+    /// The origins that are counted as out of order at any destination, in ascending order for each key.
+    overtaking: BTreeMap<MessageKey, Vec<Sequence>>,
     digest: Sha256,
     pub(super) plan: InterfaceRepairPlan,
 }
@@ -99,6 +120,7 @@ impl InterfaceRepairPlan {
             named: named_destinations(snapshot, request),
             dead_letters: selected_dead_letters(snapshot, request),
             affected: vec![AffectedKeys::default(); snapshot.config.destinations.len()],
+            overtaking: BTreeMap::new(),
             digest: Sha256::new(),
             plan: Self::default(),
         };
@@ -137,6 +159,15 @@ impl InterfaceRepairPlan {
             }
         }
         let mut plan = planner.plan;
+        for redrive in plan.redrives.iter_mut().filter(|redrive| !redrive.in_place) {
+            let lists = redrive
+                .keys
+                .iter()
+                .filter_map(|key| planner.overtaking.get(key));
+            let later = lists
+                .map(|origins| origins.len() - origins.partition_point(|at| *at <= redrive.origin));
+            redrive.overtaken_by_key = later.sum::<usize>() as u64;
+        }
         if request.selection() == RepairSelection::Missing {
             // The selected range also covers skip markers and copies that were replaced, which the receiver does not
             // need. Report only the messages that cannot be sent because their records or contents are gone.
@@ -227,12 +258,7 @@ impl Planner<'_> {
         }
         let keys = family.ordering_keys(self.request);
         let kind = self.request.kind();
-        let concerns_all = keys.is_empty()
-            && match kind {
-                RepairKind::Redrive => false,
-                RepairKind::Resend => self.request.repeat_later,
-                _ => true,
-            };
+        let concerns_all = keys.is_empty() && relates_keyless_to_all(self.request);
         let has_open_key = self.snapshot.stages_set_keys && restarts_stages(self.request)
             || kind == RepairKind::Redrive
                 && family.selected().any(|member| self.awaits_key(member));
@@ -326,16 +352,20 @@ impl Planner<'_> {
             self.repeat_delivered(&mut draft, standing, follows);
         }
         // If the records of some later messages have expired, the planner cannot tell whether they had the same key.
-        // Report the order as unknown.
+        // Report the order as unknown, and likewise if the operator must decide although some were not examined.
         let to_tail = draft.to_tail;
-        if self.mark_keys_affected(family, to_tail)
-            && origin < snapshot.forgotten_through
-            && !self.is_receiver_behind()
-        {
-            add_to_digest(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
+        if self.mark_keys_affected(family, to_tail) && !self.is_receiver_behind() {
+            let has_expired = snapshot.hides_later(origin, self.request);
+            if has_expired {
+                add_to_digest(&mut self.digest, "unknown", BodyId::of(origin), to_tail);
+            }
+            let is_unexamined = !self.request.out_of_order
+                && origin < snapshot.examined_after(self.request)
+                && family.ordering_keys(self.request).is_empty();
             for standing in &standings {
-                self.counts(standing).unknown_order +=
-                    u64::from(to_tail.contains(standing.target.number));
+                if (has_expired || is_unexamined) && to_tail.contains(standing.target.number) {
+                    self.counts(standing).unknown_order += 1;
+                }
             }
         }
         if !draft.plan.changes.is_empty() {
@@ -363,6 +393,18 @@ impl Planner<'_> {
             let what = format!("redrive {} after {events}", redrive.at.sequence.0);
             let body = BodyId::of(draft.plan.origin).edited(redrive.edits);
             add_to_digest(&mut self.digest, &what, body, awaiting);
+            let origin = draft.plan.origin;
+            let keys = family.ordering_keys(self.request);
+            self.plan.redrives.push(PlannedRedrive {
+                at: redrive.at,
+                in_place: redrive.in_place,
+                overtaken_by_key: 0,
+                is_order_unknown: !redrive.in_place
+                    && !keys.is_empty()
+                    && self.snapshot.hides_later(origin, self.request),
+                origin,
+                keys,
+            });
             draft.replaced.insert(redrive.at);
             draft.plan.changes.push(RepairChange::Redrive(redrive));
         }
@@ -451,6 +493,8 @@ impl Planner<'_> {
                     draft.plan.possibly_sent.push(copy.at);
                 }
             }
+            self.plan.unparks_for_destination |=
+                copy.place == WaitingPlace::Parked && copy.at.destination.is_some();
             let counts = self.counts(standing);
             let sequence = copy.at.sequence;
             match copy.place {
@@ -503,12 +547,15 @@ impl Planner<'_> {
             return;
         }
         let has_keyless = self.affected[usize::from(number.0)].has_keyless;
-        let is_passed = has_key || has_keyless && self.request.repeat_later;
-        if !is_passed && !draft.is_sent(standing) {
+        if !has_key && !has_keyless && !draft.is_sent(standing) {
             return;
         }
-        let what = if follows { "follows" } else { "passed" };
-        add_to_digest(&mut self.digest, what, BodyId::of(origin), only);
+        // Leave out of the digest what is only counted after a message without a key. Otherwise every delivery on the
+        // interface would make the preview stale.
+        if has_key || self.request.repeat_later || draft.is_sent(standing) {
+            let what = if follows { "follows" } else { "passed" };
+            add_to_digest(&mut self.digest, what, BodyId::of(origin), only);
+        }
         if has_key {
             self.counts(standing).overtaken_by_key += 1;
         }
@@ -524,6 +571,12 @@ impl Planner<'_> {
                 }));
             }
             _ => {
+                if let Some(key) = &standing.processed().message.key {
+                    let origins = self.overtaking.entry(key.clone()).or_default();
+                    if origins.last() != Some(&origin) {
+                        origins.push(origin);
+                    }
+                }
                 let counts = self.counts(standing);
                 count(
                     &mut counts.out_of_order,

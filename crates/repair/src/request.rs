@@ -18,6 +18,14 @@ pub(super) fn restarts_stages(request: &v1::RepairMessagesRequest) -> bool {
     request.kind() == RepairKind::Reprocess || request.from_original
 }
 
+/// Returns true if every later message counts as related to a selected message without a key. Only an operator who
+/// accepts any order for a resend or redrive is spared that, because moving a message that is in flight may double it.
+pub(super) fn relates_keyless_to_all(request: &v1::RepairMessagesRequest) -> bool {
+    !request.out_of_order
+        || request.repeat_later
+        || !matches!(request.kind(), RepairKind::Resend | RepairKind::Redrive)
+}
+
 /// Encodes a request for storage in the replicated state, without the key. The caller must already have removed the
 /// payload and headers.
 pub(super) fn encode(request: &v1::RepairMessagesRequest) -> Bytes {

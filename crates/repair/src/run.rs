@@ -2,12 +2,13 @@
 
 use crate::families::{self, Families, RepairSnapshot};
 use crate::originals::{BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, edit_of_original};
-use crate::plan::{InterfaceRepairPlan, OriginPlan};
+use crate::plan::{InterfaceRepairPlan, OriginPlan, PlannedRedrive};
 use crate::{RepairProposer, RepairReader, missing, orders, request};
 use ordo_core::{
     BodyId, Command, DestinationNumber, Edit, ManageRepair, MessageKey, Refusal, RepairChange,
     RepairMessages, RepairPart, RepairProgress, RepairStep, Reply, Sequence,
 };
+use ordo_wire::repair::check_order;
 use ordo_wire::request::edit_of;
 use ordo_wire::status::{Failure, unexpected};
 use ordo_wire::v1::{self, Reason, RepairKind};
@@ -23,6 +24,20 @@ const PLANS_MAX: usize = 8;
 /// interval during that wait.
 const ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWERS_POLL: Duration = Duration::from_millis(20);
+/// Maximum number of times that [`run_to_end`] continues a repair.
+const CONTINUATIONS_MAX: usize = 16;
+
+/// The start of the id of a repair that a leader runs within one call, for a client that knows no id and so cannot
+/// continue it.
+pub const CALL_ID_PREFIX: &str = "call-";
+
+/// The result of [`run_to_end`].
+pub struct CompletedRepair {
+    /// The plan that was executed, with the repair's progress.
+    pub response: v1::RepairMessagesResponse,
+    /// The dead letters that were redriven.
+    pub redrives: Vec<PlannedRedrive>,
+}
 
 /// The state of one `RepairMessages` call.
 struct RepairCall<'a, S, P> {
@@ -37,6 +52,8 @@ struct RepairCall<'a, S, P> {
     mends: Option<DestinationNumber>,
     /// True if the repair spans several interfaces, and so is stored in advance.
     is_stored_part: bool,
+    /// The redrives of the last plan that was made before anything was appended.
+    redrives: Vec<PlannedRedrive>,
 }
 
 /// Previews, starts or continues the repair that a request asks for. The request must have passed [`request::check`].
@@ -49,7 +66,6 @@ pub async fn run(
     operator: &impl RepairProposer,
     mut request: v1::RepairMessagesRequest,
 ) -> Result<v1::RepairMessagesResponse, Failure> {
-    let has_contents = request::has_contents(&request) && !request.finish;
     let snapshot = reader.snapshot(&request.interface, false).await?;
     if snapshot.repairs.open.abandoned.as_ref() == Some(&request.id) {
         return Err(Failure::from(&Refusal::RepairAbandoned));
@@ -58,14 +74,7 @@ pub async fn run(
         operator.change(store(snapshot.id, &request)).await?;
         return Ok(v1::RepairMessagesResponse::default());
     }
-    let contents = v1::MessageEdit {
-        payload: std::mem::take(&mut request.payload),
-        headers: std::mem::take(&mut request.headers),
-        from_original: false,
-    };
-    let edit = has_contents
-        .then(|| edit_of(&snapshot.config, contents))
-        .transpose()?;
+    let edit = take_edit(&snapshot, &mut request)?;
     let unfinished = snapshot.repairs.unfinished.as_deref();
     let continued = snapshot
         .repairs
@@ -77,37 +86,78 @@ pub async fn run(
             id: id.to_owned(),
             dry_run: request.dry_run,
             key: request.key,
-            // Do not require a continued repair to match its preview: giving up now would release the messages that the
-            // repair is meant to replace.
-            only_as_previewed: false,
+            finish: request.finish,
             ..request::decode(id, stored)?
         };
-        if request::has_contents(&request)
-            && edit.is_none()
-            && unfinished.is_some_and(|own| own.progress.messages == 0)
-        {
-            // The new contents are not stored, and only the operator's interrupted command had them. Select nothing, so
-            // that the repair ends without a change.
+        // The new contents are not stored, and only the operator's interrupted command had them. The client of an
+        // interrupted call may have been told that nothing was changed. Select nothing, so that such a repair ends
+        // without a change.
+        let is_given_up =
+            request::has_contents(&request) && edit.is_none() || id.starts_with(CALL_ID_PREFIX);
+        if is_given_up && unfinished.is_some_and(|own| own.progress.messages == 0) {
             request.sequences.clear();
         }
     } else if request.finish {
         request.sequences.clear();
     }
-    let mut repair = RepairCall {
-        reader,
-        operator,
-        is_stored_part: request.interfaces > 1,
-        request,
-        edit,
-        snapshot,
-        progress: RepairProgress::default(),
-        mends: None,
-    };
-    let response = repair.run().await?;
+    let mut repair = RepairCall::new(reader, operator, snapshot, request, edit);
+    // Do not require a continued repair to match its preview: giving up now would release the messages that the repair
+    // is meant to replace.
+    let response = repair.run(!was_known).await?;
     Ok(v1::RepairMessagesResponse {
         was_known,
         ..repair.with_progress(response)
     })
+}
+
+/// Previews a new repair of one interface, or executes all of it. The request must have passed [`request::check`].
+///
+/// # Errors
+/// As for [`run`]. After a part of the repair was appended, the reason is `REASON_OUTCOME_UNKNOWN`.
+pub async fn run_to_end(
+    reader: &impl RepairReader,
+    operator: &impl RepairProposer,
+    mut request: v1::RepairMessagesRequest,
+) -> Result<CompletedRepair, Failure> {
+    let snapshot = reader.snapshot(&request.interface, false).await?;
+    let edit = take_edit(&snapshot, &mut request)?;
+    let mut repair = RepairCall::new(reader, operator, snapshot, request, edit);
+    match repair.run_to_end().await {
+        Ok(response) => Ok(CompletedRepair {
+            response: repair.with_progress(response),
+            redrives: repair.redrives,
+        }),
+        Err(failure) if repair.progress.messages == 0 => Err(failure),
+        Err(failure) => {
+            let text = format!(
+                "{} of the messages were sent, and the leader will send the rest: {}",
+                repair.progress.messages, failure.text
+            );
+            Err(Failure::new(Reason::OutcomeUnknown, text))
+        }
+    }
+}
+
+/// Returns the id of the interface's unfinished repair, if a leader has begun it within one call.
+#[must_use]
+pub fn unfinished_call(interface: &ordo_core::Interface) -> Option<&str> {
+    let id = &interface.repairs.unfinished.as_ref()?.progress.id;
+    id.starts_with(CALL_ID_PREFIX).then_some(id)
+}
+
+/// Moves the operator's new contents out of the request, and checks them against the interface's limits.
+fn take_edit(
+    snapshot: &RepairSnapshot,
+    request: &mut v1::RepairMessagesRequest,
+) -> Result<Option<Edit>, Failure> {
+    let contents = v1::MessageEdit {
+        payload: std::mem::take(&mut request.payload),
+        headers: std::mem::take(&mut request.headers),
+        from_original: false,
+    };
+    (request::has_contents(request) && !request.finish)
+        .then(|| edit_of(&snapshot.config, contents))
+        .transpose()
 }
 
 /// Builds the `ManageRepair` command for a step of a repair that changes no message.
@@ -124,8 +174,49 @@ fn store(interface: ordo_core::InterfaceId, request: &v1::RepairMessagesRequest)
     manage(interface, step)
 }
 
-impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
-    async fn run(&mut self) -> Result<v1::RepairMessagesResponse, Failure> {
+impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
+    fn new(
+        reader: &'a S,
+        operator: &'a P,
+        snapshot: RepairSnapshot,
+        request: v1::RepairMessagesRequest,
+        edit: Option<Edit>,
+    ) -> Self {
+        Self {
+            reader,
+            operator,
+            is_stored_part: request.interfaces > 1,
+            request,
+            edit,
+            snapshot,
+            progress: RepairProgress::default(),
+            mends: None,
+            redrives: Vec::new(),
+        }
+    }
+
+    /// Continues until the repair is finished. Returns the plan with which it began.
+    async fn run_to_end(&mut self) -> Result<v1::RepairMessagesResponse, Failure> {
+        let mut planned = v1::RepairMessagesResponse::default();
+        for _ in 0..CONTINUATIONS_MAX {
+            let is_first = self.progress.messages == 0;
+            let response = self.run(true).await?;
+            let is_over = response.is_finished || self.request.dry_run;
+            if is_first {
+                planned = response;
+            }
+            if is_over {
+                return Ok(planned);
+            }
+            self.refresh().await?;
+        }
+        let text = "the messages keep changing; hold delivery, and try again";
+        Err(Failure::new(Reason::Stale, text))
+    }
+
+    /// Plans and proposes until the repair is finished or the call's time is over. A repair that `is_new` must match
+    /// the preview that its request confirms.
+    async fn run(&mut self, is_new: bool) -> Result<v1::RepairMessagesResponse, Failure> {
         let mut response = v1::RepairMessagesResponse::default();
         let mut planned_after = None;
         let mut unmended = None;
@@ -173,18 +264,19 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
                 }
                 mended => mended?,
             };
-            let is_stale = self.request.only_as_previewed
-                && self.progress.messages == 0
-                && plan.response.preview != self.request.preview;
+            let mut refusal = None;
+            if self.progress.messages == 0 {
+                refusal = self.check_consent(&plan.response, is_new).err();
+                self.redrives = std::mem::take(&mut plan.redrives);
+            }
             if *planned_after.get_or_insert(self.progress.messages) == self.progress.messages {
                 response = std::mem::take(&mut plan.response);
             }
             if !has_begun {
                 self.check_start(&plan)?;
             }
-            if is_stale && !self.request.dry_run {
-                let text = self.give_up_stale(has_begun).await?;
-                return Err(Failure::new(Reason::Stale, text));
+            if let Some(refusal) = refusal {
+                return Err(self.back_out(refusal, has_begun).await?);
             }
             response.is_finished = plan.origins.is_empty()
                 && self.snapshot.repairs.current().is_none()
@@ -210,9 +302,30 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
         Ok(response)
     }
 
-    /// Backs out of a repair whose messages have changed since the preview, so that the interface can resume. Returns
-    /// the error text that tells the operator what to do.
-    async fn give_up_stale(&mut self, has_begun: bool) -> Result<&'static str, Failure> {
+    /// Refuses a plan to which the operator has not agreed: it differs from the preview, or breaks the order of a key.
+    /// A dry run shows either, and an operator who finishes another's repair has no options with which to answer.
+    fn check_consent(
+        &self,
+        plan: &v1::RepairMessagesResponse,
+        is_new: bool,
+    ) -> Result<(), Failure> {
+        let request = &self.request;
+        if request.dry_run || request.finish {
+            return Ok(());
+        }
+        if is_new && request.only_as_previewed && plan.preview != request.preview {
+            let text = "the messages have changed since the dry run, so nothing was appended; repeat the dry run";
+            return Err(Failure::new(Reason::Stale, text));
+        }
+        if request.accepts_disorder() {
+            return Ok(());
+        }
+        check_order(plan.destinations.iter(), request.repeat_later)
+    }
+
+    /// Backs out of a refused repair that has appended nothing, so that the interface can resume. Returns the error
+    /// that tells the operator what to do.
+    async fn back_out(&mut self, refusal: Failure, has_begun: bool) -> Result<Failure, Failure> {
         if !self.is_stored_part {
             if has_begun {
                 self.mends = None;
@@ -221,9 +334,7 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
                 };
                 self.propose(end, Vec::new()).await?;
             }
-            return Ok(
-                "the messages have changed since the dry run, so nothing was appended; repeat the dry run",
-            );
+            return Ok(refusal);
         }
         // Other interfaces may already be repaired, so keep the repair stored on this interface. The status then shows
         // the repair even if the caller is gone.
@@ -236,15 +347,23 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
             store(self.snapshot.id, &self.request)
         };
         self.operator.change(command).await?;
-        Ok(
-            "the messages have changed since the dry run, so nothing was appended here and the repair stays unfinished; \
-            `ordo resend --finish --dry-run` shows what it would do now",
-        )
+        let text = "the messages have changed since they were planned, so nothing was appended here and the repair stays \
+                    unfinished; `ordo resend --finish --dry-run` shows what it would do now";
+        Ok(Failure::new(Reason::Stale, text))
     }
 
     async fn plan(&self) -> Result<InterfaceRepairPlan, Failure> {
         let families = Families::read(self.reader, &self.snapshot, &self.request).await?;
-        Ok(InterfaceRepairPlan::new(&self.snapshot, &self.request, &families).await)
+        let mut plan = InterfaceRepairPlan::new(&self.snapshot, &self.request, &families).await;
+        for (counts, target) in plan
+            .response
+            .destinations
+            .iter_mut()
+            .zip(&self.snapshot.targets)
+        {
+            counts.name.clone_from(&target.name);
+        }
+        Ok(plan)
     }
 
     async fn refresh(&mut self) -> Result<(), Failure> {
@@ -270,6 +389,14 @@ impl<S: RepairReader, P: RepairProposer> RepairCall<'_, S, P> {
                 self.snapshot.name
             );
             return Err(Failure::field("interface", text));
+        }
+        if self.request.from_original
+            && plan.unparks_for_destination
+            && !self.snapshot.config.hold_key
+        {
+            let text = "edit.from_original needs hold_key on the interface: if the original failed in a stage, the later \
+                        messages of its key would overtake it";
+            return Err(Failure::field("edit.from_original", text));
         }
         let count = plan
             .origins

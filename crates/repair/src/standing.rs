@@ -490,7 +490,9 @@ impl<'a> DeliveryHistory<'a> {
         let is_named = request.selection() == RepairSelection::Named;
         let (source, warning) = match request.kind() {
             RepairKind::Resend if is_named => {
-                let named = self.last_selected_delivery()?;
+                let delivered = self.last_selected_delivery();
+                let named =
+                    delivered.or_else(|reason| self.selected_before_added().ok_or(reason))?;
                 (
                     self.kept(named)?,
                     self.withdrawal_reason()
@@ -580,6 +582,7 @@ impl<'a> DeliveryHistory<'a> {
             return None;
         }
         let approval = match request.kind() {
+            _ if request.without_final_rejections => Err(RepairReason::FinallyRejected),
             RepairKind::Resend | RepairKind::Edit if self.newest.is_rejected_in_stage() => {
                 Err(RepairReason::RejectedInStage)
             }
@@ -636,6 +639,19 @@ impl<'a> DeliveryHistory<'a> {
     fn last_selected_delivery(&self) -> Result<&'a FamilyMember, RepairReason> {
         let last = self.delivered.iter().rfind(|member| member.is_selected);
         last.copied().ok_or(RepairReason::NotDelivered)
+    }
+
+    /// Returns the last selected version that was released for all destinations before this one was added.
+    fn selected_before_added(&self) -> Option<&'a FamilyMember> {
+        self.family.selected().rfind(|member| {
+            let then = self
+                .target
+                .state
+                .number_at(member.message.sequence, self.target.number);
+            then.is_none()
+                && member.status == Status::Ready
+                && member.destinations == DestinationSet::ALL
+        })
     }
 
     fn check_contents(&self, request: &v1::RepairMessagesRequest) -> Result<(), RepairReason> {

@@ -46,6 +46,7 @@ fn snapshot(forgotten_through: u64) -> RepairSnapshot {
         finished_through: Sequence(3),
         forgotten_through: Sequence(forgotten_through),
         has_held_keys: false,
+        expired_key_holders: Default::default(),
         backlog: 0,
         targets: vec![DestinationSnapshot {
             number: DestinationNumber(0),

@@ -21,6 +21,7 @@ pub mod order;
 pub mod phrases;
 pub mod preset;
 pub mod reason_id;
+pub mod repair;
 pub mod request;
 pub mod shape;
 pub mod status;

@@ -143,6 +143,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::Quarantined
         | Reason::Held
         | Reason::NotHeld
+        | Reason::OutOfOrder
         | Reason::Acknowledged
         | Reason::LastAdmin
         | Reason::Restored

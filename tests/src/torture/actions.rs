@@ -137,7 +137,10 @@ impl Desk<'_> {
                 let line = format!("dlq {verb} --prefix {prefix} {}", flag(dry_run));
                 site.json(&line).await?
             };
-            let changed = outcome["total"]["changed"].as_u64();
+            // The command line reports a redrive as a repair.
+            let steps = outcome["steps"].as_array();
+            let sent = steps.map(|all| all.iter().filter_map(|it| it["messages"].as_u64()).sum());
+            let changed = outcome["total"]["changed"].as_u64().or(sent);
             changed.with_context(|| outcome.to_string())
         };
         let before = self.open_dead_letters().await?;

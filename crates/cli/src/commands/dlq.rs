@@ -4,9 +4,7 @@ mod across;
 mod discard;
 mod export;
 mod filter;
-pub mod in_order;
-mod originals;
-mod redrive;
+pub mod redrive;
 
 use anyhow::Result;
 use clap::ArgGroup;
@@ -18,6 +16,7 @@ use self::filter::{
 };
 use super::edit::Edit;
 use super::needs_reader;
+use super::planned::OrderArgs;
 use crate::args::Global;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::output::{self, Output};
@@ -87,22 +86,20 @@ pub struct Redrive {
     #[command(flatten)]
     selection: DeadLetterSelectionArgs,
     /// Fail instead of redriving at the tail.
-    #[arg(long, requires = "sequence", conflicts_with = "dry_run", conflicts_with_all = BULK_OPTIONS)]
+    #[arg(long, requires = "sequence", conflicts_with_all = ["dry_run", "plan_id"], conflicts_with_all = BULK_OPTIONS)]
     in_place_only: bool,
-    /// Begin again at the first stage, with the payload and headers as they were ingested. A filter may then select at
-    /// most 10,000 dead letters. Needs --keep-original on an interface whose stages replace payloads.
-    #[arg(long, conflicts_with = "limit")]
-    from_original: bool,
-    /// Keep the order of each key: move its later waiting messages behind the redriven one, and send its later delivered
-    /// ones again. The output is then that of `ordo resend`.
+    /// Begin again at the first stage, with the payload and headers as they were ingested. Needs --keep-original on an
+    /// interface whose stages replace payloads.
     #[arg(long)]
-    repeat_later: bool,
-    /// Show how the redrive would affect message order, without changing anything.
+    from_original: bool,
+    #[command(flatten)]
+    order: OrderArgs,
+    /// Show what would be sent, and how that affects the order, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// With an interface's name: maximum number of dead letters to redrive, oldest first. Default and
-    /// maximum: 10,000.
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000), conflicts_with = "sequence")]
+    /// With an interface's name: maximum number of dead letters to redrive, oldest first. Without it, the command
+    /// fails if more than 200,000 match.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=200_000), conflicts_with = "sequence")]
     limit: Option<u32>,
     /// Confirm that --all without an interface's name selects all interfaces. Not needed with --group or --dry-run.
     #[arg(long)]
@@ -116,14 +113,12 @@ pub struct EditArgs {
     name: DeadLetterIdArgs,
     /// Act only if the message is still at this turn, as shown by `ordo dlq show`.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    #[arg(conflicts_with_all = ["repeat_later", "set_key", "dry_run", "plan_id"])]
+    #[arg(conflicts_with_all = ["set_key", "dry_run", "plan_id"])]
     turn: Option<u32>,
     #[command(flatten)]
     edit: Edit,
-    /// Keep the order of each key: move its later waiting messages behind the redriven one, and send its later delivered
-    /// ones again. The output is then that of `ordo resend`.
-    #[arg(long)]
-    repeat_later: bool,
+    #[command(flatten)]
+    order: OrderArgs,
     /// Show what would be sent, without changing anything.
     #[arg(long)]
     dry_run: bool,

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::Admin;
 use ordo_client::proto::{Header, MessageEdit, Order};
-use ordo_operations::dead_letters::from_original;
+use ordo_operations::dead_letters::{from_original, where_edit_resumes};
 use ordo_wire::order::items_in;
 use prost::Message as _;
 
@@ -59,7 +59,10 @@ impl Edit {
         if found.withheld {
             return Err(needs_reader("editing a message"));
         }
-        self.apply_to(found.payload, found.headers)
+        let stages_left = found.dead_letter.unwrap_or_default().stages_left;
+        let edit = self.apply_to(found.payload, found.headers)?;
+        crate::output::note(&where_edit_resumes(&stages_left));
+        Ok(edit)
     }
 
     /// Applies the edit to `payload` and `headers`, and returns the new contents.

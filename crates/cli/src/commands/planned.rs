@@ -7,9 +7,9 @@ use std::pin::pin;
 use anyhow::{Result, anyhow, bail, ensure};
 use ordo_cli_support::shutdown::Signals;
 use ordo_client::proto::{RepairKind, RepairReason, RepairSelection};
-use ordo_client::{Admin, Reason};
+use ordo_client::{Admin, CallError, Reason};
 use ordo_operations::refused;
-use ordo_operations::resend::{RepairPlan, Report};
+use ordo_operations::resend::{OrderChoice, RepairOptions, RepairPlan, Report};
 use ordo_wire::status::Failure;
 use ordo_wire::units::counted;
 use serde_json::json;
@@ -20,6 +20,37 @@ use crate::output::{self, Output};
 
 /// Maximum number of plan steps in text output. JSON output has all steps.
 const STEPS_SHOWN_MAX: usize = 20;
+
+// The options that decide about later messages, for every command that sends messages again.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub struct OrderArgs {
+    /// If later messages of the same keys were delivered, send them again afterward, so that the receiver ends in the
+    /// right state. After a message without a key, those are all later ones.
+    #[arg(long, global = true)]
+    repeat_later: bool,
+    /// Send although later messages of the same keys were delivered. A canceled order can come back that way. Without
+    /// this or --repeat-later, the command then changes nothing and fails with status 4.
+    #[arg(long, global = true)]
+    out_of_order: bool,
+}
+
+impl OrderArgs {
+    /// Returns the options of a repair of this kind, which confirms `plan` if that is given.
+    pub fn repair(self, kind: RepairKind, plan: &ExpectedPlan) -> RepairOptions {
+        RepairOptions {
+            order: self.choice(),
+            plan_id: plan.id(),
+            ..kind.into()
+        }
+    }
+
+    pub const fn choice(self) -> OrderChoice {
+        OrderChoice {
+            repeat_later: self.repeat_later,
+            out_of_order: self.out_of_order,
+        }
+    }
+}
 
 /// Returns true if standard input and standard error are terminals, so that the user can answer a prompt.
 pub fn is_interactive() -> bool {
@@ -32,12 +63,17 @@ pub fn warn(risks: &[String]) {
     }
 }
 
-/// Prints the risks and, on a terminal, asks whether to proceed. Command forms that the manual shows without a
-/// prompt call only [`warn`], because a prompt would block scripts that are started from a terminal.
-pub async fn confirm(risks: &[String]) -> Result<()> {
+/// Prints the risks and has the operator accept them: on a terminal at a prompt, and otherwise by repeating the command
+/// with `plan_id`.
+pub async fn confirm(risks: &[String], plan_id: &str) -> Result<()> {
     warn(risks);
-    if risks.is_empty() || !is_interactive() {
+    if risks.is_empty() {
         return Ok(());
+    }
+    if !is_interactive() {
+        bail!(ConflictError(format!(
+            "nothing was sent; to accept this, repeat the command with --plan-id {plan_id}"
+        )));
     }
     eprint!("Send anyway? [y/N] ");
     let answer = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?;
@@ -48,7 +84,7 @@ pub async fn confirm(risks: &[String]) -> Result<()> {
         .to_lowercase();
     ensure!(
         answer == "y" || answer == "yes",
-        "not confirmed, so nothing was sent; --repeat-later keeps later messages behind these"
+        "not confirmed, so nothing was sent"
     );
     Ok(())
 }
@@ -58,7 +94,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
     let finishes = kind == RepairKind::Unspecified;
     let is_unseen = !dry_run && plan.repair.plan_id.is_none();
     let not_kept = plan.left_out(|reason| reason == RepairReason::NotKept);
-    // Like a plain redrive, a redrive by filter succeeds if no dead letter matches.
+    // A redrive by filter succeeds if no dead letter matches.
     let may_be_empty = finishes || kind == RepairKind::Redrive && plan.parts.is_empty();
     let has_nothing = plan.interfaces_left() == 0 && plan.appended_before() == 0 && !may_be_empty;
     if has_nothing
@@ -81,6 +117,10 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         };
         bail!(NotFoundError(text.to_owned()));
     }
+    if !dry_run && let Err(error) = plan.check_order(!is_unseen) {
+        warn(&plan.risks());
+        return Err(error.into());
+    }
     let may_prompt = kind == RepairKind::Redrive
         || kind == RepairKind::Reprocess && plan.repair.edit.is_some()
         || !plan.repair.key.is_empty()
@@ -88,17 +128,9 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
             .parts
             .iter()
             .any(|part| part.request.selection() == RepairSelection::Differing);
-    if is_unseen && may_prompt && is_interactive() {
-        let mut risks = plan.risks();
-        risks.extend(plan.keyless_redrives());
-        confirm(&risks).await?;
-    } else if is_unseen && kind == RepairKind::Redrive && !plan.risks().is_empty() {
-        // Refuse a risky redrive that was not confirmed. `ordo resend` only warns, as the manual says.
-        warn(&plan.risks());
-        bail!(ConflictError(format!(
-            "nothing was sent; to accept this, repeat the command with --plan-id {}",
-            plan.id
-        )));
+    // In a script, `ordo resend` only warns of the other risks, as the manual says.
+    if is_unseen && (may_prompt && is_interactive() || kind == RepairKind::Redrive) {
+        confirm(&plan.risks(), &plan.id).await?;
     }
     let executed = if dry_run {
         Ok(())
@@ -124,10 +156,7 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
     let printed = output.done(&text, &object);
     executed?;
     if dry_run && !may_be_empty {
-        if !plan.repair.repeat_later && plan.total(|counts| counts.out_of_order) > 0 {
-            output::note("to send the later messages again too, add --repeat-later");
-        }
-        ExpectedPlan::offer(output, &plan.id);
+        offer(output, &plan.id, plan.check_order(true));
     } else if not_kept > 0 && is_unseen {
         let text = format!(
             "not sent, because no longer kept: {} (setting: keep_payload)",
@@ -136,6 +165,14 @@ pub async fn run(admin: &Admin, output: Output, mut plan: RepairPlan, dry_run: b
         bail!(refused(Failure::new(Reason::Trimmed, text)));
     }
     printed
+}
+
+/// Ends a dry run with the option that confirms it, or with the refusal that the real command would meet.
+pub fn offer(output: Output, plan_id: &str, order: Result<(), CallError>) {
+    match order {
+        Ok(()) => ExpectedPlan::offer(output, plan_id),
+        Err(error) => output::note(&format!("without --dry-run, this fails with: {error}")),
+    }
 }
 
 /// Executes the plan. After a first signal, finishes the interfaces that are already in progress, so that none is left
@@ -170,7 +207,7 @@ async fn execute(admin: &Admin, plan: &mut RepairPlan) -> Result<()> {
     let left = plan.interfaces_left() as u64;
     let is_stale = result
         .as_ref()
-        .is_err_and(|error| error.refusal().reason == Reason::Stale);
+        .is_err_and(|error| matches!(error.refusal().reason, Reason::Stale | Reason::OutOfOrder));
     if left > 0 && !is_stale {
         output::note(&format!(
             "not finished: {}. Keep their deliveries held; to continue, {to_continue}",

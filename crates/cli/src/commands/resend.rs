@@ -6,16 +6,12 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::proto::{
     Header, MessageEdit, MessagePart, ReadMessageRequest, RepairKind, RepairReason,
-    ResendMessagesRequest,
 };
 use ordo_client::{Admin, Reason};
-use ordo_operations::ORDER_UNKNOWN;
 use ordo_operations::browse::MessageListFilter;
 use ordo_operations::resend::{
-    PlainResend, RepairOptions, RepairPlan, SelectedSequences, last_edited_for, newest_version,
-    time_range_of,
+    RepairOptions, RepairPlan, SelectedSequences, last_edited_for, newest_version, time_range_of,
 };
-use serde_json::json;
 
 use crate::args::{self, Global};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
@@ -24,14 +20,14 @@ use crate::commands::{edit, needs_reader, planned};
 use crate::exit::{NotFoundError, UsageError};
 use crate::output::Output;
 use crate::values;
-use crate::views::overtaken;
 
 /// Maximum number of sequences in a `FROM THROUGH` range.
 const RANGE_MAX: u64 = 10_000;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The messages get new sequences at the tail, in their original order. A message can be resent \
+    after_help = "The messages get new sequences at the tail, in their original order, and the waiting messages \
+                  of their keys move behind them. A message can be resent \
                   only while its payload is kept; see `ordo interface update --keep-payload`.\n\n\
                   Give either sequences, or filters as in `ordo message list`. Filters leave out what an operator has \
                   withdrawn or replaced, and without `--outcome rejected` what is finally rejected. \
@@ -59,10 +55,8 @@ pub struct Args {
     /// interface whose stages replace payloads.
     #[arg(long, requires = "destination")]
     reprocess: bool,
-    /// Also send the later delivered messages of each affected key again, so that the receiver ends in the right state.
-    /// After a message without a key, those are all later ones.
-    #[arg(long)]
-    repeat_later: bool,
+    #[command(flatten)]
+    order: planned::OrderArgs,
     /// Edit one delivered or finally rejected message: send it with the payload in this file, or - for standard input. It passes no stage.
     /// Needs the role reader. With --reprocess, it takes the place of the original and passes all stages.
     #[arg(
@@ -88,7 +82,7 @@ pub struct Args {
     #[arg(long, value_name = "KEY", value_parser = values::key, requires = "first", conflicts_with = "through")]
     set_key: Option<Bytes>,
     /// Complete the interrupted repairs of the interface, of those with the prefix, or of any.
-    #[arg(long, conflicts_with_all = ["first", "destination", "repeat_later", "plan_id"])]
+    #[arg(long, conflicts_with_all = ["first", "destination", "repeat_later", "out_of_order", "plan_id"])]
     finish: bool,
     /// Send a receiver that is behind the messages that it has lost, move all waiting ones behind them, and end its hold.
     /// For one destination of the interface, of those with the prefix, or of any.
@@ -126,23 +120,15 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             "with --reprocess, --set-header and --set-key need --payload".to_owned()
         ));
     }
-    let is_planned = is_edit
-        || args.reprocess
-        || args.repeat_later
-        || args.dry_run
-        || args.plan.is_given()
-        || args.destination.len() > 1;
+    let kind = if args.reprocess {
+        RepairKind::Reprocess
+    } else {
+        RepairKind::Resend
+    };
     let mut repair = RepairOptions {
-        kind: if args.reprocess {
-            RepairKind::Reprocess
-        } else {
-            RepairKind::Resend
-        },
         destinations: args.destination.clone(),
-        repeat_later: args.repeat_later,
-        edit: None,
         key: args.set_key.clone().unwrap_or_default().into(),
-        plan_id: args.plan.id(),
+        ..args.order.repair(kind, &args.plan)
     };
     let mut filter = MessageListFilter {
         interface: interface.clone(),
@@ -150,27 +136,6 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         ..args.filters.filter()?
     };
     let has_filters = args.filters != Filters::default();
-    if let Some(first) = args.first
-        && !is_planned
-        && !has_filters
-    {
-        let through = args.through.unwrap_or(first);
-        let destination = args.destination.first().map_or("default", String::as_str);
-        let sequences = (first..=through).take(RANGE_MAX as usize).collect();
-        let plain = PlainResend::of(&admin, &interface, sequences, destination).await;
-        // Use the plain resend unless the operator names a single message that got a final rejection, which only a
-        // repair can send. A range leaves such messages out, because it may include them by accident.
-        if first != through || plain.left_out.is_none() {
-            let request = ResendMessagesRequest {
-                interface,
-                destination: destination.to_owned(),
-                from_sequence: first,
-                through_sequence: through,
-                sequences: Vec::new(),
-            };
-            return resend_range(&admin, output, request, plain).await;
-        }
-    }
     args.expected.check(&admin, &interface).await?;
     let plan = match (args.first, has_filters) {
         (None, false) if args.missing => {
@@ -201,6 +166,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             if repair.destinations.is_empty() {
                 repair.destinations.push("default".to_owned());
             }
+            repair.without_final_rejections = kind == RepairKind::Resend && first != through;
             if is_edit {
                 if !args.reprocess {
                     repair.kind = RepairKind::Edit;
@@ -298,70 +264,4 @@ async fn build_edit(
         from_original: false,
     };
     edit.apply_to(current.payload, current.headers)
-}
-
-/// Resends a range of sequences with a single `ResendMessages` call.
-async fn resend_range(
-    admin: &Admin,
-    output: Output,
-    request: ResendMessagesRequest,
-    plain: PlainResend,
-) -> Result<()> {
-    let ResendMessagesRequest {
-        interface,
-        destination,
-        from_sequence: from,
-        through_sequence: through,
-        ..
-    } = request.clone();
-    let mut warnings = plain.plan.risks_without_moves();
-    warnings.extend(plain.plan.outdated());
-    warnings.extend(plain.left_out.clone());
-    let answer = admin.resend_messages(request).await?;
-    let first = answer.first_sequence;
-    let mut sentence = match answer.messages {
-        0 => {
-            if let Some(left_out) = &plain.left_out {
-                crate::output::note(left_out);
-            }
-            bail!(NotFoundError(format!(
-                "{interface}: no message in this range was delivered to {destination}; nothing was resent"
-            )))
-        }
-        1 => format!("{interface}: resending 1 message to {destination} as #{first}"),
-        count => format!(
-            "{interface}: resending {count} messages to {destination} in order, as #{first} to #{}",
-            first + count - 1
-        ),
-    };
-    let left_out = (through.saturating_sub(from) + 1).saturating_sub(answer.messages);
-    if left_out > 0 {
-        sentence.push_str(&format!(
-            "\n{left_out} sequences were left out because they were not delivered to {destination}"
-        ));
-    }
-    if answer.overtaken_by_key > 0 {
-        sentence.push_str(&format!("\n{}", overtaken(answer.overtaken_by_key)));
-    }
-    if answer.is_order_unknown {
-        warnings.push(ORDER_UNKNOWN.to_owned());
-    }
-    warnings.sort_unstable();
-    warnings.dedup();
-    sentence.extend(
-        warnings
-            .iter()
-            .map(|warning| format!("\nwarning: {warning}")),
-    );
-    let object = json!({
-        "interface": interface,
-        "destination": destination,
-        "first_sequence": first,
-        "messages": answer.messages,
-        "left_out": left_out,
-        "warnings": warnings,
-        "overtaken_by_key": answer.overtaken_by_key,
-        "is_order_unknown": answer.is_order_unknown,
-    });
-    output.done(&sentence, &object)
 }

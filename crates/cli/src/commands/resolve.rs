@@ -6,12 +6,13 @@ mod message;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use ordo_client::proto;
+use ordo_client::proto::{self, RepairKind};
+use ordo_operations::resend::RepairOptions;
 
 use self::key::{held_generation, held_key, resolve_key};
 use self::message::BlockingMessage;
-use super::dlq::in_order::OrderedRedriveOptions;
 use super::edit::Edit;
+use super::planned::OrderArgs;
 use crate::args::Global;
 use crate::commands::expected::ExpectedInstance;
 use crate::exit::UsageError;
@@ -44,10 +45,8 @@ pub struct Args {
     /// Without --key, this alone identifies the hold, and the role reader is not needed to retry or skip.
     #[arg(long, global = true)]
     generation: Option<u64>,
-    /// To retry or edit a held key: also send the later delivered messages of the key again. The output is then that of
-    /// `ordo resend`, as with --dry-run and --plan-id.
-    #[arg(long, global = true)]
-    repeat_later: bool,
+    #[command(flatten)]
+    order: OrderArgs,
     #[command(flatten)]
     bulk: bulk::BulkResolveArgs,
     #[command(flatten)]
@@ -74,6 +73,12 @@ pub enum Decision {
     Bypass,
 }
 
+/// The options for a decision that runs as a repair: the retry or edit of a held key, or an edit that sets a key.
+struct RedriveOptions {
+    repair: RepairOptions,
+    dry_run: bool,
+}
+
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let output = Output::new(global.output);
@@ -91,21 +96,17 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     };
     let is_repair_of_message = !args.bulk.is_given() && args.sequence.is_some() && key.is_some();
     if !(is_of_one_key || is_repair_of_message) || matches!(args.decision, Decision::Skip) {
-        if args.repeat_later {
-            bail!(UsageError(
-                "--repeat-later is for the retry or edit of one held key, or an edit with --set-key".to_owned()
-            ));
-        }
         if args.bulk.is_given() || args.bulk.dry_run {
             return bulk::run(&admin, output, args).await;
         }
         args.bulk.plan.forbid()?;
     }
-    let in_order = OrderedRedriveOptions {
-        repeat_later: args.repeat_later,
+    let redrive = RedriveOptions {
+        repair: RepairOptions {
+            key: key.unwrap_or_default().into(),
+            ..args.order.repair(RepairKind::Redrive, &args.bulk.plan)
+        },
         dry_run: args.bulk.dry_run,
-        plan: &args.bulk.plan,
-        key,
     };
     let Args {
         interface,
@@ -126,7 +127,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         }
         _ => expected.pin(&admin, &interface, false).await?,
     };
-    if in_order.is_repair() {
+    if is_of_one_key || is_repair_of_message {
         expected.check(&admin, &interface).await?;
     }
     match (sequence, key) {
@@ -137,17 +138,17 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 destination: destination.unwrap_or_default(),
                 turn,
             };
-            message.resolve(&admin, output, decision, in_order).await
+            message.resolve(&admin, output, decision, redrive).await
         }
         (None, Some(key)) if turn.is_none() => {
             let destination = destination.as_deref();
             let held =
                 held_key(&admin, &interface, &key, destination, generation.is_some()).await?;
-            resolve_key(&admin, output, held, generation, decision, in_order).await
+            resolve_key(&admin, output, held, generation, decision, redrive).await
         }
         (None, None) if turn.is_none() && generation.is_some() => {
             let held = held_generation(&admin, &interface, generation, destination).await?;
-            resolve_key(&admin, output, held, generation, decision, in_order).await
+            resolve_key(&admin, output, held, generation, decision, redrive).await
         }
         _ => Err(UsageError(
             "specify either a sequence (optionally with --turn), or --key, --generation or both"
@@ -284,9 +285,9 @@ mod tests {
             key_sentence("RAD", &held, decision, &answer)
         };
         assert_eq!(
-            describe(proto::Decision::Retry, 12),
-            "RAD: key 4711 is no longer held: #17 is being retried; 12 messages were requeued at the tail in \
-             order, as #101 to #112"
+            describe(proto::Decision::Skip, 12),
+            "RAD: key 4711 is no longer held: #17 was skipped; 12 messages were requeued at the tail in order, as \
+             #101 to #112"
         );
         assert!(
             describe(proto::Decision::Skip, 0)

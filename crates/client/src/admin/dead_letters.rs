@@ -95,7 +95,8 @@ impl Admin {
     }
 
     /// Redrives a dead letter under its old sequence (in place) if possible. Otherwise the message is appended at the
-    /// tail, unless `in_place_only` is set.
+    /// tail, unless `in_place_only` is set. That is refused if later messages of its key were delivered;
+    /// [`Admin::redrive_dead_letter_with`] takes the options that decide about them.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -111,8 +112,7 @@ impl Admin {
             sequence,
             destination: destination.to_owned(),
             in_place_only,
-            edit: None,
-            turn: 0,
+            ..RedriveDeadLetterRequest::default()
         })
         .await
     }
@@ -131,7 +131,7 @@ impl Admin {
     }
 
     /// Redrives the dead letters that match a filter. Unreleased messages keep their sequences, and released ones are
-    /// appended at the tail as one block, in their old order. With `dry_run` nothing changes, and the response says
+    /// appended at the tail in their old order. With `dry_run` nothing changes, and the response says
     /// what would be done.
     ///
     /// # Errors

@@ -96,15 +96,23 @@ impl InterfaceContext<'_> {
                 break;
             }
             let has_key = slot.key().is_some();
+            let is_repeat = !slot.repeats_for().is_empty();
             if self.take_steps(1) == 0 {
                 break;
             }
-            let is_needless = has_key && self.unlink_repeat(next);
+            let needless = if is_repeat {
+                self.unlink_repeat(next)
+            } else {
+                None
+            };
             if has_key && !self.release_keyed(next) {
                 break;
             }
-            if is_needless {
-                self.drop_repeat(next);
+            if let Some(reason) = needless {
+                self.drop_repeat(next, reason);
+            }
+            if next <= self.interface.repairs.repeats.through {
+                self.note_release_before_repeats(next);
             }
             self.count_release(next);
             self.interface.watermark = next;

@@ -65,8 +65,8 @@ impl CommandContext<'_> {
         context.as_one_block(|context| {
             let mut counted = Sequence::ZERO;
             let mut runs_stages = false;
-            // Link repeats (delivered messages that are sent again) to the redrives that they follow only in the
-            // repair's first batch of changes. A later command does not know what the earlier commands have redriven.
+            // Below feature level 10, link repeats (delivered messages that are sent again) to the redrives that they
+            // follow, but only in the first batch of changes. A later command does not know the earlier redrives.
             let is_first =
                 context.level >= FeatureLevel::CONDITIONAL_REPEATS && progress.messages == 0;
             let mut redrives = RedrivesByKey::default();
@@ -82,7 +82,9 @@ impl CommandContext<'_> {
                     // The earlier changes cannot be rolled back, so the interface is quarantined.
                     return context.mark_broken(DEAD_LETTERS_ARE_COUNTED);
                 }
-                if is_first {
+                if context.level >= FeatureLevel::ROUTED_REPEATS {
+                    context.mark_repeat(appended);
+                } else if is_first {
                     context.link_repeat(appended, &mut redrives);
                 }
                 let Some((sequence, destinations)) = selected else {

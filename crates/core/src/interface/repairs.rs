@@ -2,7 +2,9 @@
 
 use super::{Destination, GiveUpCause, Interface, OperatorHold, Status};
 use crate::command::RepairBasis;
-use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, Sequence, WallTime};
+use crate::ids::{
+    BodyId, DeadLetterKey, DestinationNumber, DestinationSet, MessageKey, Sequence, WallTime,
+};
 use crate::level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +15,8 @@ pub const REPAIR_HOLD_REASON: &str = "unfinished repair";
 /// The reason in a message's history when apply cancels a repair's resend, because the redrive that the resend was
 /// meant to follow has failed again.
 pub const NEEDLESS_REPEAT: &str = "the redrive that it was to follow has failed again";
+/// The same reason from feature level 10 on, where it also covers copies that were filtered or routed elsewhere.
+pub const UNREACHED_REPEAT: &str = "no message that it was to follow goes to its destination";
 
 /// The repairs of an interface. Since feature level 6.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +41,18 @@ pub struct Repairs {
     /// and stored in the row's extension.
     #[serde(skip)]
     pub open: OpenRepairs,
+    /// What decides whether the unreleased repeats are needed. Since feature level 10.
+    #[serde(skip)]
+    pub repeats: PendingRepeats,
+}
+
+/// Where the copies have gone that were released ahead of a repair's unreleased repeats.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingRepeats {
+    /// The last unreleased repeat; 0 if there is none.
+    pub through: Sequence,
+    /// The destinations of those copies by their keys. Those under `None` count for every key.
+    pub reached: BTreeMap<Option<MessageKey>, DestinationSet>,
 }
 
 /// The state of repairs before they begin to append copies and after they have finished appending.
@@ -143,6 +159,10 @@ impl Repairs {
             stored: None,
             check: None,
             abandoned: None,
+        },
+        repeats: PendingRepeats {
+            through: Sequence::ZERO,
+            reached: BTreeMap::new(),
         },
     };
 

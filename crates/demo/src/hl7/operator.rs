@@ -119,7 +119,7 @@ impl OnCallOperator<'_> {
             generation: held.generation,
             decision: Decision::Edit.into(),
             edit: Some(edit),
-            destination: String::new(),
+            ..ResolveKeyRequest::default()
         };
         let answer = self.admin.resolve_key(request).await?;
         let first = answer.first_sequence;

@@ -55,11 +55,8 @@ fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
         Command::ResolveKey(_) => ("resolve_key", 1),
         Command::Cancel(_) => ("cancel", 1),
         Command::RedriveDeadLetter(_) => ("redrive", 1),
-        Command::RedriveDeadLetters(command) => ("redrive", command.keys.len()),
         Command::DiscardDeadLetter(_) => ("discard", 1),
         Command::DiscardDeadLetters(command) => ("discard", command.keys.len()),
-        Command::Resend(command) => ("resend", command.messages.len()),
-        Command::Reprocess(command) => ("reprocess", command.messages.len()),
         Command::RepairMessages(command) if !command.changes.is_empty() => (
             command.action(),
             command.copies().count() + command.redrives().count(),

@@ -25,7 +25,8 @@ pub(super) struct Continuations {
     proposed: Vec<InterfaceId>,
     /// The earliest time for the next proposal. Set to back off after a failed proposal.
     not_before: ClusterTime,
-    /// The interfaces whose repair is due to be checked. A separate task runs the checks, because they read the store.
+    /// The interfaces whose repair is due to be checked, or may have lost its call. A separate task looks after them,
+    /// because that reads the store.
     pub(super) repair_checks: BTreeSet<InterfaceId>,
     /// Number of repair checks that have ended under this leader.
     pub(super) repair_checks_ended: u64,
@@ -35,7 +36,7 @@ impl Continuations {
     /// Queues an interface that has work left and is not already queued or in flight. Also records whether the
     /// interface has a repair that is due to be checked.
     pub(super) fn track(&mut self, interface: &Interface) {
-        if interface.is_repair_check_due() {
+        if interface.is_repair_check_due() || ordo_repair::unfinished_call(interface).is_some() {
             self.repair_checks.insert(interface.id);
         } else if self.repair_checks.remove(&interface.id) {
             self.repair_checks_ended += 1;

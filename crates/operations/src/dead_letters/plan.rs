@@ -4,14 +4,16 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::{StreamExt, stream};
-use ordo_client::proto::{DeadLetterFilter, DiscardDeadLettersRequest, RedriveDeadLettersRequest};
+use ordo_client::proto::{
+    DeadLetterFilter, DiscardDeadLettersRequest, RedriveDeadLettersRequest, RepairKind,
+};
 use ordo_client::{Admin, CallError};
-use ordo_format::Row;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{DeadLetterCriteria, InterfaceDeadLetters, Summary};
 use crate::query::require_interfaces;
+use crate::resend::{OrderChoice, RepairOptions, RepairPlan};
 use crate::{instance, stages};
 
 /// Maximum number of interfaces that are processed concurrently.
@@ -37,6 +39,9 @@ pub struct DeadLetterPlan {
     pub action: Action,
     /// To which dead letters.
     pub summary: Summary,
+    /// For a redrive, what happens to later messages that were delivered.
+    #[serde(skip)]
+    pub order: OrderChoice,
     #[serde(skip)]
     selection: DeadLetterCriteria,
 }
@@ -85,7 +90,7 @@ pub struct Outcome {
     pub unknown: u64,
     /// The result for each interface, by name.
     pub interfaces: Vec<InterfaceOutcome>,
-    /// Names each stage that a redrive needs and no connected worker serves.
+    /// Names each stage that a redrive needs and no connected worker serves, and in a dry run why it would be refused.
     pub warnings: Vec<String>,
 }
 
@@ -119,6 +124,7 @@ impl DeadLetterPlan {
         Ok(Self {
             action,
             summary,
+            order: OrderChoice::default(),
             selection,
         })
     }
@@ -173,6 +179,22 @@ impl DeadLetterPlan {
         self.selection
             .count_reasons(admin, &mut self.summary, 1)
             .await
+    }
+
+    /// Fails with `REASON_OUT_OF_ORDER` if any interface would refuse the redrive for that reason, so that none is changed.
+    pub async fn check_order(&self, admin: &Admin) -> Result<(), CallError> {
+        if self.action == Action::Discard || self.order.out_of_order {
+            return Ok(());
+        }
+        let mut selection = self.selection.clone();
+        // This leaves out the dead letters that hold their keys, as the action does.
+        selection.filter.as_counted = true;
+        let repair = RepairOptions {
+            order: self.order,
+            ..RepairKind::Redrive.into()
+        };
+        let plan = RepairPlan::of_dead_letters(admin, selection, None, repair).await?;
+        plan.check_order(false)
     }
 
     /// Performs a dry run on the first `interfaces_max` interfaces, and on at most 10,000 dead letters of each. Changes
@@ -321,6 +343,8 @@ impl DeadLetterPlan {
             filter,
             limit,
             dry_run,
+            repeat_later: self.order.repeat_later,
+            out_of_order: self.order.out_of_order,
         };
         let answer = admin.redrive_dead_letters(request).await?;
         stages.retain(|stage| !answer.stages.contains(stage));
@@ -349,7 +373,7 @@ fn bounded(filter: &DeadLetterFilter, target: &InterfaceDeadLetters) -> DeadLett
 impl Effect {
     /// Counts one redrive. `overtaken_by_key` is the number of later messages with the same key that are delivered
     /// before the redriven message.
-    pub fn count_redrive(&mut self, in_place: bool, overtaken_by_key: u64) {
+    fn count_redrive(&mut self, in_place: bool, overtaken_by_key: u64) {
         self.changed += 1;
         if in_place {
             self.in_place += 1;
@@ -411,35 +435,5 @@ impl Effect {
         self.unblocks += other.unblocks;
         self.key_held += other.key_held;
         self.unavailable += other.unavailable;
-    }
-}
-
-impl Row for InterfaceOutcome {
-    const HEADINGS: &'static [&'static str] = &[
-        "interface",
-        ">dead letters",
-        ">in place",
-        ">at tail",
-        ">out of key order",
-        ">left out",
-        "error",
-    ];
-
-    fn cells(&self) -> Vec<String> {
-        let effect = self.effect;
-        let left_out = effect.key_held + effect.unavailable;
-        let counts = [
-            effect.changed,
-            effect.in_place,
-            effect.at_tail,
-            effect.overtaken_by_key,
-            left_out,
-        ];
-        let counts = counts.iter().map(ToString::to_string);
-        [self.interface.clone()]
-            .into_iter()
-            .chain(counts)
-            .chain([self.error.clone()])
-            .collect()
     }
 }

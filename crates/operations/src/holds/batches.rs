@@ -1,4 +1,4 @@
-//! The steps of a hold plan that act on many messages of an interface at once: repairs that send an outage's failed
+//! The steps of a hold plan that act on many messages of an interface at once: repairs that send the failed
 //! messages in order, and the dismissal of final rejections.
 //!
 //! A single repair must cover all failed messages of an interface, or they would not arrive in order of origin. A
@@ -12,8 +12,8 @@ use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
 
 use super::plan::{CALLS_MAX, decide};
-use super::{HoldAction, HoldPlan, PlannedHold, SelectedHolds, is_outage};
-use crate::resend::{RepairOptions, RepairPlan, SelectedSequences, reason_text};
+use super::{HoldAction, HoldPlan, PlannedHold, SelectedHolds};
+use crate::resend::{OrderChoice, RepairOptions, RepairPlan, SelectedSequences, reason_text};
 use crate::{calls, instance, refused};
 
 /// Maximum number of sequences in one call that dismisses rejections.
@@ -41,20 +41,21 @@ impl HoldPlan {
         admin: &Admin,
         holds: SelectedHolds,
         decision: HoldAction,
+        order: OrderChoice,
     ) -> Result<Self, CallError> {
         let last_ms = holds.held.iter().map(|held| held.since_ms).max();
         let mut plan = Self::new(holds, decision);
-        if is_outage(plan.kind) && decision == HoldAction::Retry {
-            plan.add_repairs(admin).await?;
+        if decision == HoldAction::Retry {
+            plan.add_repairs(admin, order).await?;
         }
         plan.plan_id = instance::with_time_range(&plan.plan_id, (0, last_ms.unwrap_or(0) + 1));
         Ok(plan)
     }
 
-    async fn add_repairs(&mut self, admin: &Admin) -> Result<(), CallError> {
+    async fn add_repairs(&mut self, admin: &Admin, order: OrderChoice) -> Result<(), CallError> {
         for ((kind, destination), selected) in self.assign_repairs() {
             let repair = RepairOptions {
-                repeat_later: true,
+                order,
                 destinations: destination.into_iter().collect(),
                 ..kind.into()
             };
@@ -65,7 +66,6 @@ impl HoldPlan {
             let repair = RepairPlan::of(admin, selected, selection, repair).await?;
             let both = instance::step((&self.plan_id, &repair.id));
             self.plan_id = instance::plan_id([(self.holds[0].instance.as_str(), both)]);
-            self.effects.extend(repair.effects());
             self.repairs.push(repair);
         }
         Ok(())
@@ -78,7 +78,7 @@ impl HoldPlan {
         // Once an interface needs a repair, the repair must cover all of the interface's failures. If dead letter 5 and
         // held message 8 have the same key, retrying 8 in place would overtake 5.
         let by_interface = self.holds.chunk_by_mut(|a, b| a.interface == b.interface);
-        for holds in by_interface.filter(|holds| needs_repair(holds)) {
+        for holds in by_interface.filter(|holds| holds.iter().any(|hold| hold.redriven)) {
             let kind = kind_of_repair(holds);
             for hold in holds {
                 let is_redrive = kind == RepairKind::Redrive;
@@ -90,8 +90,10 @@ impl HoldPlan {
                     repairs.len() - 1
                 });
                 hold.repair = Some(index);
-                // A message that blocks a destination is not a dead letter yet, so a redrive cannot include it.
-                hold.redriven |= !is_redrive || hold.destination.is_empty() || hold.generation > 0;
+                // A message that blocks a destination is not a dead letter yet, so a redrive cannot include it. A key
+                // hold is marked already, unless only parked messages are left.
+                hold.redriven |=
+                    hold.generation == 0 && (!is_redrive || hold.destination.is_empty());
                 if hold.redriven {
                     let mut selected = SelectedSequences::dead_letter(
                         &hold.interface,
@@ -110,18 +112,33 @@ impl HoldPlan {
     /// Returns the risks of the plan's repairs that the operator must accept, at a prompt or by passing the plan's id.
     /// The warning about sending final rejections is excluded, because sending them is the purpose of the command.
     pub fn risks_to_accept(&self) -> Vec<String> {
-        let risks = self.repairs.iter().flat_map(|repair| {
-            let keyless = repair.keyless_redrives().into_iter();
-            [repair.risks(), keyless.collect(), repair.keyless_repeats()].concat()
-        });
-        risks.filter(|risk| !is_about_rejections(risk)).collect()
+        let is_meant: fn(RepairReason) -> bool = |reason| reason != RepairReason::FinallyRejected;
+        let repairs = self.repairs.iter();
+        repairs
+            .flat_map(|repair| repair.risks_with(is_meant))
+            .collect()
     }
 
-    /// Returns the warnings about messages that got a final rejection and that the plan sends. [`Self::risks`] includes
-    /// these too.
-    pub fn rejection_warnings(&self) -> Vec<String> {
-        let risks = self.repairs.iter().flat_map(RepairPlan::risks);
-        risks.filter(|risk| is_about_rejections(risk)).collect()
+    /// Returns all warnings of the plan's repairs.
+    pub fn warnings(&self) -> Vec<String> {
+        self.repairs.iter().flat_map(RepairPlan::warnings).collect()
+    }
+
+    /// Adds what the plan's repairs do to its `effects`.
+    pub fn describe_repairs(&mut self) {
+        let effects = self.repairs.iter().flat_map(RepairPlan::effects);
+        self.effects.extend(effects);
+    }
+
+    /// Applies [`RepairPlan::check_order`] to all repairs, so that none runs if one would be refused.
+    pub fn check_order(&mut self, is_confirmed: bool) -> Result<(), CallError> {
+        for repair in &mut self.repairs {
+            repair.check_order(is_confirmed)?;
+            if is_confirmed {
+                repair.accept_unrepeatable();
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn run_batches(&mut self, admin: &Admin) -> HoldBatchResults {
@@ -156,18 +173,6 @@ impl HoldPlan {
 
 /// The kind of a repair, and the destination that it is limited to, if any.
 type RepairScope = (RepairKind, Option<String>);
-
-/// Returns true if resolving an interface's holds one by one cannot send the messages in order of origin. For example,
-/// if 1 and 2 hold their keys and 3 is parked behind 1, separate retries would send 1, 3, 2.
-fn needs_repair(holds: &[PlannedHold]) -> bool {
-    let keys = || holds.iter().filter(|hold| hold.generation > 0);
-    holds.iter().any(|hold| hold.redriven)
-        || keys().count() > 1 && keys().any(|hold| hold.behind > 0)
-}
-
-fn is_about_rejections(risk: &str) -> bool {
-    risk.contains(reason_text(RepairReason::FinallyRejected))
-}
 
 fn kind_of_repair(holds: &[PlannedHold]) -> RepairKind {
     let has_passed_stages = |hold: &PlannedHold| hold.is_listed && !hold.destination.is_empty();

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_decidable, is_outage, is_unproven,
+    HOLDS_MAX, HoldReason, HoldSelection, SelectedHolds, is_outage, is_suspension, is_unproven,
     reason_id,
 };
-use crate::resend::{RepairPlan, SelectedSequences};
+use crate::resend::RepairPlan;
 use crate::resume::PlanError;
 use crate::{calls, instance, unless_zero};
 
@@ -60,7 +60,7 @@ pub struct HoldPlan {
     pub effects: Vec<String>,
     /// They send those of `holds` that are `redriven`.
     #[serde(skip)]
-    pub(super) repairs: Vec<RepairPlan>,
+    pub repairs: Vec<RepairPlan>,
     #[serde(skip)]
     pub(super) kind: ProblemKind,
 }
@@ -85,7 +85,7 @@ pub struct PlannedHold {
     pub behind: u64,
     /// The id of its reason.
     pub reason_id: String,
-    /// True if a repair sends it, as `ordo dlq redrive` or `ordo resend` does with `--repeat-later`.
+    /// True if a repair sends it, as `ordo dlq redrive` or `ordo resend` does.
     pub redriven: bool,
     /// True if it is a final rejection.
     pub final_rejection: bool,
@@ -114,6 +114,9 @@ pub struct HoldOutcome {
     pub unknown: u64,
     /// Number of those that were not attempted: the cluster stopped answering, or the plan was full.
     pub unfinished: u64,
+    /// Number of later delivered messages that are queued again behind the retried ones. Each is sent only if the
+    /// stages send a retried one to its destination.
+    pub repeated: u64,
     /// The first 100 of those that failed or are unknown.
     pub failures: Vec<HoldFailure>,
     /// The error that stopped the work, or else that of the first failure.
@@ -149,6 +152,11 @@ impl HoldAction {
     const fn applies_to(self, kind: ProblemKind, held: &Held) -> bool {
         match self {
             _ if is_unproven(kind) => held.is_excused,
+            // Nothing but the stage's or receiver's outage is known, so the waiting messages must not be skipped.
+            Self::Skip if is_suspension(kind) => matches!(
+                kind,
+                ProblemKind::MessageSuspendsStage | ProblemKind::MessageSuspendsDestination
+            ),
             Self::Retry => !held.is_excused,
             Self::Skip => !held.is_excused && (!held.is_dead_letter || held.is_final_rejection),
             Self::Bypass => held.is_excused,
@@ -171,7 +179,7 @@ impl HoldSelection {
                 action.applies_to(kind, held)
             })
             .await?;
-        if !is_decidable(holds.problem.kind()) {
+        if holds.problem.kind() == ProblemKind::OrdersExpired {
             return Err(PlanError::WrongKind(format!(
                 "problem {id} is about expired orders, which are finished or abandoned; see `ordo order`"
             )));
@@ -194,10 +202,12 @@ impl HoldSelection {
             "" if action == HoldAction::Bypass => {
                 format!("no message of problem {id} waits for a circuit breaker; see `ordo status`")
             }
-            "" if is_outage(holds.problem.kind()) => format!(
-                "problem {id} has no failed message to {}; `ordo held --problem {id}` lists what it has",
-                action.word()
-            ),
+            "" if is_outage(holds.problem.kind()) || is_suspension(holds.problem.kind()) => {
+                format!(
+                    "problem {id} has no failed message to {}; `ordo held --problem {id}` lists what it has",
+                    action.word()
+                )
+            }
             "" if holds.problem.in_outage.is_some() => format!(
                 "the holds of problem {id} began in an outage, and are resolved with its problem; see `ordo status`"
             ),
@@ -241,41 +251,13 @@ impl HoldPlan {
         match self.decision {
             HoldAction::Skip if self.is_dismissal() => "final rejection",
             HoldAction::Bypass => "queue",
-            _ if is_unproven(self.kind) => "waiting message",
+            _ if is_unproven(self.kind) || is_suspension(self.kind) => "waiting message",
             HoldAction::Retry if is_outage(self.kind) => "failed message",
             HoldAction::Retry | HoldAction::Skip => "hold",
         }
     }
 
-    /// Returns the warnings of the plan's repairs. Also warns if retrying a held key would send a message after a later
-    /// one that was already delivered, as can happen after a resend.
-    pub async fn risks(&self, admin: &Admin) -> Vec<String> {
-        let mut failed = Vec::new();
-        for hold in self
-            .holds
-            .iter()
-            .filter(|hold| hold.generation > 0 && hold.sequence > 0 && !hold.redriven)
-        {
-            SelectedSequences::dead_letter(
-                &hold.interface,
-                &hold.instance,
-                hold.sequence,
-                &hold.destination,
-            )
-            .add_to(&mut failed);
-        }
-        let mut risks: Vec<_> = self.repairs.iter().flat_map(RepairPlan::warnings).collect();
-        if !failed.is_empty() && self.decision == HoldAction::Retry {
-            risks.extend(
-                RepairPlan::of_plain_redrive(admin, failed, false)
-                    .await
-                    .risks(),
-            );
-        }
-        risks
-    }
-
-    /// Builds a plan without repairs, which is enough if the holds include no plain dead letters. See [`Self::prepare`]
+    /// Builds a plan without repairs, which is enough unless failed messages are sent at the tail. See [`Self::prepare`]
     /// for the general case.
     pub fn new(holds: SelectedHolds, decision: HoldAction) -> Self {
         let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
@@ -300,7 +282,9 @@ impl HoldPlan {
             turn: held.turn,
             generation: held.generation,
             behind: held.behind,
-            redriven: (held.is_dead_letter || held.is_final_rejection)
+            redriven: (held.is_dead_letter
+                || held.is_final_rejection
+                || held.generation > 0 && held.origin > 0)
                 && decision == HoldAction::Retry,
             final_rejection: held.is_final_rejection,
             is_listed: held.is_final_rejection && !held.is_dead_letter,
@@ -343,6 +327,7 @@ impl HoldPlan {
             failed: 0,
             unknown: 0,
             unfinished: 0,
+            repeated: self.repairs.iter().map(RepairPlan::repeats_queued).sum(),
             failures: Vec::new(),
             error: None,
             noun: self.noun(),
@@ -402,7 +387,7 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
         }
         (kind, HoldAction::Retry) if is_outage(kind) => {
             "A failed message that blocks its interface or destination is retried in place. Any other is requeued at \
-             the tail in order of origin, and the later messages of its key follow it, also those that were delivered."
+             the tail in order of origin, and the waiting messages of its key follow it."
         }
         (kind, HoldAction::Skip) if is_outage(kind) => {
             "The messages behind each failed one continue without it. Those of a held key are requeued at the tail \
@@ -415,6 +400,9 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
         (ProblemKind::KeysHeld, HoldAction::Skip) => {
             "The waiting messages of each key are requeued at the tail in order, without the failed one. The order \
              between keys is not kept."
+        }
+        (kind, HoldAction::Retry) if is_suspension(kind) => {
+            "The first waiting message of each interface is tried again now. The order is kept."
         }
         (ProblemKind::DestinationHeld, HoldAction::Retry) => {
             "Each refused message is sent again now, followed by the others. The order is kept."
@@ -434,7 +422,9 @@ const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
         HoldAction::Retry if is_outage(kind) => {
             "If the dependency is still broken, they may fail again."
         }
-        HoldAction::Retry if is_unproven(kind) => "A message that fails again goes on waiting.",
+        HoldAction::Retry if is_unproven(kind) || is_suspension(kind) => {
+            "A message that fails again goes on waiting."
+        }
         HoldAction::Retry => "A message that fails again is held again.",
         HoldAction::Skip => {
             "Each skipped message is kept as a dead letter. A later redrive delivers it after the messages that went \
@@ -531,7 +521,11 @@ impl HoldOutcome {
             (self.unknown, "with an unknown outcome"),
             (self.unfinished, "not attempted"),
         ]);
-        format!("{done} {} of {selected}{others}", self.resolved)
+        let repeats = match self.repeated {
+            0 => String::new(),
+            count => format!("; queued {} again", counted(count, "later message")),
+        };
+        format!("{done} {} of {selected}{others}{repeats}", self.resolved)
     }
 }
 

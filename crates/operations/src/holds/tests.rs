@@ -15,6 +15,14 @@ fn problem(kind: ProblemKind, destination: &str) -> proto::Problem {
     }
 }
 
+fn head(sequence: u64, turn: u32) -> proto::ProblemExample {
+    proto::ProblemExample {
+        sequence,
+        turn,
+        ..Default::default()
+    }
+}
+
 fn key(interface: &str, generation: u64, reason: &str) -> Held {
     Held {
         interface: interface.to_owned(),
@@ -45,7 +53,7 @@ fn refusal(reason: Reason) -> Box<Refusal> {
 
 #[test]
 fn a_problem_selects_its_kind_at_its_place_and_only_the_turn_that_was_surveyed() {
-    let heads = BlockedHeads::from([("a".to_owned(), (7, 2))]);
+    let heads = BlockedHeads::from([("a".to_owned(), head(7, 2))]);
     let hold = |interface: &str, destination: &str, turn, generation| Held {
         sequence: 7,
         destination: destination.to_owned(),
@@ -98,7 +106,7 @@ fn keys_are_grouped_and_selected_by_their_reason_without_its_numbers() {
         reason_id: plan.reasons[0].id.clone(),
         ..HoldSelection::default()
     };
-    let heads = BlockedHeads::from(["a", "b"].map(|name| (name.to_owned(), (0, 0))));
+    let heads = BlockedHeads::from(["a", "b"].map(|name| (name.to_owned(), head(0, 0))));
     let problem = problem(ProblemKind::KeysHeld, "");
     let selected = held
         .iter()

@@ -1,5 +1,6 @@
 //! Executes a repair plan: stores it on all of its interfaces, then runs it on each.
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{RepairKind, RepairMessagesRequest, RepairMessagesResponse};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_wire::status::Failure;
@@ -11,9 +12,53 @@ use crate::refused;
 /// Maximum number of calls for completing the repair of one interface.
 const CALLS_MAX: usize = 1_000;
 
+/// Whether a plan that was made earlier still has something to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlanCurrency {
+    /// It does what its preview showed, or the rest of that.
+    Current,
+    /// Another run has executed all of it.
+    AlreadyDone,
+}
+
 impl RepairPlan {
-    /// Executes the repair on each interface, and returns the first error. A refusal does not stop the other
-    /// interfaces. `goes_on` is called after each interface; once it returns false, no further interface is started.
+    /// Plans all interfaces again before a plan that has waited for its confirmation is executed, so that an outdated
+    /// one changes none of them. Fails with `REASON_STALE` if any differs from the preview.
+    pub async fn check_current(&mut self, admin: &Admin) -> Result<PlanCurrency, CallError> {
+        let open = self.parts.iter().filter(|part| !part.response.is_finished);
+        let open: Vec<_> = open.cloned().collect();
+        let id = &self.id;
+        let planned = stream::iter(open).map(|mut part| {
+            part.request.id.clone_from(id);
+            part.planned(admin)
+        });
+        let planned: Vec<_> = planned.buffered(INTERFACES_AT_ONCE).try_collect().await?;
+        let has_work = !planned.is_empty();
+        let open = self
+            .parts
+            .iter_mut()
+            .filter(|part| !part.response.is_finished);
+        for (part, now) in open.zip(planned) {
+            if now.response.was_known {
+                *part = now;
+            } else if now.response.preview != part.response.preview {
+                let text = format!(
+                    "the messages of {} have changed since the preview, so nothing was sent",
+                    part.request.interface
+                );
+                return Err(refused(Failure::new(Reason::Stale, text)));
+            }
+        }
+        Ok(if has_work && self.interfaces_left() == 0 {
+            PlanCurrency::AlreadyDone
+        } else {
+            PlanCurrency::Current
+        })
+    }
+
+    /// Executes the repair on each interface, and returns the first error. Nothing is sent unless
+    /// [`Self::check_order`] passes. After that, a refusal does not stop the other interfaces.
+    /// `goes_on` is called after each interface; once it returns false, no further interface is started.
     ///
     /// With `as_previewed`, an interface is refused if its messages have changed since planning. In a repair of several
     /// interfaces, the repair remains stored on the refused interface, so that the status reports it.
@@ -23,6 +68,7 @@ impl RepairPlan {
         as_previewed: bool,
         mut goes_on: impl FnMut() -> bool,
     ) -> Result<(), CallError> {
+        self.check_order(as_previewed)?;
         let interfaces = self
             .parts
             .iter()

@@ -32,6 +32,8 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// What the search could not examine.
     pub notes: Vec<String>,
+    /// True if it is refused without `repeat_later` or `out_of_order`, because later messages were delivered.
+    pub needs_order_choice: bool,
     /// What it does, for people.
     pub effects: Vec<String>,
     /// What is unusual about it.
@@ -142,7 +144,9 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
         RepairReason::EditSkipsStages => {
             "they were edited in a later stage, and the stages before that one do not run again"
         }
-        RepairReason::NoDeadLetter => "they have no dead letter that can be redriven now",
+        RepairReason::NoDeadLetter => {
+            "they have no dead letter to redrive: it was redriven or discarded already, or is parked behind a held key"
+        }
         RepairReason::Parked => {
             "their copies are parked, and go on once their key is resolved (see `ordo held`)"
         }
@@ -190,9 +194,17 @@ impl RepairPlan {
             left_out,
             findings,
             notes: self.notes.clone(),
+            needs_order_choice: self.check_order(true).is_err(),
             effects: self.effects(),
             warnings: self.warnings(),
         }
+    }
+
+    /// Returns the number of later delivered messages that the executed plan has queued again.
+    pub fn repeats_queued(&self) -> u64 {
+        let finished = self.parts.iter().filter(|part| part.response.is_finished);
+        let repeats = finished.map(|part| part.response.total(|counts| counts.repeated));
+        repeats.sum()
     }
 
     /// Returns the number of selected messages that are left out for a reason that satisfies `is_meant`.

@@ -1,15 +1,16 @@
 //! Finds the sequences that a repair applies to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ordo_client::proto::{OutcomeFilter, RepairKind};
 use ordo_client::{Admin, CallError};
 use ordo_wire::status::Failure;
+use ordo_wire::units::counted;
 
 use super::sentences::{NAMED_MAX, example_messages};
 use super::{MESSAGES_MAX, SelectedSequences};
 use crate::browse::{MessageListFilter, MessagePaging, PageFetcher};
-use crate::{dead_letters, instance, refused};
+use crate::{DeadLetterRow, dead_letters, instance, refused, stages};
 
 /// Page size for listing dead letters.
 const LISTED_AT_ONCE: u32 = 1_000;
@@ -114,7 +115,7 @@ impl SelectedSequences {
             interface: interface.name.clone(),
             instance: instance::of(interface),
             sequences,
-            places: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -125,6 +126,20 @@ impl SelectedSequences {
             instance: instance.to_owned(),
             sequences: vec![sequence],
             places: vec![destination.to_owned()],
+            stages_left: BTreeSet::new(),
+        }
+    }
+
+    /// Selects a dead letter that was read, so that the plan can warn if no worker serves one of its stages.
+    pub fn of_row(row: &DeadLetterRow) -> Self {
+        Self {
+            stages_left: row.stages_left.iter().cloned().collect(),
+            ..Self::dead_letter(
+                &row.interface,
+                &row.instance,
+                row.sequence,
+                &row.destination,
+            )
         }
     }
 
@@ -135,6 +150,7 @@ impl SelectedSequences {
             Some(last) if last.interface == self.interface => {
                 last.sequences.extend(self.sequences);
                 last.places.extend(self.places);
+                last.stages_left.extend(self.stages_left);
             }
             _ => list.push(self),
         }
@@ -146,53 +162,120 @@ impl SelectedSequences {
         admin: &Admin,
         selection: &dead_letters::DeadLetterCriteria,
     ) -> Result<Vec<Self>, CallError> {
-        Ok(dead_letters(admin, selection).await?.0)
+        Ok(dead_letters(admin, selection, None).await?.selected)
     }
 }
 
-/// Like [`SelectedSequences::dead_letters`], but also returns the time of the latest failure.
+/// The dead letters that a filter matches.
+#[derive(Default)]
+pub(super) struct DeadLetterMatches {
+    pub(super) selected: Vec<SelectedSequences>,
+    /// The time of the latest failure among those.
+    pub(super) last_ms: Option<u64>,
+    being_redriven: u64,
+    parked: u64,
+    is_cut_off: bool,
+}
+
+impl DeadLetterMatches {
+    /// Returns sentences about the matches that are not selected. The parked ones follow a selected dead letter if the
+    /// plan has `moved` enough messages.
+    pub(super) fn remarks(&self, moved: u64) -> Vec<String> {
+        let left_out = [
+            (self.being_redriven, "they are already being redriven"),
+            (
+                self.parked.saturating_sub(moved),
+                "they are parked behind a held key (see `ordo held`)",
+            ),
+        ];
+        let left_out = left_out.into_iter().filter(|(count, _)| *count > 0);
+        let mut remarks: Vec<_> = left_out
+            .map(|(count, why)| {
+                format!(
+                    "Left out, because {why}: {}.",
+                    counted(count, "dead letter")
+                )
+            })
+            .collect();
+        if self.is_cut_off {
+            remarks.push("More dead letters match than the limit selects.".to_owned());
+        }
+        remarks
+    }
+}
+
+/// Like [`SelectedSequences::dead_letters`], but selects at most `limit`, and also describes the other matches.
 pub(super) async fn dead_letters(
     admin: &Admin,
     selection: &dead_letters::DeadLetterCriteria,
-) -> Result<(Vec<SelectedSequences>, Option<u64>), CallError> {
+    limit: Option<u32>,
+) -> Result<DeadLetterMatches, CallError> {
     let reader = if selection.filter.key.is_empty() {
         admin.clone().without_contents()
     } else {
         admin.clone()
     };
-    let mut selected = Vec::new();
+    let mut found = DeadLetterMatches::default();
     let mut cursor = String::new();
     let mut count = 0;
-    let mut last_ms = None;
     while count <= MESSAGES_MAX {
         let page = selection.page(&reader, &cursor, LISTED_AT_ONCE, 1).await?;
-        for row in page
-            .dead_letters
-            .iter()
-            .filter(|row| row.redriven_as == 0 && !row.parked)
-        {
-            SelectedSequences::dead_letter(
-                &row.interface,
-                &row.instance,
-                row.sequence,
-                &row.destination,
-            )
-            .add_to(&mut selected);
-            count += 1;
-            last_ms = last_ms.max(Some(row.failed_at_ms));
+        for row in &page.dead_letters {
+            if row.redriven_as > 0 {
+                found.being_redriven += 1;
+            } else if row.parked {
+                found.parked += 1;
+            } else if limit == Some(count) {
+                found.is_cut_off = true;
+                return Ok(found);
+            } else {
+                SelectedSequences::of_row(row).add_to(&mut found.selected);
+                count += 1;
+                found.last_ms = found.last_ms.max(Some(row.failed_at_ms));
+            }
         }
         cursor = page.next_cursor;
         if cursor.is_empty() && count <= MESSAGES_MAX {
             if count == 0 {
                 crate::query::require_interfaces(admin, &selection.prefix).await?;
             }
-            return Ok((selected, last_ms));
+            return Ok(found);
         }
     }
     let text = format!(
         "more than {MESSAGES_MAX} dead letters match, which is the limit of one repair; select fewer"
     );
     Err(refused(Failure::field("filter", text)))
+}
+
+/// Returns warnings about the stages that the selected dead letters need and that no worker serves. From their
+/// originals, they need all stages of their interfaces.
+pub(super) async fn unserved_stages(
+    admin: &Admin,
+    selected: &[SelectedSequences],
+    from_original: bool,
+) -> Result<Vec<String>, CallError> {
+    let mut needed = Vec::new();
+    for selected in selected
+        .iter()
+        .filter(|selected| !selected.places.is_empty())
+    {
+        let names = if from_original {
+            stages::names(
+                admin
+                    .get_interface(&selected.interface)
+                    .await?
+                    .config
+                    .as_ref(),
+            )
+        } else {
+            selected.stages_left.iter().cloned().collect()
+        };
+        needed.push((selected.interface.as_str(), names));
+    }
+    let needed = needed.iter().map(|(name, all)| (*name, &all[..])).collect();
+    let unserved = stages::unserved_of_many(admin, needed).await;
+    Ok(unserved.into_keys().collect())
 }
 
 /// Returns a warning if the filter's range of acceptance times misses messages that were accepted earlier but processed

@@ -152,8 +152,7 @@ impl RepairPlan {
     pub fn total(&self, count: fn(&DestinationRepair) -> u64) -> u64 {
         self.parts
             .iter()
-            .flat_map(|part| &part.response.destinations)
-            .map(count)
+            .map(|part| part.response.total(count))
             .sum()
     }
 
@@ -238,6 +237,13 @@ impl RepairPlan {
                     .to_owned(),
             );
         }
+        let runs_stages = matches!(repair.kind, RepairKind::Redrive | RepairKind::Reprocess);
+        if runs_stages && self.total(|counts| counts.repeated) > 0 {
+            effects.push(
+                "Later messages are repeated only at the destinations to which the stages send the earlier one."
+                    .to_owned(),
+            );
+        }
         if repair.kind == RepairKind::Redrive && self.messages() > 0 {
             effects.push(
                 "If a message has stages left to pass, they may still choose its \
@@ -258,23 +264,9 @@ impl RepairPlan {
         effects
     }
 
-    /// Returns a warning if any redriven messages have no key, so that Ordo cannot tell which later messages should
-    /// follow them. A redrive repeats nothing in that case, because keeping the order would then duplicate every later
-    /// message of the interface.
-    pub fn keyless_redrives(&self) -> Option<String> {
-        (self.repair.kind == RepairKind::Redrive && self.without_key() > 0).then(|| {
-            format!(
-                "Possibly out of order: nothing is repeated after {} without a key, so a canceled order can come \
-                 back. To restore the order, resend the delivered copy to each --destination with --repeat-later, \
-                 which works only if the interface keeps payloads.",
-                counted(self.without_key(), "message")
-            )
-        })
-    }
-
     fn disorder(&self) -> Vec<String> {
         let mut sentences = self.about_later(OUT_OF_ORDER, |name, count, which| {
-            format!("Out of order: {name} has {} of the same keys that it does not get again{which}. A canceled order can come back that way.", counted(count, "later message"))
+            format!("Out of order: {name} has {} that it does not get again{which}. A canceled order can come back that way.", counted(count, "later message"))
         });
         let discarded: LaterMessagesAccessor =
             |counts| (counts.later_discarded, &counts.later_discarded_sequences);
@@ -305,8 +297,8 @@ impl RepairPlan {
 
     /// Returns warnings if a selected message has no key, in which case the repair repeats all later messages,
     /// including those about other patients.
-    pub(crate) fn keyless_repeats(&self) -> Vec<String> {
-        if self.without_key() == 0 || self.repair.kind == RepairKind::Redrive {
+    fn keyless_repeats(&self) -> Vec<String> {
+        if self.without_key() == 0 {
             return Vec::new();
         }
         self.by_destination(|counts| counts.repeated, |name, count| {
@@ -318,37 +310,21 @@ impl RepairPlan {
         })
     }
 
-    /// Returns the warnings that an operator must accept: the repair breaks the order within a key, undoes a decision,
-    /// or sends a replaced version.
+    /// Returns the warnings that an operator must accept: the repair repeats unrelated messages or, unless any order is
+    /// accepted, may break the order within a key, undoes a decision, or sends a replaced version.
     pub fn risks(&self) -> Vec<String> {
-        [
-            self.disorder(),
-            self.outdated_with(|reason| reason != RepairReason::SentAgain),
-        ]
-        .concat()
+        self.risks_with(|_| true)
     }
 
-    /// Returns the risks of the plan for a plain resend, reprocess or redrive call, which, unlike a repair, does not
-    /// move later undelivered messages behind the copies.
-    pub fn risks_without_moves(&self) -> Vec<String> {
-        let mut passed = self.about_later(MOVED, |name, count, which| {
-            format!(
-                "Out of order: {name} first gets {} that may have the same keys{which}.",
-                counted(count, "later undelivered message")
-            )
-        });
-        if self
-            .parts
-            .iter()
-            .any(|part| part.response.stages_set_keys && part.response.without_key > 0)
-        {
-            passed.push(
-                "Some of these messages have no key yet, so it is unknown whether \
-                 they pass later ones of their keys."
-                    .to_owned(),
-            );
+    /// Like [`Self::risks`], but without the outdated messages whose reason `is_meant` refuses.
+    pub(crate) fn risks_with(&self, is_meant: fn(RepairReason) -> bool) -> Vec<String> {
+        let mut risks = self.keyless_repeats();
+        if !self.repair.order.out_of_order {
+            risks.extend(self.disorder());
+            let is_meant = |reason| reason != RepairReason::SentAgain && is_meant(reason);
+            risks.extend(self.outdated_with(is_meant));
         }
-        [passed, self.risks()].concat()
+        risks
     }
 
     /// Returns all warnings about the plan, that is, everything beyond the normal effects of a repair.
@@ -382,7 +358,6 @@ impl RepairPlan {
             self.keyless_repeats(),
         ]
         .concat();
-        warnings.extend(self.keyless_redrives());
         let is_first = self
             .parts
             .iter()
@@ -405,7 +380,7 @@ impl RepairPlan {
             }));
         }
         warnings.extend(self.findings_with(|reason| !self.is_usual(reason)));
-        warnings.extend(self.notes.iter().cloned());
+        warnings.extend(self.notes.iter().chain(&self.remarks).cloned());
         warnings
     }
 }

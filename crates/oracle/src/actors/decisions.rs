@@ -1,4 +1,5 @@
-//! The administrative calls that operator actors make, each recorded in the history as a request and a response.
+//! The administrative calls that operator actors make, each recorded in the history as a request and a response. Those
+//! that send messages again accept any order, so that they repeat nothing. The module `repairs` covers repeats.
 
 use std::time::Duration;
 
@@ -128,6 +129,8 @@ impl RecordingAdmin<'_> {
             decision: decision.into(),
             edit,
             destination: held.destination.clone(),
+            repeat_later: false,
+            out_of_order: true,
         };
         let action = OperatorAction::DecideKey {
             key: Digest::of(&held.key),
@@ -166,9 +169,9 @@ impl RecordingAdmin<'_> {
     pub(super) async fn redrive_all(&self, interface: &Name, limit: u32) {
         let request = RedriveDeadLettersRequest {
             interface: interface.to_string(),
-            filter: None,
             limit,
-            dry_run: false,
+            out_of_order: true,
+            ..Default::default()
         };
         let redriven = async {
             let response = self.admin.redrive_dead_letters(request).await?;
@@ -206,7 +209,8 @@ impl RecordingAdmin<'_> {
             destination: destination.to_owned(),
             from_sequence,
             through_sequence,
-            sequences: Vec::new(),
+            out_of_order: true,
+            ..Default::default()
         };
         let resent = async {
             let block = self.admin.resend_messages(request).await?;
@@ -221,8 +225,7 @@ impl RecordingAdmin<'_> {
         self.call(interface, about, action, resent).await;
     }
 
-    /// Reprocesses an inclusive range of messages, for the destination `only` or for all. The range must be small
-    /// enough for the cluster to append all copies in one block of consecutive sequences.
+    /// Reprocesses an inclusive range of messages, for the destination `only` or for all.
     pub(super) async fn reprocess(
         &self,
         there: &proto::Interface,
@@ -234,6 +237,7 @@ impl RecordingAdmin<'_> {
             interface: there.name.clone(),
             destinations: only.map_or_else(|| names.collect(), |it| vec![it.to_owned()]),
             sequences: (from..=through).collect(),
+            out_of_order: true,
             ..Default::default()
         };
         let reprocessed = async {
@@ -281,7 +285,7 @@ impl RecordingAdmin<'_> {
 }
 
 /// Until `stop` is cancelled, resolves everything that waits for an operator, so that a run can finish: skips held
-/// messages, ends key holds, and resumes paused or draining interfaces.
+/// messages, ends key holds, accepts the differences of repairs, and resumes paused or draining interfaces.
 pub async fn settle(
     cluster: Cluster,
     event_log: EventLog,
@@ -300,6 +304,19 @@ pub async fn settle(
                 if config.is_some_and(|config| config.paused || config.draining) {
                     operator.set_pause(interface, false, false).await;
                 }
+            }
+        }
+        let repairs = operator.admin.list_repairs(Default::default()).await;
+        for repair in repairs.unwrap_or_default().interfaces {
+            if repair.difference_count > 0 && is_ours(&repair.interface) {
+                let request = proto::EndRepairRequest {
+                    interface: repair.interface,
+                    decision: Some(proto::end_repair_request::Decision::AcceptRevision(
+                        repair.revision,
+                    )),
+                };
+                // The next poll shows whether the differences remain.
+                let _ = operator.admin.end_repair(request).await;
             }
         }
         if let Ok(list) = operator.admin.list_held(ListHeldRequest::default()).await {

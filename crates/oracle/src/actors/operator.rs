@@ -199,7 +199,8 @@ async fn resolve(
                 from_original,
                 ..MessageEdit::default()
             }),
-            turn: 0,
+            out_of_order: true,
+            ..Default::default()
         };
         let redriven = operator.admin.redrive_dead_letter_with(request).await?;
         Ok(OperateResult::Redriven {

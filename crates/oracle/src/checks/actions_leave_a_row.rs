@@ -51,7 +51,15 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
         if is_part || !has_changed(operate) {
             continue;
         }
-        let (action, sequence) = row_of(operate);
+        let (mut action, mut sequence) = row_of(operate);
+        // The retry or edit of a held key is a repair, unless its failed message was gone.
+        let is_of_key = matches!(operate.action, OperatorAction::DecideKey { .. });
+        if is_of_key
+            && action != "skip"
+            && rows.get(&(action, sequence)).is_none_or(|left| *left == 0)
+        {
+            (action, sequence) = ("redrive", None);
+        }
         for sequence in with_and_without(sequence) {
             let left = rows.entry((action, sequence)).or_default();
             ensure!(
@@ -91,6 +99,8 @@ fn has_changed(operate: &OperatorCall<'_>) -> bool {
 fn row_of(operate: &OperatorCall<'_>) -> (&'static str, Option<u64>) {
     let action = match operate.action {
         OperatorAction::Discard => "discard",
+        // The row of a repair begins with a count.
+        OperatorAction::Redrive { .. } if operate.tail().is_some() => return ("redrive", None),
         OperatorAction::Redrive { .. } => "redrive",
         OperatorAction::RedriveAll => return ("redrive", None),
         OperatorAction::Resend => return ("resend", None),

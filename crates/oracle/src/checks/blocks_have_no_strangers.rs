@@ -1,19 +1,25 @@
-//! Checks the copies that are appended when a key hold ends: they have consecutive sequences, are in order of origin,
-//! and all have the held key. The copies of a bulk redrive must be in order of origin too.
+//! Checks the copies that are appended when a key hold is skipped: they have consecutive sequences, are in order of
+//! origin, and all have the held key. A retry is a repair, which may move other keys too.
+//! The copies of a bulk redrive must be in order of origin too.
 
 use std::collections::BTreeMap;
 
 use super::{Counterexample, ensure};
-use crate::history::{OperateResult, OperatorAction};
+use crate::history::{Decision, OperateResult, OperatorAction};
 use crate::interface_history::InterfaceHistory;
 
-pub(super) const SENTENCE: &str = "When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them; so do those of a bulk redrive.";
+pub(super) const SENTENCE: &str = "When the hold of a key is skipped its messages come again one behind the other, in the order of their origins, and no others among them; so do those of a bulk redrive.";
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample> {
     bulk_redrives_are_in_order(history)?;
     for operate in &history.operator_calls {
-        let OperatorAction::DecideKey { key, .. } = operate.action else {
+        let OperatorAction::DecideKey {
+            key,
+            decision: Decision::Skip,
+            ..
+        } = operate.action
+        else {
             continue;
         };
         let Some((

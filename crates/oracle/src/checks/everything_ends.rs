@@ -136,7 +136,8 @@ fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Counterexampl
             };
             ensure!(
                 known.contains(&(sequence, Some(&event.place)))
-                    || history.messages.iter().any(reentered),
+                    || history.messages.iter().any(reentered)
+                    || history.may_be_reprocessed(sequence),
                 [message.at],
                 "{} refused sequence {sequence}, which is neither a dead letter in the end nor was it resolved",
                 event.place

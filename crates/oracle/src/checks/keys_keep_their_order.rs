@@ -27,6 +27,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
     let resent = history.copies().filter(|made| history.is_resent(*made));
     let resent: BTreeSet<_> = resent.map(|made| history.origin(made)).collect();
     let acknowledged = history.acknowledged();
+    let may_have_moves = history.may_have_moves();
     let mut latest = BTreeMap::new();
     for ((line, sequence), at) in history.keyed_deliveries() {
         let origin = history.origin(sequence);
@@ -35,8 +36,10 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
             continue;
         }
         // Ignore a delivery that was never confirmed as acknowledged. It may have been in flight behind a refused
-        // message, and that refusal voids the later deliveries.
-        if history.holds_keys(line.0) && !acknowledged.contains(&(line.0, sequence)) {
+        // message, and that refusal voids the later deliveries. A move voids a delivery too.
+        if (history.holds_keys(line.0) || may_have_moves)
+            && !acknowledged.contains(&(line.0, sequence))
+        {
             continue;
         }
         let (before, before_at) = *latest.entry(line).or_insert((origin, at));

@@ -27,6 +27,17 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
             let is_named = named
                 .clone()
                 .any(|it| history.origin(it).is_none_or(|it| it == origin));
+            // Messages that only move come between the copies of a reprocessing. One that already had a copy or an edit
+            // may keep that edit, and may go to the other destinations of the copy that it replaces.
+            if matches!(operate.action, OperatorAction::Reprocess { .. }) {
+                let mut earlier = history.copies().take_while(|it| *it < sequence);
+                let is_first = !earlier.any(|it| history.origin(it) == Some(origin));
+                if !(is_first && history.is_resent(sequence))
+                    || history.edits(origin).next().is_some()
+                {
+                    continue;
+                }
+            }
             ensure!(
                 is_named && before < origin,
                 [operate.at],

@@ -39,13 +39,14 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
                 operate.action,
                 OperatorAction::DecideKey { .. }
                     | OperatorAction::Decide { .. }
+                    | OperatorAction::Redrive { .. }
                     | OperatorAction::Cancel
             );
             let is_its = (operate.destination, operate.sequence) == (Some(destination), failed);
             ends_hold && is_its && operate.may_have_effect() && operate.at < at
         });
         ensure!(
-            is_decided,
+            is_decided || history.may_be_reprocessed(failed),
             [at],
             "{destination} refused sequence {failed} and then took {sequence} of the same key"
         );

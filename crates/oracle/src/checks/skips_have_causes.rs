@@ -45,7 +45,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Counterexample
         );
         let failed = !matches!(cause, SkipCause::Filtered | SkipCause::Cancelled);
         ensure!(
-            !failed || *dead_letter || resolving.contains(&sequence) || is_again(*cause),
+            !failed
+                || *dead_letter
+                || resolving.contains(&sequence)
+                || is_again(*cause)
+                || history.may_be_reprocessed(sequence),
             [at],
             "sequence {sequence} failed ({cause:?}), and neither is a dead letter nor was resolved"
         );
@@ -124,7 +128,9 @@ fn has_cause(
             is_its && cancel.at < delivered.at
         }),
         SkipCause::HeldKey => {
-            history.shape.failures.hold_key || history.holds_keys(delivered.destination)
+            history.shape.failures.hold_key
+                || history.holds_keys(delivered.destination)
+                || history.may_have_moves()
         }
         SkipCause::Refused | SkipCause::Unknown => false,
     }

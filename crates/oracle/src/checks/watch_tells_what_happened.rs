@@ -142,7 +142,9 @@ fn outcome_matches_deliveries(
             let mut cancels = history.cancels(sequence);
             cancels.any(|cancel| cancel.destination == Some(destination))
         }
-        Some(SkipCause::HeldKey) if got_message => history.holds_keys(destination),
+        Some(SkipCause::HeldKey) if got_message => {
+            history.holds_keys(destination) || history.may_have_moves()
+        }
         Some(_) => got_marker,
     }
 }

@@ -94,26 +94,42 @@ impl InterfaceHistory<'_> {
         messages.collect()
     }
 
+    /// Returns true if an operator's call may have moved waiting messages to the tail, for all destinations or for one.
+    /// That leaves the same skip markers as a key hold. Without keys, only reprocessing moves messages, because the
+    /// operator accepts any order.
+    #[must_use]
+    pub fn may_have_moves(&self) -> bool {
+        let has_keys = !self.rekeyed_sequences.is_empty()
+            || self.traits.values().any(|traits| traits.key.is_some());
+        let mut calls = self.operator_calls.iter();
+        calls.any(|operate| match operate.action {
+            OperatorAction::Redrive { .. } => has_keys && operate.may_add_a_sequence(),
+            OperatorAction::DecideKey { .. }
+            | OperatorAction::RedriveAll
+            | OperatorAction::Resend => has_keys && operate.may_have_effect(),
+            OperatorAction::Reprocess { .. } => operate.may_have_effect(),
+            _ => false,
+        })
+    }
+
+    /// Returns true if an operator may have reprocessed a version of this message, which replaces its dead letter.
+    #[must_use]
+    pub fn may_be_reprocessed(&self, sequence: u64) -> bool {
+        let origin = self.origin(sequence);
+        self.is_copy(sequence)
+            && self.restarts().any(|operate| match operate.action {
+                OperatorAction::Reprocess { from, through } => (from..=through)
+                    .any(|named| self.origin(named).is_none_or(|it| Some(it) == origin)),
+                _ => false,
+            })
+    }
+
     /// Returns an upper bound on the number of copies appended by bulk redrives, resends, reprocessing and the end of
     /// key holds. Returns `u64::MAX` if no bound is known.
     #[must_use]
     pub fn bulk_copies_max(&self) -> u64 {
-        // With key holds, the cluster also requeues messages on its own, to keep them behind an earlier copy with the
-        // same key. No response counts those.
-        let mut destinations = self.shape.destinations.iter();
-        let holds_keys = self.shape.failures.hold_key || destinations.any(|it| it.hold_key);
-        let reenters = |operate: &OperatorCall<'_>| {
-            let reenters = matches!(
-                operate.action,
-                OperatorAction::DecideKey { .. }
-                    | OperatorAction::Redrive { .. }
-                    | OperatorAction::RedriveAll
-                    | OperatorAction::Resend
-                    | OperatorAction::Reprocess { .. }
-            );
-            reenters && operate.may_have_effect()
-        };
-        if holds_keys && self.operator_calls.iter().any(reenters) {
+        // No response counts the messages that are moved.
+        if self.may_have_moves() {
             return u64::MAX;
         }
         let blocks = self.operator_calls.iter().filter(|operate| {
@@ -229,7 +245,7 @@ impl InterfaceHistory<'_> {
             Content::Skip {
                 cause: SkipCause::HeldKey,
                 ..
-            } => self.holds_keys(delivered.destination),
+            } => self.holds_keys(delivered.destination) || self.may_have_moves(),
             Content::Skip { .. } => false,
         }
     }

@@ -241,6 +241,7 @@ impl<'a> Analyst<'a> {
                         destination: destination.to_owned(),
                         from_sequence: sequence,
                         through_sequence: sequence,
+                        out_of_order: true,
                         ..Default::default()
                     };
                     let result = self.ward.admin.resend_messages(request).await;
@@ -341,6 +342,7 @@ impl<'a> Analyst<'a> {
                     let request = RedriveDeadLetterRequest {
                         interface: name.clone(),
                         sequence,
+                        out_of_order: true,
                         ..Default::default()
                     };
                     let result = admin.redrive_dead_letter_with(request).await;
@@ -469,12 +471,13 @@ impl<'a> Analyst<'a> {
         }
     }
 
-    /// Prepares for a plain resend or redrive, which does not keep keys in order as a repair does. Previews the
+    /// Prepares for a resend or redrive that takes no repair id, and accepts any order. Previews the
     /// equivalent repair, and exempts the orders that the preview warns about from the test's final comparison. Returns
     /// false if there is nothing to send.
     async fn accept_plain_form(&self, request: RepairMessagesRequest) -> bool {
         let request = RepairMessagesRequest {
             repeat_later: false,
+            out_of_order: true,
             ..request
         };
         let Some(mut preview) = self
@@ -485,6 +488,7 @@ impl<'a> Analyst<'a> {
             return false;
         };
         for counts in &mut preview.destinations {
+            // A waiting message may be delivered before the call, which takes no preview.
             counts.out_of_order += counts.moved + preview.without_key;
         }
         self.accept_warnings(&request, &preview);

@@ -94,8 +94,8 @@ const WITH_LEVEL_7: u8 = 11;
 /// The row version of a stage, destination or slot that begins with the fields of feature level 8, followed by a
 /// complete row of an earlier version.
 const WITH_LEVEL_8: u8 = 12;
-/// The row version of a breaker, destination or slot that begins with the fields of feature level 10, followed by a
-/// complete row of an earlier version.
+/// The row version of a breaker, destination, slot or repairs row that begins with the fields of feature level 10,
+/// followed by a complete row of an earlier version.
 const WITH_LEVEL_10: u8 = 13;
 /// The row version of a slot, dead letter, record or variant that begins with what a final rejection means for the
 /// sender, followed by a complete row of an earlier version. Since feature level 10.
@@ -217,9 +217,10 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
 
 fn decode_without_sender(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     match (key, bytes) {
-        (Key::Breaker(_) | Key::Destination(..) | Key::Slot(..), [WITH_LEVEL_10, rest @ ..]) => {
-            level_10::decode(key, rest).ok_or(RowError::Unreadable(bytes.len()))
-        }
+        (
+            Key::Breaker(_) | Key::Destination(..) | Key::Slot(..) | Key::Repairs(_),
+            [WITH_LEVEL_10, rest @ ..],
+        ) => level_10::decode(key, rest).ok_or(RowError::Unreadable(bytes.len())),
         _ => decode_below_level_10(key, bytes),
     }
 }

@@ -7,6 +7,7 @@ use ordo_operations::DeadLetter;
 use ordo_operations::dead_letters::{
     Action, DeadLetterCriteria, DeadLetterPlan, InterfaceOutcome, Outcome, Page, Summary,
 };
+use ordo_operations::resend::OrderChoice;
 use ordo_wire::units::counted;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -189,11 +190,19 @@ struct ChangeDeadLetters {
     dry_run: bool,
     /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
     plan_id: Option<String>,
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
 }
 
 /// Redrive the dead letters that match a filter
 ///
-/// Those that are not released keep their place. The others enter at the tail, in their order.
+/// Those that are not released keep their place. The others enter at the tail, in their order, and the waiting
+/// messages of their keys move behind them.
 #[utoipa::path(post, path = "/api/v1/dead-letters/redrive", tag = "dead letters", request_body = ChangeDeadLetters,
     responses((status = 200, description = "The effect.", body = Outcome),
         (status = 207, description = "Some failed or were left out because their key is held, and others were or may have been changed.", body = Outcome)))]
@@ -220,11 +229,22 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
     let admin = caller.admin();
     let selection = body.filter.select(prefix, interface)?;
     bulk::require_operator(&admin).await?;
-    let plan =
+    let mut plan =
         DeadLetterPlan::confirmed(&admin, action, selection, body.plan_id.as_deref()).await?;
+    plan.order = OrderChoice {
+        repeat_later: body.repeat_later,
+        out_of_order: body.out_of_order,
+    };
+    let in_order = plan.check_order(&admin).await;
     let outcome = if body.dry_run {
-        plan.preview(&admin, usize::MAX).await
+        let mut outcome = plan.preview(&admin, usize::MAX).await;
+        let refusal = in_order.err();
+        outcome
+            .warnings
+            .extend(refusal.map(|error| format!("Without dry_run, this fails with: {error}")));
+        outcome
     } else {
+        in_order?;
         plan.execute(&admin, |_| {}).await
     };
     answer(outcome)
@@ -303,6 +323,13 @@ struct RedriveDeadLetter {
     #[serde(default)]
     in_place_only: bool,
     edit: Option<ContentsEdit>,
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -332,6 +359,8 @@ async fn redrive_dead_letter(
         in_place_only: body.in_place_only,
         edit: values::edit(body.edit)?,
         turn: body.turn,
+        repeat_later: body.repeat_later,
+        out_of_order: body.out_of_order,
     };
     let answer = admin.redrive_dead_letter_with(request).await?;
     Ok(Json(DeadLetterRedriven {

@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
 use ordo_operations::holds::{HoldAction, HoldOutcome, HoldPlan, HoldSelection};
+use ordo_operations::resend::OrderChoice;
 use ordo_operations::resume::PlanError;
 use ordo_operations::{HeldRow, instance};
 use serde::{Deserialize, Serialize};
@@ -129,6 +130,13 @@ struct ResolveHolds {
     dry_run: bool,
     /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
     plan_id: Option<String>,
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -141,7 +149,7 @@ struct HoldsResolved {
 /// Retry or skip all holds of a problem
 ///
 /// Each decision names the turn or generation that this call has read. For an outage, `retry` also redrives its dead
-/// letters, and needs the `plan_id` of a dry run if it cannot keep the order of their keys. If the problem has final
+/// letters, and needs the `plan_id` of a dry run if it repeats messages of other keys. If the problem has final
 /// rejections, `retry` sends them too, and `skip` dismisses only them.
 #[utoipa::path(post, path = "/api/v1/holds/resolve", tag = "holds", request_body = ResolveHolds,
     responses((status = 200, description = "The result.", body = HoldsResolved),
@@ -175,9 +183,17 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkResult<HoldsReso
         &admin,
         holds.until_preview(body.plan_id.as_deref()),
         body.decision,
+        OrderChoice {
+            repeat_later: body.repeat_later,
+            out_of_order: body.out_of_order,
+        },
     )
     .await?;
     instance::check_plan(body.plan_id.as_deref(), &plan.plan_id)?;
+    let in_order = plan.check_order(body.dry_run || body.plan_id.is_some());
+    if !body.dry_run {
+        in_order.clone()?;
+    }
     let risks = plan.risks_to_accept();
     if !risks.is_empty() && !body.dry_run && body.plan_id.is_none() {
         let text = format!(
@@ -187,8 +203,11 @@ async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkResult<HoldsReso
         );
         return Err(Problem::new(StatusCode::CONFLICT, text));
     }
-    plan.effects.extend(risks);
-    plan.effects.extend(plan.rejection_warnings());
+    plan.describe_repairs();
+    plan.effects.extend(plan.warnings());
+    let refusal = in_order.err();
+    plan.effects
+        .extend(refusal.map(|error| format!("Without dry_run, this fails with: {error}")));
     let outcome = if body.dry_run {
         None
     } else {
@@ -277,6 +296,13 @@ struct ResolveKey {
     destination: String,
     decision: HoldDecision,
     edit: Option<ContentsEdit>,
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -303,6 +329,8 @@ async fn resolve_key(
         destination: body.destination,
         decision: body.decision.into(),
         edit: values::edit(body.edit)?,
+        repeat_later: body.repeat_later,
+        out_of_order: body.out_of_order,
         ..proto::ResolveKeyRequest::default()
     };
     let answer = admin.resolve_key(request).await?;

@@ -6,7 +6,7 @@ use ordo_client::proto::RepairKind;
 use ordo_client::{Header, MessageSelector, proto};
 use ordo_operations::Message;
 use ordo_operations::resend::{
-    PlainResend, RepairOptions, RepairPlan, Report, SelectedSequences, outdated_warnings,
+    OrderChoice, RepairOptions, RepairPlan, Report, SelectedSequences, findings_about,
 };
 use ordo_operations::search::{MessageContents, SearchResults};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use super::{ApiResult, values};
 use crate::app::App;
 use crate::problem::Problem;
 
-/// Maximum number of sequences in a plain resend, that is, a resend without a repair plan.
+/// Maximum number of sequences in the range of a resend.
 const SEQUENCES_MAX: usize = 10_000;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
@@ -350,6 +350,13 @@ struct ResendMessages {
     /// In place of the range: 1 to 10,000 sequences.
     #[serde(default)]
     sequences: Vec<u64>,
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -362,7 +369,7 @@ struct MessagesResent {
     overtaken_by_key: u64,
     /// True if later records have expired, so that `overtaken_by_key` may be too low.
     is_order_unknown: bool,
-    /// Says which of the messages are outdated, and which are left out because they were finally rejected.
+    /// Says which of the messages are outdated or left out.
     warnings: Vec<String>,
 }
 
@@ -377,15 +384,20 @@ async fn resend_messages(
     let range = (body.from_sequence.max(1)..=body.through_sequence).take(SEQUENCES_MAX);
     let sequences = range.chain(body.sequences.iter().copied()).collect();
     let destination = ordo_wire::request::destination_or_default(&body.destination);
-    let plain = PlainResend::of(&admin, &body.interface, sequences, destination).await;
-    let mut warnings = plain.plan.outdated();
-    warnings.extend(plain.left_out);
+    let repair = RepairOptions {
+        destinations: vec![destination.to_owned()],
+        without_final_rejections: true,
+        ..RepairKind::Resend.into()
+    };
+    let warnings = findings_about(&admin, &body.interface, sequences, repair).await;
     let request = proto::ResendMessagesRequest {
         interface: body.interface,
         destination: body.destination,
         from_sequence: body.from_sequence,
         through_sequence: body.through_sequence,
         sequences: body.sequences,
+        repeat_later: body.repeat_later,
+        out_of_order: body.out_of_order,
     };
     let answer = admin.resend_messages(request).await?;
     Ok(Json(MessagesResent {
@@ -411,6 +423,13 @@ struct ReprocessMessages {
     /// Change nothing, and only say what it would do.
     #[serde(default)]
     dry_run: bool,
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -430,7 +449,7 @@ struct MessagesReprocessed {
     overtaken_by_key: u64,
     /// True if later records have expired, so that `overtaken_by_key` may be too low.
     is_order_unknown: bool,
-    /// Says which of the messages are outdated.
+    /// Says which of the messages are outdated or left out.
     warnings: Vec<String>,
 }
 
@@ -444,19 +463,18 @@ async fn reprocess_messages(
     Json(body): Json<ReprocessMessages>,
 ) -> ApiResult<MessagesReprocessed> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
-    let warnings = outdated_warnings(
-        &admin,
-        &body.interface,
-        body.sequences.clone(),
-        RepairKind::Reprocess,
-        body.destinations.clone(),
-    )
-    .await;
+    let repair = RepairOptions {
+        destinations: body.destinations.clone(),
+        ..RepairKind::Reprocess.into()
+    };
+    let warnings = findings_about(&admin, &body.interface, body.sequences.clone(), repair).await;
     let request = proto::ReprocessMessagesRequest {
         interface: body.interface,
         destinations: body.destinations,
         sequences: body.sequences,
         dry_run: body.dry_run,
+        repeat_later: body.repeat_later,
+        out_of_order: body.out_of_order,
     };
     let answer = admin.reprocess_messages(request).await?;
     Ok(Json(MessagesReprocessed {
@@ -489,9 +507,13 @@ struct RepairMessages {
     /// With a payload: the new key, as text. Without it the message keeps its old one.
     #[serde(default)]
     key: String,
-    /// Also send the later delivered messages of each affected key again.
+    /// If later messages of the same keys were delivered, send them again afterward. After a message without a key,
+    /// those are all later ones.
     #[serde(default)]
     repeat_later: bool,
+    /// Send although they were. With neither option, the call then fails with 409 and changes nothing.
+    #[serde(default)]
+    out_of_order: bool,
     /// Also send what an operator has withdrawn or replaced, with a warning, as the command line does for named sequences.
     #[serde(default)]
     even_if_outdated: bool,
@@ -518,7 +540,11 @@ async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> Ap
             Some(_) => RepairKind::Edit,
         },
         destinations: body.destinations,
-        repeat_later: body.repeat_later,
+        order: OrderChoice {
+            repeat_later: body.repeat_later,
+            out_of_order: body.out_of_order,
+        },
+        without_final_rejections: false,
         edit,
         key: body.key.into(),
         plan_id: body.plan_id,

@@ -11,10 +11,10 @@ mod decide;
 mod delivery;
 mod dismiss;
 mod edit;
-mod forecast;
 mod holds;
 mod interface;
 mod operator_holds;
+mod order;
 mod outcome;
 mod repairs;
 mod resend;
@@ -79,8 +79,6 @@ struct Preview {
     verb: String,
     /// True if the action may lose or repeat messages. The confirmation button is then styled as dangerous.
     danger: bool,
-    /// True if the action would change nothing, because every selected dead letter waits for a key hold to be resolved.
-    needs_key_decision: bool,
     /// True if the reason that the operator enters also becomes the reason of an operator hold, which has a lower
     /// length limit.
     is_reason_of_hold: bool,
@@ -96,8 +94,9 @@ struct Preview {
     facts: Vec<(&'static str, String)>,
     effects: Vec<String>,
     warnings: Vec<String>,
-    /// Warnings about how a redrive affects the order of messages with the same key.
-    order_warnings: Vec<String>,
+    /// The ways to deal with later messages that were delivered, of which the operator must choose one. Empty if there
+    /// is nothing to choose.
+    choices: Vec<order::Choice>,
     /// The column headings for the cells of `rows`. A leading `>` marks a numeric column.
     columns: &'static [&'static str],
     rows: Vec<Row>,
@@ -134,8 +133,9 @@ impl Row {
     }
 }
 
-/// The closure that executes an action, given an admin client and the reason that the operator entered.
-type ActionClosure = Box<dyn FnOnce(Admin, String) -> BoxFuture<'static, Outcome> + Send>;
+/// The closure that executes an action, given an admin client, the reason that the operator entered, and the index of
+/// the operator's choice in [`Preview::choices`].
+type ActionClosure = Box<dyn FnOnce(Admin, String, usize) -> BoxFuture<'static, Outcome> + Send>;
 
 /// A change that has been previewed, with the closure that executes it and, once finished, the outcome.
 struct PreparedAction {
@@ -165,7 +165,28 @@ impl PreparedAction {
     where
         F: Future<Output = Outcome> + Send + 'static,
     {
-        let run: ActionClosure = Box::new(move |admin, reason| Box::pin(run(admin, reason)));
+        Self::of(
+            preview,
+            Box::new(move |admin, reason, _| Box::pin(run(admin, reason))),
+        )
+    }
+
+    /// Like `new`, but `run` also receives one of `plans`: that of the operator's choice, or the only one.
+    fn with_plans<P: Send + 'static, F>(
+        preview: Preview,
+        mut plans: Vec<P>,
+        run: impl FnOnce(Admin, P) -> F + Send + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Outcome> + Send + 'static,
+    {
+        Self::of(
+            preview,
+            Box::new(move |admin, _, choice| Box::pin(run(admin, plans.swap_remove(choice)))),
+        )
+    }
+
+    fn of(preview: Preview, run: ActionClosure) -> Self {
         Self {
             preview,
             run: Mutex::new(Some(run)),
@@ -189,7 +210,7 @@ impl PreparedAction {
 
     /// Starts the action, unless it has already started. The action runs in a separate task, and so continues if the
     /// HTTP request is dropped.
-    fn start(self: &Arc<Self>, admin: Admin, reason: &str) {
+    fn start(self: &Arc<Self>, admin: Admin, reason: &str, choice: usize) {
         if let Some(run) = self.run.lock().take() {
             // Pin the calls to the previewed instance of the interface. An action that may span interfaces pins each
             // instance itself.
@@ -200,7 +221,9 @@ impl PreparedAction {
             let action = Arc::clone(self);
             let reason = reason.to_owned();
             tokio::spawn(async move {
-                action.outcome.send_replace(Some(run(admin, reason).await));
+                action
+                    .outcome
+                    .send_replace(Some(run(admin, reason, choice).await));
             });
         }
     }
@@ -208,6 +231,15 @@ impl PreparedAction {
     async fn finished(&self) {
         // The wait cannot fail, because `self` owns the channel's sender.
         let _ = self.outcome.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Returns the index of the plan to run. Fails if the preview asks for a choice, and `given` is none of those.
+    fn checked_choice(&self, given: Option<usize>) -> Result<usize, String> {
+        match (self.preview.choices.len(), given) {
+            (0, _) => Ok(0),
+            (count, Some(index)) if index < count => Ok(index),
+            _ => Err("Choose what happens to the later messages.".to_owned()),
+        }
     }
 
     const fn reason_bytes_max(&self) -> usize {
@@ -338,6 +370,7 @@ struct ReviewForm {
     id: String,
     #[serde(default)]
     reason: String,
+    choice: Option<usize>,
 }
 
 async fn review(visitor: Visitor, uri: Uri) -> Response {
@@ -359,8 +392,18 @@ async fn confirm(visitor: Visitor, PostedForm(form): PostedForm<ReviewForm>) -> 
         Ok(action) => action,
         Err(failure) => return respond(&visitor, Err(failure)),
     };
-    match checked_reason(&form.reason, action.reason_bytes_max()) {
-        Ok(reason) => action.start(visitor.admin_because(reason).without_contents(), reason),
+    let reason = checked_reason(&form.reason, action.reason_bytes_max());
+    match action
+        .checked_choice(form.choice)
+        .and_then(|choice| Ok((reason?, choice)))
+    {
+        Ok((reason, choice)) => {
+            action.start(
+                visitor.admin_because(reason).without_contents(),
+                reason,
+                choice,
+            );
+        }
         Err(error) if !action.is_started() => {
             let page = action.preview_page(&form.id, &form.reason, &error);
             return page.status(StatusCode::BAD_REQUEST).render(&visitor);
@@ -446,13 +489,13 @@ mod tests {
         let run = move |_| async move { Outcome::done(finishing.await.unwrap()) };
         let action = Arc::new(PreparedAction::new(Preview::default(), run));
         assert!(!action.is_started());
-        action.start(admin(), "");
-        action.start(admin(), "");
+        action.start(admin(), "", 0);
+        action.start(admin(), "", 0);
         assert!(action.is_started());
         assert!(render(action.result_page()).contains("In progress"));
         finish.send("The first one.".to_owned()).unwrap();
         action.finished().await;
-        action.start(admin(), "");
+        action.start(admin(), "", 0);
         let html = render(action.result_page());
         assert!(html.contains("The first one.") && !html.contains("In progress"));
     }
@@ -474,9 +517,12 @@ mod tests {
             cells: vec![text(), text()],
         }];
         let preview = Preview {
-            order_warnings: vec![MARKUP.to_owned()],
+            choices: vec![order::Choice {
+                label: "Send out of order",
+                effects: vec![text()],
+                warnings: vec![text()],
+            }],
             reason: MARKUP.to_owned(),
-            needs_key_decision: false,
             is_reason_of_hold: true,
             title: text(),
             verb: text(),

@@ -119,7 +119,7 @@ impl Filter {
     }
 
     /// Returns the command `ordo dlq VERB` with this filter as options, followed by the options in `more`.
-    fn command(&self, verb: &str, more: &str) -> String {
+    pub(super) fn command(&self, verb: &str, more: &str) -> String {
         let given = self
             .fields()
             .into_iter()

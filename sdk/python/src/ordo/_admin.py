@@ -306,14 +306,28 @@ class Admin:
         return from_wire(DeadLetterDetails, found, found.withheld)
 
     async def redrive_dead_letter(
-        self, interface: str, sequence: int, *, destination: str = "", in_place_only: bool = False, turn: int = 0
+        self,
+        interface: str,
+        sequence: int,
+        *,
+        destination: str = "",
+        in_place_only: bool = False,
+        turn: int = 0,
+        repeat_later: bool = False,
+        out_of_order: bool = False,
     ) -> Redrive:
-        """Puts a dead letter back to work. With a `turn`, it is refused if another decision came first."""
+        """Puts a dead letter back to work. With a `turn`, it is refused if another decision came first.
+
+        If later messages of its key were delivered, or any later ones if it has no key, it is refused with
+        `Reason.OUT_OF_ORDER` unless `repeat_later` sends those again, or `out_of_order` accepts that.
+        """
         request = pb.RedriveDeadLetterRequest(
             interface=to_name("interface", interface),
             sequence=_sequence(sequence),
             destination=to_name("destination", destination, 0),
             in_place_only=in_place_only,
+            repeat_later=repeat_later,
+            out_of_order=out_of_order,
             turn=to_int("turn", turn, 0, UINT32_MAX),
         )
         redriven = await self._call(Kind.CHANGE, "RedriveDeadLetter", request, pb.RedriveDeadLetterResponse)

@@ -59,6 +59,7 @@ class Reason(_Open):
     NOT_ACKNOWLEDGED = 36
     HELD = 37
     NOT_HELD = 38
+    OUT_OF_ORDER = 60
     TRIMMED = 39
     ACKNOWLEDGED = 40
     UNKNOWN_ORDER = 41

@@ -225,7 +225,7 @@ async fn a_patients_messages_wait_for_the_one_that_failed_and_nobody_elses_do() 
         generation: held[0].generation,
         decision: Decision::Edit.into(),
         edit: Some(edit),
-        destination: String::new(),
+        ..ResolveKeyRequest::default()
     };
     let resolved = admin.resolve_key(resolve).await.unwrap();
     assert_eq!((resolved.first_sequence, resolved.messages), (5, 2));

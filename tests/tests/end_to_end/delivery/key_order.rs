@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use ordo_client::proto::{
     AddItemsRequest, BeginOrderRequest, Decision, DestinationConfig, FailureAction, FailurePolicy,
-    FinishOrderRequest, InterfaceConfig, OrderItem, RedriveDeadLettersRequest,
-    ResendMessagesRequest, ResolveKeyRequest,
+    FinishOrderRequest, InterfaceConfig, OrderItem, RedriveDeadLetterRequest,
+    RedriveDeadLettersRequest, ResendMessagesRequest, ResolveKeyRequest,
 };
 use ordo_client::{Cluster, Message, SubscribeTo, Uuid};
 use ordo_tests::{Nodes, eventually};
@@ -97,7 +97,7 @@ async fn a_refusal_holds_its_key_across_a_leader_change() {
         destination: held.destination,
         generation: held.generation,
         decision: Decision::Retry.into(),
-        edit: None,
+        ..ResolveKeyRequest::default()
     };
     cluster.admin().resolve_key(resolve).await.unwrap();
     assert_eq!(receive(&cluster, 3, &[]).await, ["new", "change", "cancel"]);
@@ -113,24 +113,35 @@ async fn redrives_keep_the_order_of_origins_and_say_what_has_overtaken_them() {
         receive(&cluster, 4, &["new", "change"]).await,
         ["cancel", "other"]
     );
-    let one = admin
-        .redrive_dead_letter("LAB", 1, "default", false)
-        .await
-        .unwrap();
+    let refused = admin.redrive_dead_letter("LAB", 1, "default", false).await;
+    assert_eq!(
+        refused.unwrap_err().refusal().reason,
+        ordo_client::Reason::OutOfOrder
+    );
+    let one = RedriveDeadLetterRequest {
+        interface: "LAB".to_owned(),
+        sequence: 1,
+        destination: "default".to_owned(),
+        out_of_order: true,
+        ..RedriveDeadLetterRequest::default()
+    };
+    let one = admin.redrive_dead_letter_with(one).await.unwrap();
     assert_eq!((one.sequence, one.overtaken_by_key), (5, 1));
     receive(&cluster, 1, &["new"]).await;
     for dry_run in [true, false] {
         let all = RedriveDeadLettersRequest {
             interface: "LAB".to_owned(),
             dry_run,
+            out_of_order: true,
             ..RedriveDeadLettersRequest::default()
         };
         let redrives = admin.redrive_dead_letters(all).await.unwrap().redrives;
         let said: Vec<_> = redrives
             .iter()
-            .map(|it| (it.sequence, it.overtaken_by_key))
+            .map(|it| (it.sequence, it.overtaken_by_key, it.redriven_as))
             .collect();
-        assert_eq!(said, [(5, 1), (2, 1)]);
+        let [first, second] = if dry_run { [0, 0] } else { [6, 7] };
+        assert_eq!(said, [(5, 1, first), (2, 1, second)]);
     }
     assert_eq!(receive(&cluster, 2, &[]).await, ["new", "change"]);
     let resend = ResendMessagesRequest {
@@ -138,16 +149,12 @@ async fn redrives_keep_the_order_of_origins_and_say_what_has_overtaken_them() {
         destination: "default".to_owned(),
         from_sequence: 6,
         through_sequence: 6,
-        sequences: Vec::new(),
+        repeat_later: true,
+        ..ResendMessagesRequest::default()
     };
-    assert_eq!(
-        admin
-            .resend_messages(resend)
-            .await
-            .unwrap()
-            .overtaken_by_key,
-        2
-    );
+    let resent = admin.resend_messages(resend).await.unwrap();
+    assert_eq!((resent.first_sequence, resent.overtaken_by_key), (8, 0));
+    assert_eq!(receive(&cluster, 3, &[]).await, ["new", "change", "cancel"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

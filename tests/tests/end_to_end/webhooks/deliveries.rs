@@ -61,7 +61,7 @@ pub async fn a_request_describes_its_message_and_keeps_its_id_until_an_edit_or_r
         destination: "default".to_owned(),
         from_sequence: 2,
         through_sequence: 2,
-        sequences: Vec::new(),
+        ..Default::default()
     };
     world.admin.resend_messages(resend).await.unwrap();
     world.delivered(NAME, 3).await;

@@ -1,9 +1,8 @@
-//! The `ordo dlq` operations that can span many interfaces: summary, list, redrive and discard.
+//! The `ordo dlq` operations that can span many interfaces: summary, list and discard.
 
 use anyhow::{Result, bail};
 use indicatif::ProgressBar;
 use ordo_client::Admin;
-use ordo_format::table;
 use ordo_operations::dead_letters::{
     Action, DeadLetterCriteria, DeadLetterGroup, DeadLetterPlan, Outcome, RowWithInterface, Summary,
 };
@@ -15,7 +14,7 @@ use crate::escape;
 use crate::exit::ConflictError;
 use crate::output::{self, Output};
 
-/// Maximum number of interfaces in a result table, and of errors to print.
+/// Maximum number of errors to print.
 const SHOWN_MAX: usize = 20;
 /// Default row limit for a table of dead letters. A table is built in memory, whereas JSON is streamed and has no
 /// default limit.
@@ -136,17 +135,16 @@ impl JsonArray {
     }
 }
 
-pub async fn change(
+pub async fn discard(
     admin: &Admin,
     output: Output,
-    action: Action,
     selection: &super::filter::DeadLetterSelectionArgs,
     dry_run: bool,
 ) -> Result<()> {
     let plan_id = selection.plan.id();
     let mut plan = DeadLetterPlan::confirmed(
         admin,
-        action,
+        Action::Discard,
         selection.to_bulk_selection(),
         plan_id.as_deref(),
     )
@@ -162,9 +160,6 @@ pub async fn change(
     };
     // Defer any print error: a closed pipe counts as success and would hide a failure.
     let printed = output.done(&report(&plan.summary, &outcome), &outcome);
-    for warning in &outcome.warnings {
-        output::note(&format!("warning: {warning}"));
-    }
     let failures = outcome
         .interfaces
         .iter()
@@ -187,7 +182,7 @@ pub async fn change(
     printed
 }
 
-/// Fails if a redrive or discard left out any dead letters because their key is held.
+/// Fails if a discard left out any dead letters because their key is held.
 pub fn require_no_held_key(left_out: u64) -> Result<()> {
     if left_out > 0 {
         bail!(ConflictError(format!(
@@ -207,19 +202,10 @@ fn report(summary: &Summary, outcome: &Outcome) -> String {
     if outcome.dry_run {
         lines.push(format!("{}\n", summary.table()));
     }
-    if outcome.dry_run && outcome.action == Action::Redrive {
-        let shown = outcome.interfaces.len().min(SHOWN_MAX);
-        let rest = match outcome.interfaces.len() - shown {
-            0 => String::new(),
-            rest => format!("and {rest} more; `-o json` lists all\n"),
-        };
-        lines.push(format!("{}\n{rest}", table(&outcome.interfaces[..shown])));
-    }
-    let verb = match (outcome.action, outcome.dry_run) {
-        (Action::Redrive, true) => "would redrive",
-        (Action::Redrive, false) => "redrove",
-        (Action::Discard, true) => "would discard",
-        (Action::Discard, false) => "discarded",
+    let verb = if outcome.dry_run {
+        "would discard"
+    } else {
+        "discarded"
     };
     let unexamined = if outcome.dry_run && outcome.failed == 0 {
         outcome.dead_letters.saturating_sub(total.examined)

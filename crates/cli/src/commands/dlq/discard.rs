@@ -2,12 +2,14 @@
 
 use anyhow::{Context, Result};
 use ordo_client::Admin;
-use ordo_client::proto::{DiscardDeadLetterRequest, DiscardDeadLettersRequest};
-use ordo_operations::dead_letters::Action;
+use ordo_client::proto::{DiscardDeadLetterRequest, DiscardDeadLettersRequest, RepairKind};
+use ordo_operations::resend::{RepairPlan, SelectedSequences};
 use serde_json::json;
 
-use super::filter::DeadLetterSelectionArgs;
-use super::{Discard, across, in_order, name_of, note_left_out, rows};
+use super::filter::{DeadLetterIdArgs, DeadLetterSelectionArgs};
+use super::redrive::NamedDeadLetter;
+use super::{Discard, across, name_of, note_left_out, rows};
+use crate::commands::planned;
 use crate::output::Output;
 
 pub async fn run(admin: &Admin, output: Output, discard: Discard) -> Result<()> {
@@ -16,10 +18,14 @@ pub async fn run(admin: &Admin, output: Output, discard: Discard) -> Result<()> 
         .selection
         .check_confirmed(discard.yes || discard.dry_run)?;
     let admin = &discard.selection.admin(admin, discard.dry_run).await?;
-    in_order::warn_of_corrections(admin, &discard.selection).await;
+    // Ignore an error here, because the discard itself reports it.
+    if let Ok(selected) = select(admin, &discard.selection).await {
+        let plan = RepairPlan::for_warnings(admin, selected, RepairKind::Redrive.into()).await;
+        planned::warn(&plan.risks_of_corrections());
+    }
     let selection = discard.selection;
     if selection.interface.is_none() {
-        return across::change(admin, output, Action::Discard, &selection, discard.dry_run).await;
+        return across::discard(admin, output, &selection, discard.dry_run).await;
     }
     let Some(sequence) = selection.sequence else {
         return discard_many(admin, output, selection, discard.dry_run).await;
@@ -48,6 +54,28 @@ pub async fn run(admin: &Admin, output: Output, discard: Discard) -> Result<()> 
     };
     admin.discard_dead_letter_with(request).await?;
     output.done(&sentence, &object)
+}
+
+/// Selects the dead letters for the warning about later messages, which a sender's correction would arrive after.
+async fn select(
+    admin: &Admin,
+    selection: &DeadLetterSelectionArgs,
+) -> Result<Vec<SelectedSequences>> {
+    let matching = selection.to_bulk_selection();
+    let Some(sequence) = selection.sequence else {
+        return Ok(SelectedSequences::dead_letters(admin, &matching).await?);
+    };
+    let name = DeadLetterIdArgs {
+        interface: matching.interface,
+        sequence,
+        destination: selection.filter.destination.clone(),
+    };
+    let dead_letter = NamedDeadLetter {
+        destination: name.destination(&admin.clone().without_contents()).await?,
+        interface: name.interface,
+        sequence,
+    };
+    Ok(vec![dead_letter.select(admin).await?])
 }
 
 async fn discard_many(

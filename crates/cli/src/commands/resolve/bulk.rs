@@ -2,6 +2,7 @@
 
 use anyhow::{Error, Result, bail};
 use ordo_client::Admin;
+use ordo_client::proto::RepairKind;
 use ordo_operations::holds::{HOLDS_MAX, HoldAction, HoldPlan, HoldSelection};
 use ordo_wire::units::counted;
 
@@ -10,7 +11,7 @@ use crate::args;
 use crate::commands::expected::ExpectedPlan;
 use crate::commands::held::plan_error;
 use crate::commands::planned;
-use crate::exit::{ConflictError, UsageError};
+use crate::exit::UsageError;
 use crate::output::{self, Output};
 
 /// Maximum number of holds in a dry run's table.
@@ -22,7 +23,8 @@ const EXACT_SHOWN_MAX: usize = 5;
 pub struct BulkResolveArgs {
     /// Retry or skip all holds of this problem, as shown by `ordo status`, each at the turn or generation that is read
     /// first. For an outage, retry sends the messages that failed in it, and bypass lets the waiting ones fail. If the
-    /// problem has final rejections, retry sends them too, and skip dismisses only them. An interface's
+    /// problem has final rejections, retry sends them too, and skip dismisses only them. Retry also takes a problem of dead
+    /// letters, of late rejections, or of a suspended stage or destination. An interface's
     /// name or --prefix narrows them.
     #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
     problem: Option<String>,
@@ -53,31 +55,34 @@ pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()>
         Some(name) => args.expected.pin_if_given(admin, name),
         None => args.expected.forbid().map(|()| admin.clone())?,
     };
+    let order = args.order;
     let (selection, action) = request(args).map_err(|text| UsageError(text.to_owned()))?;
+    if action == HoldAction::Retry {
+        let repair = selection.repair(admin, order.repair(RepairKind::Unspecified, &expected));
+        if let Some(plan) = repair.await.map_err(plan_error)? {
+            return planned::run(admin, output, plan, dry_run).await;
+        }
+    }
     let holds = selection
         .decidable(admin, action)
         .await
         .map_err(plan_error)?;
     let holds = holds.until_preview(expected.id().as_deref());
-    let mut plan = HoldPlan::prepare(admin, holds, action).await?;
+    let mut plan = HoldPlan::prepare(admin, holds, action, order.choice()).await?;
     expected.check(&plan.plan_id)?;
-    let risks = plan.risks(admin).await;
-    if dry_run || expected.is_given() || plan.risks_to_accept().is_empty() {
-        planned::warn(&risks);
+    plan.describe_repairs();
+    let in_order = plan.check_order(dry_run || expected.is_given());
+    if dry_run || expected.is_given() || in_order.is_err() || plan.risks_to_accept().is_empty() {
+        planned::warn(&plan.warnings());
     } else {
-        planned::confirm(&risks).await?;
-        if !planned::is_interactive() {
-            bail!(ConflictError(format!(
-                "nothing was sent; to accept this, repeat the command with --plan-id {}",
-                plan.plan_id
-            )));
-        }
+        planned::confirm(&plan.warnings(), &plan.plan_id).await?;
     }
     if dry_run {
         output.done(&preview(&plan), &plan)?;
-        ExpectedPlan::offer(output, &plan.plan_id);
+        planned::offer(output, &plan.plan_id, in_order);
         return Ok(());
     }
+    in_order?;
     let outcome = plan.run(admin, &|| {}).await;
     let printed = output.done(&outcome.sentence(), &outcome);
     if !output.is_json() {

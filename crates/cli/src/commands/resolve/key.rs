@@ -5,24 +5,23 @@ use bytes::Bytes;
 use ordo_client::proto::{Held, ResolveKeyRequest, ResolveKeyResponse};
 use ordo_client::{Admin, proto};
 use ordo_operations::dead_letters::PARKED_KEEP_RESULTS;
-use ordo_operations::resend::RepairPlan;
 use serde_json::json;
 
-use super::{Decision, for_destination, word};
-use crate::commands::dlq::in_order::{self, OrderedRedriveOptions};
+use super::{Decision, RedriveOptions, for_destination, word};
+use crate::commands::dlq::redrive::NamedDeadLetter;
 use crate::commands::{needs_reader, planned};
 use crate::exit::{ConflictError, NotFoundError, UsageError};
 use crate::output::Output;
 use crate::values::key_text;
 use crate::views::{is_key_hold, is_key_withheld};
 
-pub async fn resolve_key(
+pub(super) async fn resolve_key(
     admin: &Admin,
     output: Output,
     held: Held,
     generation: Option<u64>,
     decision: Decision,
-    in_order: OrderedRedriveOptions<'_>,
+    mut redrive: RedriveOptions,
 ) -> Result<()> {
     let Held {
         interface,
@@ -42,35 +41,37 @@ pub async fn resolve_key(
     if held.behind > 0 && is_from_original {
         planned::warn(&[PARKED_KEEP_RESULTS.to_owned()]);
     }
-    if held.sequence == 0 && in_order.is_repair() {
+    // A hold has no origin once its failed message is gone, for example after a cancellation.
+    if kind != proto::Decision::Skip && held.origin > 0 {
+        if generation.is_some_and(|given| given != held.generation) {
+            bail!(ConflictError(format!(
+                "the hold is now at generation {}; see `ordo held`",
+                held.generation
+            )));
+        }
+        let failed = NamedDeadLetter {
+            interface: interface.clone(),
+            sequence: held.sequence,
+            destination: destination.clone(),
+        };
+        redrive.repair.edit = edit;
+        return failed
+            .redrive(admin, output, redrive.repair, redrive.dry_run)
+            .await;
+    }
+    if redrive.dry_run || redrive.repair.plan_id.is_some() {
         bail!(ConflictError(
-            "this hold has only parked messages left; retry it without \
-             --repeat-later, --dry-run and --plan-id"
+            "this hold has only parked messages left; retry it without --dry-run and --plan-id"
                 .to_owned()
         ));
-    }
-    if kind != proto::Decision::Skip && held.sequence > 0 {
-        let selected =
-            in_order::select_dead_letter(admin, interface, held.sequence, destination).await?;
-        if in_order.is_repair() {
-            if generation.is_some_and(|given| given != held.generation) {
-                bail!(ConflictError(format!(
-                    "the hold is now at generation {}; see `ordo held`",
-                    held.generation
-                )));
-            }
-            return in_order.run(admin, output, selected, edit).await;
-        }
-        let forecast = RepairPlan::of_plain_redrive(admin, vec![selected], is_from_original);
-        planned::warn(&forecast.await.risks());
     }
     let request = ResolveKeyRequest {
         interface: interface.to_owned(),
         key: key.clone(),
         generation: generation.unwrap_or(held.generation),
         decision: kind.into(),
-        edit,
         destination: destination.clone(),
+        ..ResolveKeyRequest::default()
     };
     let answer = admin.resolve_key(request).await?;
     let object = json!({
@@ -146,7 +147,7 @@ pub async fn held_generation(
     Ok(found.ok_or_else(missing)?)
 }
 
-/// Describes the effect of resolving a held key: what happened to the failed message, and which messages were requeued.
+/// Describes the effect of ending a key hold without its failed message, and which messages were requeued.
 pub fn key_sentence(
     interface: &str,
     held: &Held,
@@ -157,8 +158,7 @@ pub fn key_sentence(
     let failed = held.sequence;
     let about = match decision {
         proto::Decision::Skip => format!("#{failed} was skipped"),
-        proto::Decision::Edit => format!("#{failed} is being retried with the new contents"),
-        _ => format!("#{failed} is being retried"),
+        _ => "its failed message is gone".to_owned(),
     };
     let entered = match answer.messages {
         0 => "no other messages were waiting".to_owned(),

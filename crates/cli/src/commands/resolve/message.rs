@@ -6,11 +6,11 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, MessageSelector, proto};
 use ordo_operations::dead_letters::from_original;
-use ordo_operations::resend::RepairPlan;
+use ordo_operations::resend::{RepairOptions, RepairPlan};
 use serde_json::json;
 
-use super::{Decision, for_destination, word};
-use crate::commands::dlq::in_order::{self, OrderedRedriveOptions};
+use super::{Decision, RedriveOptions, for_destination, word};
+use crate::commands::dlq::redrive::NamedDeadLetter;
 use crate::commands::edit::Edit;
 use crate::commands::{needs_reader, planned};
 use crate::exit::{ConflictError, UsageError};
@@ -30,14 +30,15 @@ pub struct BlockingMessage {
 
 impl BlockingMessage {
     /// Applies the operator's decision to the message, and prints the result.
-    pub async fn resolve(
+    pub(super) async fn resolve(
         mut self,
         admin: &Admin,
         output: Output,
         decision: Decision,
-        in_order: OrderedRedriveOptions<'_>,
+        mut redrive: RedriveOptions,
     ) -> Result<()> {
-        if in_order.is_repair() && !self.destination.is_empty() {
+        let sets_key = !redrive.repair.key.is_empty();
+        if sets_key && !self.destination.is_empty() {
             let text = "--set-key cannot change a message while it blocks a destination; skip it, and use \
                         `ordo dlq edit` with --set-key and --repeat-later";
             bail!(UsageError(text.to_owned()));
@@ -47,10 +48,12 @@ impl BlockingMessage {
             Decision::Edit(edit) => Some(self.build_edit(admin, edit).await?),
             Decision::Retry | Decision::Skip | Decision::Bypass => None,
         };
-        if in_order.is_repair() {
-            let selected =
-                in_order::select_dead_letter(admin, &self.interface, self.sequence, "").await?;
-            return in_order.run(admin, output, selected, edit).await;
+        if sets_key {
+            redrive.repair.edit = edit;
+            let failed = self.dead_letter();
+            return failed
+                .redrive(admin, output, redrive.repair, redrive.dry_run)
+                .await;
         }
         let request = ResolveMessageRequest {
             interface: self.interface.clone(),
@@ -76,18 +79,13 @@ impl BlockingMessage {
     /// the contents were read, so that the edit cannot overwrite a concurrent change by another operator.
     async fn build_edit(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
         if edit.from_original {
-            let selected = in_order::select_dead_letter(
-                admin,
-                &self.interface,
-                self.sequence,
-                &self.destination,
-            )
-            .await?;
-            planned::warn(
-                &RepairPlan::of_plain_redrive(admin, vec![selected], true)
-                    .await
-                    .risks(),
-            );
+            let selected = self.dead_letter().select(admin).await?;
+            let repair = RepairOptions {
+                edit: Some(from_original()),
+                ..proto::RepairKind::Redrive.into()
+            };
+            let plan = RepairPlan::for_warnings(admin, vec![selected], repair).await;
+            planned::warn(&plan.outdated());
             return Ok(from_original());
         }
         let selector = MessageSelector::Sequence(self.sequence);
@@ -120,6 +118,14 @@ impl BlockingMessage {
         };
         let current = admin.read_message(request).await?;
         edit.apply_to(current.payload, current.headers)
+    }
+
+    fn dead_letter(&self) -> NamedDeadLetter {
+        NamedDeadLetter {
+            interface: self.interface.clone(),
+            sequence: self.sequence,
+            destination: self.destination.clone(),
+        }
     }
 
     fn turn_in(&self, message: &Message) -> Option<u32> {

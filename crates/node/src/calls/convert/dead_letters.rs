@@ -43,6 +43,7 @@ pub(crate) fn dead_letter_to_proto(
         deferrals: details.map_or(0, |details| details.deferrals),
         outages: dead_letter.outages,
         parked: dead_letter.parked,
+        holds_key: !dead_letter.parked && interface.held_key_of(key, dead_letter).is_some(),
         turn: unreleased.map_or(0, |slot| slot.turn.0),
         instance: instance_of(interface),
     }

@@ -75,7 +75,7 @@ classify! {
     MessageOutcome { destination status sequence corrected }
     DeadLetter {
         interface sequence destination message_id stage cause attempts losses reason failed_at_ms payload_bytes
-        redriven_as redrive_of origin edits timeouts deferrals outages parked turn instance stages_left [key]
+        redriven_as redrive_of origin edits timeouts deferrals outages parked turn instance stages_left holds_key [key]
     }
     Held {
         interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead instance

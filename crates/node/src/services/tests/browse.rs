@@ -258,7 +258,8 @@ impl Lab {
             destination: DEFAULT.into(),
             from_sequence: origin.sequence,
             through_sequence: origin.sequence,
-            sequences: Vec::new(),
+            out_of_order: true,
+            ..Default::default()
         };
         self.node
             .admin

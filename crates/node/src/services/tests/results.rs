@@ -411,6 +411,7 @@ async fn originals_go_through_the_stages_again_for_the_named_destinations_only()
         destinations: vec![destination.into()],
         sequences: vec![3, 2, 1],
         dry_run,
+        ..Default::default()
     };
     let early = failure(
         node.admin

@@ -2,7 +2,7 @@
 //! a final rejection.
 
 use super::{REPEATING, Remedy, RemedyBuilder};
-use crate::holds::HoldAction;
+use crate::holds::{HoldAction, is_outage};
 
 impl RemedyBuilder<'_> {
     /// Suggests commands for an outage. The command that lists the messages comes first, because the operator must know
@@ -60,6 +60,10 @@ impl RemedyBuilder<'_> {
         if selection.interface.starts_with('-') {
             selection.prefix = std::mem::take(&mut selection.interface);
         }
-        Some(Remedy::new(purpose, selection.command(action)?))
+        let mut command = selection.command(action)?;
+        if action == HoldAction::Retry && is_outage(self.problem.kind()) {
+            command += " --repeat-later";
+        }
+        Some(Remedy::new(purpose, command))
     }
 }

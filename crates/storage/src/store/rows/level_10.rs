@@ -2,7 +2,7 @@
 //! [`WITH_LEVEL_10`] and before the row's older encoding.
 
 use super::{WITH_LEVEL_10, decode_below_level_10, prepend_fields};
-use ordo_core::{Key, Row, SinceLastPass, Trial};
+use ordo_core::{Key, PendingRepeats, Row, SinceLastPass, Trial};
 use serde::de::DeserializeOwned;
 
 /// Inserts the version byte and the level 10 fields of `row` before the encoded row in `out`. Does nothing if those
@@ -13,6 +13,7 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
     }
     match row {
         Row::Breaker(breaker) => prepend_fields(WITH_LEVEL_10, &breaker.passes, out),
+        Row::Repairs(repairs) => prepend_fields(WITH_LEVEL_10, &repairs.repeats, out),
         Row::Slot(slot) => prepend_fields(WITH_LEVEL_10, &slot.trial(), out),
         Row::Destination(destination) => {
             let extension = &destination.extension;
@@ -29,6 +30,7 @@ pub(super) fn prepend(row: &Row, out: &mut Vec<u8>) {
 fn has_any(row: &Row) -> bool {
     match row {
         Row::Breaker(breaker) => breaker.passes != SinceLastPass::default(),
+        Row::Repairs(repairs) => repairs.repeats != PendingRepeats::default(),
         Row::Slot(slot) => slot.trial() != Trial::default(),
         Row::Destination(destination) => {
             let extension = &destination.extension;
@@ -48,6 +50,13 @@ pub(super) fn decode(key: &Key, bytes: &[u8]) -> Option<Row> {
             };
             breaker.passes = passes;
             Row::Breaker(breaker)
+        }
+        Key::Repairs(_) => {
+            let (repeats, Row::Repairs(mut repairs)) = split(key, bytes)? else {
+                return None;
+            };
+            repairs.repeats = repeats;
+            Row::Repairs(repairs)
         }
         Key::Slot(..) => {
             let (trial, Row::Slot(mut slot)) = split(key, bytes)? else {

@@ -924,9 +924,24 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
                 keys_unknown_through: Sequence(7),
                 rejected_copies: [(Sequence(3), Sequence(4))].into(),
                 all_dismissed_at: [("c".to_owned(), WallTime(2))].into(),
-                open: Default::default(),
+                ..Repairs::default()
             })),
             "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01 07 01016302 010304".to_owned(),
+        ),
+        (
+            Key::Repairs(ID),
+            Row::Repairs(Box::new(Repairs {
+                repeats: ordo_core::PendingRepeats {
+                    through: Sequence(9),
+                    reached: [(
+                        MessageKey::new(b"a"),
+                        DestinationSet::of(DestinationNumber(1)),
+                    )]
+                    .into(),
+                },
+                ..Repairs::default()
+            })),
+            "0d 09 01 010161 02 01 000000000000".to_owned(),
         ),
         (
             Key::Repairs(ID),

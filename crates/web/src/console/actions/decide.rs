@@ -1,24 +1,22 @@
 //! The console actions that retry, skip or discard one message.
 
 use ordo_client::proto::{
-    DeadLetter, Decision, DiscardDeadLetterRequest, MessageEdit, MessageStatus,
-    RedriveDeadLetterRequest, ResolveKeyRequest, ResolveMessageRequest,
+    DeadLetter, Decision, DiscardDeadLetterRequest, MessageEdit, MessageStatus, ResolveKeyRequest,
+    ResolveMessageRequest,
 };
 use ordo_client::{Admin, CallError};
-use ordo_operations::dead_letters::{PARKED_KEEP_RESULTS, from_original};
+use ordo_operations::dead_letters::{PARKED_KEEP_RESULTS, from_original, where_edit_resumes};
 use ordo_operations::resend::{RepairOptions, SelectedSequences};
+use ordo_operations::stages;
 
-use super::forecast::{self, KEY_ORDER_UNKNOWN};
 use super::subject::{ActionSubject, SubjectState, Target};
 use super::{Outcome, PreparedAction, Preview, counted, nothing_to_do, operator_holds, resend};
-use crate::console::PageFailure;
-use crate::console::admin_without_contents;
+use crate::console::{PageFailure, admin_without_contents};
 use crate::session::Visitor;
 
 const KEY_IS_HELD: &str = "This message waits for the decision about its key. Retry, edit or skip that key on the \
                            page of holds.";
 
-const REDRIVE_ORIGINAL: &str = "Redrive from the original";
 pub(super) const FROM_ORIGINAL: &str = "A message begins again at the first stage, with the contents that it was ingested \
                                         with. The stages' side effects happen again.";
 
@@ -37,8 +35,7 @@ pub(super) async fn retry_original(
             subject.name()
         )));
     }
-    let mut preview =
-        retry_preview(&admin_without_contents(visitor), &subject, REDRIVE_ORIGINAL).await?;
+    let mut preview = retry_preview(&subject, "Redrive from the original")?;
     preview.title = format!("Redrive {} from the original", subject.name());
     if subject.has_failed_in_place() {
         preview.effects = vec!["It keeps its own sequence, and so the order.".to_owned()];
@@ -60,45 +57,55 @@ pub(super) async fn retry(
         SubjectState::DeadLetter(_) if !subject.has_failed_in_place() => "Redrive",
         _ => "Retry",
     };
-    let mut preview = retry_preview(&admin_without_contents(visitor), &subject, verb).await?;
+    let mut preview = retry_preview(&subject, verb)?;
     preview.command = subject.command("retry", Some("redrive"));
     prepare_retry(visitor, preview, subject, None, Vec::new()).await
 }
 
 /// Prepares the action that runs a message again, with new contents if `edit` is given and a new key if `key` is not
-/// empty. The action is a repair if a plain retry could reorder the messages of a key or undo an edit.
+/// empty. The action is a repair, unless it only retries the message in place.
 pub(super) async fn prepare_retry(
     visitor: &Visitor,
-    preview: Preview,
+    mut preview: Preview,
     subject: ActionSubject,
     edit: Option<MessageEdit>,
     key: Vec<u8>,
 ) -> Result<PreparedAction, PageFailure> {
-    let is_free =
-        matches!(subject.state, SubjectState::DeadLetter(_)) && !subject.has_failed_in_place();
-    if is_free
-        || matches!(subject.state, SubjectState::Key(_))
-        || subject.has_failed_in_place() && edit.is_some()
-    {
-        let selected = SelectedSequences::dead_letter(
-            &subject.interface,
-            &subject.instance,
-            subject.sequence,
-            &subject.destination,
-        );
-        let repair = RepairOptions {
-            edit: edit.clone(),
-            key,
-            ..RepairOptions::default()
-        };
-        if let Some(plan) = resend::redrive_plan(visitor, vec![selected], repair).await?
-            && (is_free
-                || !plan.repair.key.is_empty()
-                || plan.total(|counts| counts.repeated) > 0
-                || !plan.risks().is_empty())
-        {
-            return resend::redrive(plan, preview);
+    let stages_left = match &subject.state {
+        SubjectState::DeadLetter(dead_letter) => Some(dead_letter.stages_left.clone()),
+        SubjectState::Key(_) => Some(stages_left_of(visitor, &subject).await?),
+        SubjectState::Head(..) | SubjectState::Unreleased(_) | SubjectState::Delivered => None,
+    };
+    let is_edit = edit.as_ref().is_some_and(|edit| !edit.from_original);
+    if is_edit && !matches!(subject.state, SubjectState::Unreleased(_)) {
+        let stages = stages_left.as_deref().unwrap_or_default();
+        preview.effects.push(where_edit_resumes(stages));
+    }
+    match stages_left {
+        // An edit in place is planned too, because the plan sets its key and warns if it undoes another edit.
+        Some(stages) if edit.is_some() || !subject.has_failed_in_place() => {
+            let selected = SelectedSequences {
+                stages_left: stages.into_iter().collect(),
+                ..SelectedSequences::dead_letter(
+                    &subject.interface,
+                    &subject.instance,
+                    subject.sequence,
+                    &subject.destination,
+                )
+            };
+            let repair = RepairOptions {
+                edit,
+                key,
+                ..RepairOptions::default()
+            };
+            return resend::redrive(visitor, vec![selected], repair, preview).await;
         }
+        Some(stages) => {
+            let admin = admin_without_contents(visitor);
+            let unserved = stages::unserved(&admin, &subject.interface, &stages).await;
+            preview.warnings.extend(unserved);
+        }
+        None => {}
     }
     let decision = if edit.is_some() {
         Decision::Edit
@@ -108,12 +115,17 @@ pub(super) async fn prepare_retry(
     Ok(decision_action(preview, subject, decision, edit))
 }
 
-/// Builds the preview for retrying or redriving a message, which describes the effect on the delivery order.
-pub(super) async fn retry_preview(
-    admin: &Admin,
+async fn stages_left_of(
+    visitor: &Visitor,
     subject: &ActionSubject,
-    verb: &str,
-) -> Result<Preview, PageFailure> {
+) -> Result<Vec<String>, CallError> {
+    let admin = admin_without_contents(visitor);
+    let found = admin.get_dead_letter(&subject.interface, subject.sequence, &subject.destination);
+    Ok(found.await?.dead_letter.unwrap_or_default().stages_left)
+}
+
+/// Builds the preview for retrying or redriving a message, which says where the message goes.
+pub(super) fn retry_preview(subject: &ActionSubject, verb: &str) -> Result<Preview, PageFailure> {
     let mut preview = subject.preview(verb);
     let effect = match &subject.state {
         _ if subject.has_failed_in_place() => {
@@ -139,40 +151,14 @@ pub(super) async fn retry_preview(
         }
         SubjectState::Key(hold) => format!(
             "Its key is no longer held. The message is requeued at the tail, followed by {} and the key's other \
-             waiting messages. The order within the key is kept.",
+             waiting messages.",
             counted(hold.behind, "parked message")
         ),
         SubjectState::DeadLetter(dead_letter) => {
             check_idle(dead_letter)?;
-            let mut forecasts = forecast::of(admin, std::slice::from_ref(dead_letter)).await?;
-            let redrive = forecasts.pop().flatten().ok_or_else(|| {
-                nothing_to_do("This dead letter cannot be redriven now: it was just resolved, or its key is held.")
-            })?;
-            match redrive.overtaken_by_key {
-                Some(0) => {}
-                Some(count) => preview.order_warnings.push(format!(
-                    "Out of order within its key: it arrives after {} with the same key.",
-                    counted(count, "later message")
-                )),
-                None => preview.order_warnings.push(KEY_ORDER_UNKNOWN.to_owned()),
-            }
-            let behind = match redrive.overtaken_by {
-                0 => ". No later message has been released yet".to_owned(),
-                count => format!(", behind {}", counted(count, "later released message")),
-            };
-            format!("Its sequence was skipped, so it goes to the tail under a new one{behind}.")
+            "Its sequence was skipped, so it goes to the tail under a new one.".to_owned()
         }
     };
-    if let SubjectState::DeadLetter(dead_letter) = &subject.state {
-        preview.warnings.extend(
-            forecast::unserved_stage_warnings(
-                admin,
-                std::slice::from_ref(dead_letter),
-                verb == REDRIVE_ORIGINAL,
-            )
-            .await?,
-        );
-    }
     preview.effects.push(effect);
     Ok(preview)
 }
@@ -293,7 +279,6 @@ async fn decide(
                 destination,
                 generation: hold.generation,
                 decision: decision.into(),
-                edit,
                 ..ResolveKeyRequest::default()
             };
             let requeued = admin.resolve_key(request).await?;
@@ -303,22 +288,6 @@ async fn decide(
                     "{done}, and its key is no longer held. {} went to the tail, from #{} on.",
                     counted(count, "message"),
                     requeued.first_sequence
-                ),
-            })
-        }
-        SubjectState::DeadLetter(dead_letter) if decision != Decision::Skip => {
-            let request = RedriveDeadLetterRequest {
-                edit,
-                ..redrive_request(dead_letter)
-            };
-            let redriven = admin.redrive_dead_letter_with(request).await?;
-            Ok(match (redriven.in_place, redriven.overtaken_by_key) {
-                (true, _) => format!("{done}, under its own sequence."),
-                (false, 0) => format!("{done}, at the tail as #{}.", redriven.sequence),
-                (false, count) => format!(
-                    "{done}, at the tail as #{}. It arrives after {} with the same key.",
-                    redriven.sequence,
-                    counted(count, "later message")
                 ),
             })
         }
@@ -336,19 +305,6 @@ async fn decide(
                 count => format!("{done}, which released {}.", counted(count, "sequence")),
             })
         }
-    }
-}
-
-/// Builds a redrive request that can do only what the preview showed. If the message was unreleased at that time (the
-/// turn is not 0), the request fails rather than redriving at the tail.
-pub(super) fn redrive_request(dead_letter: &DeadLetter) -> RedriveDeadLetterRequest {
-    RedriveDeadLetterRequest {
-        interface: dead_letter.interface.clone(),
-        sequence: dead_letter.sequence,
-        destination: dead_letter.destination.clone(),
-        in_place_only: dead_letter.turn != 0,
-        edit: None,
-        turn: dead_letter.turn,
     }
 }
 

@@ -48,7 +48,6 @@ pub(super) struct Texts {
     headers: String,
     /// The message's new key; empty to keep the current key.
     key: String,
-    repeat_later: bool,
 }
 
 #[derive(Deserialize)]
@@ -111,11 +110,17 @@ async fn create_draft(visitor: &Visitor, uri: &Uri) -> Result<String, PageFailur
         }
     }
     .ok_or_else(|| PageFailure::new(StatusCode::FORBIDDEN, "Editing needs the role reader."))?;
+    // Prepare an edit that changes nothing, and discard it, so that a message that cannot be sent again is refused
+    // before the user types anything.
+    let unchanged = MessageEdit {
+        payload: payload.clone(),
+        ..MessageEdit::default()
+    };
+    action(visitor, subject.clone(), unchanged, &Texts::default()).await?;
     let payload = DraftPayload::of(payload, &subject)?;
     let original = Texts {
         key: String::new(),
         draft: String::new(),
-        repeat_later: true,
         payload: match &payload {
             DraftPayload::Text(editable) => editable.text(),
             DraftPayload::Order(_) => String::new(),
@@ -186,14 +191,12 @@ async fn action(
             RepairOptions {
                 edit: Some(edit),
                 key,
-                repeat_later: texts.repeat_later,
                 ..RepairKind::Edit.into()
             },
         )
         .await;
     }
-    let admin = admin_without_contents(visitor).for_instance(&subject.interface, &subject.instance);
-    let mut preview = retry_preview(&admin, &subject, "Edit and retry").await?;
+    let mut preview = retry_preview(&subject, "Edit and retry")?;
     let effect = "The original contents stay in its history, and its idempotency key changes.";
     preview.effects.push(effect.to_owned());
     prepare_retry(visitor, preview, subject, Some(edit), key).await
@@ -281,15 +284,9 @@ async fn find(visitor: &Visitor, target: &Target) -> Result<ActionSubject, PageF
         let text = format!("{} has not failed, so it cannot be edited.", subject.name());
         return Err(nothing_to_do(text));
     }
-    // Prepare a dummy edit and discard it, so that a message that cannot be retried is refused before the user types
-    // anything.
-    action(
-        visitor,
-        subject.clone(),
-        MessageEdit::default(),
-        &Texts::default(),
-    )
-    .await?;
+    if !matches!(subject.state, SubjectState::Delivered) {
+        retry_preview(&subject, "")?;
+    }
     Ok(subject)
 }
 
@@ -315,7 +312,6 @@ fn page(
     let values = json!({
         "preview": subject.preview("Edit"),
         "address": subject.link("edit"),
-        "is_delivered": matches!(subject.state, SubjectState::Delivered),
         "may_set_key": !matches!(subject.state, SubjectState::Head(..)),
         "draft": draft.map(|(id, ..)| id),
         "texts": draft.map(|(.., texts)| texts),
@@ -350,7 +346,6 @@ mod tests {
     fn texts(payload: &str, headers: &str) -> Texts {
         Texts {
             key: String::new(),
-            repeat_later: false,
             draft: String::new(),
             payload: payload.to_owned(),
             headers: headers.to_owned(),

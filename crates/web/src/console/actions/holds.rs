@@ -7,9 +7,10 @@ use axum::http::{StatusCode, Uri};
 use ordo_client::proto::Role;
 use ordo_operations::command::option;
 use ordo_operations::holds::{HoldAction, HoldOutcome, HoldPlan};
+use ordo_operations::resend::OrderChoice;
 use ordo_operations::resume::PlanError;
 
-use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do, order};
 use crate::console::EXACT_REASONS_MAX;
 use crate::console::holds::Query;
 use crate::console::{PageFailure, number, parse_query};
@@ -40,9 +41,9 @@ pub(super) async fn prepare(
         let text = "This needs the role operator on the interfaces of this problem.";
         return Err(PageFailure::new(StatusCode::FORBIDDEN, text));
     }
-    let mut plan = HoldPlan::prepare(&visitor.admin(), holds, action).await?;
+    let admin = visitor.admin();
+    let mut plan = HoldPlan::prepare(&admin, holds, action, OrderChoice::default()).await?;
     let mut preview = preview_of(&plan);
-    preview.order_warnings = plan.risks(&visitor.admin()).await;
     match selected - plan.holds.len() {
         0 => {
             let command = selection.command(action);
@@ -57,7 +58,12 @@ pub(super) async fn prepare(
     }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), plan.holds.len() as u64);
-    let action = PreparedAction::new(preview, move |admin| async move {
+    let repairs = order::describe(&admin, &mut preview, std::mem::take(&mut plan.repairs)).await?;
+    let action = PreparedAction::with_plans(preview, repairs, move |admin, repairs| async move {
+        plan.repairs = repairs;
+        if let Err(outcome) = order::check_current(&admin, &mut plan.repairs).await {
+            return outcome;
+        }
         let count = || _ = done.fetch_add(1, Ordering::Relaxed);
         outcome(plan.run(&admin, &count).await)
     });

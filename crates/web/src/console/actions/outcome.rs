@@ -34,6 +34,19 @@ impl Outcome {
         }
     }
 
+    /// Builds the outcome of a repair that another operator, or another tab, has confirmed first.
+    pub(super) fn already_done() -> Self {
+        Self {
+            tone: "warning",
+            title: "Already done",
+            ..Self::done(
+                "The same was confirmed since this preview was made, so nothing was sent a second time. The audit trail \
+                 shows by whom."
+                    .to_owned(),
+            )
+        }
+    }
+
     /// Builds the outcome of an action that makes a single call. An `Ok` result holds the success message to show.
     pub(super) fn of(result: Result<String, CallError>) -> Self {
         let error = match result {
@@ -135,6 +148,7 @@ fn is_stale(reason: Reason) -> bool {
         Reason::Stale
             | Reason::ConfigVersion
             | Reason::NotHeld
+            | Reason::OutOfOrder
             | Reason::NotHead
             | Reason::Released
             | Reason::Acknowledged

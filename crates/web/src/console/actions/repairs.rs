@@ -81,16 +81,14 @@ pub(super) async fn prepare(
         }
         "finish-repair" => {
             let _place = places::try_acquire()?;
-            resend::action(RepairPlan::unfinished(&admin, &filter).await?, scope.link())?
+            let plan = RepairPlan::unfinished(&admin, &filter).await?;
+            resend::action(&admin, plan, scope.link()).await?
         }
         "repair-again" => {
             let _place = places::try_acquire()?;
             let open = OpenRepairs::read(&admin, &filter).await?;
-            resend::action(
-                open.plan_reprocessing(&admin, &filter, Vec::new(), None)
-                    .await?,
-                scope.link(),
-            )?
+            let plan = open.plan_reprocessing(&admin, &filter, Vec::new(), None);
+            resend::action(&admin, plan.await?, scope.link()).await?
         }
         "accept-repair" => {
             accept(open_repairs(visitor, &scope, |repair| repair.difference_count > 0).await?)

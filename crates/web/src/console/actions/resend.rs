@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::{StatusCode, Uri};
-use ordo_client::CallError;
 use ordo_client::proto::{RepairKind, RepairReason, Role};
+use ordo_client::{Admin, CallError};
 use ordo_operations::resend::{RepairOptions, RepairPlan, SelectedSequences, Step};
 
 use super::subject::Target;
-use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use super::{Outcome, PreparedAction, Preview, ROWS_MAX, Row, counted, nothing_to_do, order};
 use crate::console::browse::{Query, filter_of};
 use crate::console::selection::BrowserSelection;
 use crate::console::{PageFailure, number, parse_query};
@@ -40,17 +40,13 @@ pub(super) async fn prepare_one(
     repair
         .destinations
         .extend(destination.map(|destination| destination.name.clone()));
-    repair.repeat_later |= kind == RepairKind::Reprocess;
-    let mut plan = RepairPlan::named(
+    let plan = RepairPlan::named(
         &admin,
         vec![SelectedSequences::of(&interface, vec![sequence])],
         repair,
     )
     .await?;
-    if kind == RepairKind::Resend {
-        plan.keep_order_of_keys(&admin).await?;
-    }
-    let mut action = action(plan, message_link(&target.interface, sequence))?;
+    let mut action = action(&admin, plan, message_link(&target.interface, sequence)).await?;
     action.preview.title = format!("{} {} #{sequence}", words(kind).0, target.interface);
     Ok(action)
 }
@@ -69,26 +65,9 @@ pub(super) async fn prepare_selected(
         .into_iter()
         .map(|(interface, sequences)| SelectedSequences::of(&interface, sequences));
     let repair = repair_of(&query, form, kind)?;
-    let plan =
-        RepairPlan::named(&admin_without_contents(visitor), ticked.collect(), repair).await?;
-    action_of_form(visitor, plan, &query, form).await
-}
-
-async fn action_of_form(
-    visitor: &Visitor,
-    mut plan: RepairPlan,
-    query: &Query,
-    form: &FormFields,
-) -> Result<PreparedAction, PageFailure> {
-    if repeats_later(form) {
-        plan.keep_order_of_keys(&admin_without_contents(visitor))
-            .await?;
-    }
-    action(plan, query.link("/messages"))
-}
-
-fn repeats_later(form: &FormFields) -> bool {
-    form.iter().any(|(field, _)| field == "repeat_later")
+    let admin = admin_without_contents(visitor);
+    let plan = RepairPlan::named(&admin, ticked.collect(), repair).await?;
+    action(&admin, plan, query.link("/messages")).await
 }
 
 /// Prepares a resend or reprocessing of all messages that match the message browser's filter in the URL.
@@ -116,7 +95,12 @@ pub(super) async fn prepare_matching(
     for part in &plan.parts {
         require_role(visitor, Role::Operator, &part.request.interface)?;
     }
-    action_of_form(visitor, plan, &query, form).await
+    action(
+        &admin_without_contents(visitor),
+        plan,
+        query.link("/messages"),
+    )
+    .await
 }
 
 /// Which timestamp of a message is compared with the start of a filter's time range.
@@ -151,41 +135,40 @@ fn repair_of(
             "No destination is selected. Go back and tick at least one.",
         ));
     }
-    repair.repeat_later = repeats_later(form);
     Ok(repair)
 }
 
-/// Plans a redrive as a repair, which keeps the later messages of each key behind the redriven one. Returns `None` if
-/// the caller should use a plain redrive: the messages have no keys and the plan has no risks.
-pub(super) async fn redrive_plan(
+/// Prepares the redrive of `dead_letters`, whose description `preview` has, with the contents and key in `repair`.
+pub(super) async fn redrive(
     visitor: &Visitor,
     dead_letters: Vec<SelectedSequences>,
     repair: RepairOptions,
-) -> Result<Option<RepairPlan>, PageFailure> {
+    preview: Preview,
+) -> Result<PreparedAction, PageFailure> {
     let admin = admin_without_contents(visitor);
     let repair = RepairOptions {
         kind: RepairKind::Redrive,
-        repeat_later: true,
         ..repair
     };
     let plan = RepairPlan::named(&admin, dead_letters, repair).await?;
-    let has_keys = plan.messages() > plan.without_key()
-        || plan.parts.iter().any(|part| part.response.stages_set_keys);
-    Ok((plan.messages() > 0 && has_keys || !plan.risks().is_empty()).then_some(plan))
+    prepare(&admin, plan, preview).await
 }
 
-/// Builds an action that executes the repair `plan` instead of a plain redrive. The preview is `plain`, the preview of
-/// the plain redrive, with the effects and order warnings of the repair.
-pub(super) fn redrive(plan: RepairPlan, mut plain: Preview) -> Result<PreparedAction, PageFailure> {
-    let mut action = action(plan, String::new())?;
-    plain.effects = action.preview.effects;
-    plain.order_warnings = action.preview.warnings;
-    plain.command = String::new();
-    action.preview = plain;
-    Ok(action)
+/// Prepares the execution of `plan`. `back` is the page to return to.
+pub(super) async fn action(
+    admin: &Admin,
+    plan: RepairPlan,
+    back: String,
+) -> Result<PreparedAction, PageFailure> {
+    let preview = preview(&plan, back);
+    prepare(admin, plan, preview).await
 }
 
-pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<PreparedAction, PageFailure> {
+async fn prepare(
+    admin: &Admin,
+    plan: RepairPlan,
+    mut preview: Preview,
+) -> Result<PreparedAction, PageFailure> {
     if plan.interfaces_left() == 0 {
         return Err(nothing_to_do(format!(
             "No message can be sent again. {}",
@@ -194,7 +177,12 @@ pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<PreparedActio
     }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), plan.interfaces_left() as u64);
-    let action = PreparedAction::new(preview(&plan, back), move |admin| async move {
+    let plans = order::describe(admin, &mut preview, vec![plan]).await?;
+    let action = PreparedAction::with_plans(preview, plans, move |admin, mut only| async move {
+        if let Err(outcome) = order::check_current(&admin, &mut only).await {
+            return outcome;
+        }
+        let plan = &mut only[0];
         let count = || {
             done.fetch_add(1, Ordering::Relaxed);
             true
@@ -207,7 +195,7 @@ pub(super) fn action(mut plan: RepairPlan, back: String) -> Result<PreparedActio
             }
             // Other errors can be ignored here, because each step of the plan records its own error for `outcome` to
             // report.
-            _ => outcome(&plan),
+            _ => outcome(plan),
         }
     });
     Ok(PreparedAction { progress, ..action })
@@ -220,10 +208,6 @@ const fn words(kind: RepairKind) -> (&'static str, &'static str) {
             "Reprocess",
             "Each message passes all stages again, as it was received or as an operator has corrected it. The stages may \
              choose among the listed destinations. What was delivered before stays on record.",
-        ),
-        RepairKind::Redrive => (
-            "Redrive",
-            "Each message runs again, and the later messages of its key stay behind it.",
         ),
         RepairKind::Unspecified => (
             "Continue the repair of",
@@ -246,23 +230,16 @@ fn preview(plan: &RepairPlan, back: String) -> Preview {
     let rows = report.steps.iter().take(ROWS_MAX).map(|step| Row {
         interface: step.interface.clone(),
         sequence: 0,
-        cells: vec![
-            step.destinations.join(", "),
-            number(step.messages),
-            number(step.repeated),
-            number(step.moved),
-        ],
+        cells: vec![step.destinations.join(", "), number(step.messages)],
     });
     let title = format!("{verb} {}", counted(plan.messages(), "message"));
     Preview {
         verb: title.clone(),
         title,
-        danger: !report.warnings.is_empty(),
-        effects: [vec![effect.to_owned()], plan.effects()].concat(),
-        columns: &["Destinations", ">Messages", ">Repeated", ">Moved"],
+        effects: vec![effect.to_owned()],
+        columns: &["Destinations", ">Messages"],
         rows: rows.collect(),
         omitted: report.steps.len().saturating_sub(ROWS_MAX),
-        warnings: report.warnings,
         again: back.clone(),
         back,
         ..Preview::default()
@@ -280,6 +257,24 @@ fn outcome(plan: &RepairPlan) -> Outcome {
         [only] => format!("Queued again: {}.", only.sentence()),
         _ => format!("Queued again: {}.", counted(sent, "message")),
     }];
+    let later = [
+        (
+            plan.repeats_queued(),
+            "later delivered message",
+            "queued again",
+        ),
+        (
+            done.iter().map(|step| step.moved).sum(),
+            "waiting message",
+            "moved",
+        ),
+    ];
+    for (count, noun, verb) in later.into_iter().filter(|(count, ..)| *count > 0) {
+        sentences.push(format!(
+            "Also {verb} behind that: {}.",
+            counted(count, noun)
+        ));
+    }
     if done.iter().any(|step| step.out_of_order > 0) {
         sentences.push(
             "The receiver has already been sent later messages with the same key.".to_owned(),

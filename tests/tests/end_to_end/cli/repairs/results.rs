@@ -686,7 +686,7 @@ async fn an_interface_whose_messages_change_during_a_repair_of_many_stays_in_the
         ..MessageListFilter::default()
     };
     let repair = RepairOptions {
-        repeat_later: true,
+        order: ordo_operations::resend::OrderChoice::REPEAT_LATER,
         ..RepairKind::Resend.into()
     };
     let mut plan = RepairPlan::matching(&incident.admin, filter, repair, 100)

@@ -8,9 +8,10 @@ use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
     Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventRow, FailCause,
-    Interface, MessageKey, Reply, Resolve, ResolveKey,
+    Interface, MessageKey, Refusal, Reply, Resolve, ResolveKey,
 };
 use ordo_repair::orders::check_edit;
+use ordo_repair::originals::edit_of_original;
 use ordo_wire::request::{edit_of, message_key_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
@@ -88,32 +89,46 @@ impl OperatorActions {
             }
         };
         let held = key.clone();
+        let generation = request.generation;
         let failed = move |interface: &Interface, _: &LeaderView<'_>| {
-            (
-                interface
-                    .holds(destination)
-                    .get(&held)
-                    .map(|hold| hold.failed),
-                interface.config.hold_key,
-            )
+            let hold = interface.holds(destination).get(&held);
+            let hold = hold.ok_or(Refusal::KeyNotHeld)?;
+            if hold.generation != generation {
+                return Err(Refusal::StaleHold {
+                    given: generation,
+                    current: hold.generation,
+                });
+            }
+            let at = DeadLetterKey {
+                sequence: hold.failed,
+                destination,
+            };
+            Ok((at, interface.dead_letters.get(at).is_some()))
         };
-        let (failed, holds_keys) = self
+        let failed = self
             .reader
-            .read_interface(&request.interface, true, failed)
-            .await?;
-        if destination.is_some()
-            && !holds_keys
-            && request.edit.as_ref().is_some_and(|edit| edit.from_original)
-        {
-            let text = "edit.from_original needs hold_key on the interface: if the original failed in a stage, the later \
-                        messages of its key would overtake it";
-            return Err(Failure::field("edit.from_original", text));
+            .read_interface(&request.interface, false, failed);
+        let (at, has_dead_letter) = failed.await?.map_err(|refusal| Failure::from(&refusal))?;
+        // Otherwise the failed message is not sent, and apply only requeues the messages that are parked.
+        if has_dead_letter && request.decision() != v1::Decision::Skip {
+            let edit = match request.decision() {
+                v1::Decision::Retry => None,
+                _ => Some(edit_of_decision(request.decision, request.edit)?),
+            };
+            let repair = v1::RepairMessagesRequest {
+                interface: request.interface,
+                repeat_later: request.repeat_later,
+                out_of_order: request.out_of_order,
+                ..Default::default()
+            };
+            let done = self.redrive_one(repair, at, &request.destination, edit);
+            let done = done.await?.response;
+            let moved = done.destinations.iter().map(|counts| counts.moved).max();
+            return Ok(v1::ResolveKeyResponse {
+                first_sequence: done.first_sequence(),
+                messages: done.messages + moved.unwrap_or(0),
+            });
         }
-        let sequence = failed.unwrap_or_default();
-        let at = DeadLetterKey {
-            sequence,
-            destination,
-        };
         let decision = self.decision(&request.interface, at, request.decision, request.edit);
         let resolve = ResolveKey {
             interface,
@@ -166,21 +181,9 @@ impl OperatorActions {
             Ok(v1::Decision::Retry) => Ok(Decision::Retry),
             Ok(v1::Decision::Skip) => Ok(Decision::Skip),
             Ok(v1::Decision::BypassBreaker) => Ok(Decision::BypassBreaker),
-            Ok(v1::Decision::Edit) => {
-                let missing = || {
-                    Failure::field(
-                        "edit",
-                        "edit is missing; the decision edit needs the new contents",
-                    )
-                };
-                let edit = self.edit(interface, at, edit.ok_or_else(missing)?).await?;
-                Ok(Decision::Edit(edit))
-            }
-            Ok(v1::Decision::Unspecified) | Err(_) => {
-                let text = format!(
-                    "decision is {decision}; allowed: retry, skip, edit and bypass_breaker"
-                );
-                Err(Failure::field("decision", text))
+            _ => {
+                let edit = self.edit(interface, at, edit_of_decision(decision, edit)?);
+                Ok(Decision::Edit(edit.await?))
             }
         }
     }
@@ -211,6 +214,32 @@ impl OperatorActions {
         let current = self.reader.payload_to_edit(interface, at).await?;
         check_edit("edit.payload", &current.unwrap_or_default(), &edit.payload)?;
         Ok(edit)
+    }
+
+    /// Builds the edit that resets a dead letter's contents to its original. The operator sees no contents, and so does
+    /// not need the role `reader`.
+    async fn original_of_dead_letter(
+        &self,
+        name: &str,
+        at: DeadLetterKey,
+    ) -> Result<Edit, Failure> {
+        let look = move |interface: &Interface, _: &LeaderView<'_>| {
+            (
+                interface.id,
+                interface
+                    .dead_letters
+                    .get(at)
+                    .map(|dead_letter| dead_letter.body),
+            )
+        };
+        let (id, body) = self.reader.read_interface(name, true, look).await?;
+        let body = body.ok_or_else(|| {
+            let text = "only a dead letter can start from its original; if the message holds its destination, skip it first";
+            Failure::new(Reason::UnknownDeadLetter, text)
+        })?;
+        Ok(edit_of_original(
+            self.reader.original(name, id, at.sequence, body).await?,
+        ))
     }
 
     pub(crate) async fn cancel(
@@ -280,4 +309,17 @@ impl OperatorActions {
             may_have_been_sent,
         })
     }
+}
+
+/// Returns the new contents of a decision that is not retry, skip or bypass. Fails unless it is an edit that has them.
+fn edit_of_decision(
+    decision: i32,
+    edit: Option<v1::MessageEdit>,
+) -> Result<v1::MessageEdit, Failure> {
+    if decision != i32::from(v1::Decision::Edit) {
+        let text = format!("decision is {decision}; allowed: retry, skip, edit and bypass_breaker");
+        return Err(Failure::field("decision", text));
+    }
+    let text = "edit is missing; the decision edit needs the new contents";
+    edit.ok_or_else(|| Failure::field("edit", text))
 }

@@ -7,6 +7,7 @@ import io.ordo.admin.DeadLetterDetails;
 import io.ordo.admin.Explanation;
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.admin.InterfaceInfo;
+import io.ordo.admin.LaterMessages;
 import io.ordo.admin.MessageInfo;
 import io.ordo.admin.Ownerships;
 import io.ordo.admin.Problems;
@@ -366,11 +367,20 @@ public final class Admin {
 
   /**
    * Puts a dead letter back to work: in place if it is not released, and otherwise at the tail.
-   * {@code destination} is that of {@link DeadLetter#destination}.
+   * {@code destination} is that of {@link DeadLetter#destination}. It is refused if later messages
+   * were delivered; see {@link LaterMessages}.
    */
   public Redrive redriveDeadLetter(String name, long sequence, String destination) {
+    return redriveDeadLetter(name, sequence, destination, LaterMessages.REFUSE);
+  }
+
+  /** Redrives a dead letter, and decides about the later messages that were delivered. */
+  public Redrive redriveDeadLetter(
+      String name, long sequence, String destination, LaterMessages later) {
     var request = RedriveDeadLetterRequest.newBuilder();
     request.setInterface(name).setSequence(sequence).setDestination(destination);
+    request.setRepeatLater(later == LaterMessages.REPEAT);
+    request.setOutOfOrder(later == LaterMessages.OUT_OF_ORDER);
     var response = caller.change(AdminServiceGrpc.getRedriveDeadLetterMethod(), request.build());
     return new Redrive(response.getSequence(), response.getInPlace(), response.getOvertakenByKey());
   }

@@ -128,6 +128,8 @@ public enum Reason {
   HELD,
   /** There is nothing to resolve: the message has not failed, or the key has no key hold. */
   NOT_HELD,
+  /** Nothing was sent, because the message would arrive after later ones of its key. */
+  OUT_OF_ORDER,
   /** The payload or the watch events are no longer kept. */
   TRIMMED,
   /** The destination has already acknowledged the message, so it is too late to cancel it there. */
