@@ -122,7 +122,13 @@ impl Breaker {
     /// five messages that passed in a row.
     #[must_use]
     pub fn keeps_failing(&self, now: ClusterTime) -> bool {
-        self.is_failing(now) && self.failures.are_ongoing()
+        self.is_failing(now) && self.failures.are_ongoing(failures::DENSE_DISTANCE_MAX)
+    }
+
+    /// Returns true if fewer than ten failures have come after the last twenty messages that passed in a row.
+    #[must_use]
+    pub fn has_stopped_failing(&self) -> bool {
+        !self.failures.are_ongoing(failures::GAP_MAX - 1)
     }
 
     pub(crate) fn has_many_failures(&self, now: ClusterTime) -> bool {

@@ -6,6 +6,7 @@
 
 mod activity;
 mod awaited;
+mod blockers;
 mod changes;
 mod contents;
 mod dead_letter_groups;
@@ -43,6 +44,7 @@ pub use activity::{InterfaceActivity, TimeOrder};
 pub use awaited::{
     AwaitedExtension, AwaitedReplies, AwaitedReply, ReplyClock, ReplyHabits, ReplyKey, ReplyPace,
 };
+pub use blockers::Blocker;
 pub use changes::ConfigHistory;
 pub use contents::BodyRef;
 pub use dead_letter_groups::{

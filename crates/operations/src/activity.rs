@@ -28,6 +28,8 @@ pub struct ActivitySample {
     pub backlog: u64,
     /// Number of dead letters.
     pub dead_letters: u64,
+    /// Number of those that are parked behind held keys.
+    pub parked: u64,
     /// Estimated median time from ingest to acknowledgment; null if nothing was delivered.
     pub latency_p50_ms: Option<f64>,
     /// Its 90th percentile.
@@ -45,6 +47,7 @@ impl From<proto::GetActivityResponse> for Activity {
             unreleased: sample.unreleased,
             backlog: sample.backlog,
             dead_letters: sample.dead_letters,
+            parked: sample.parked,
             latency_p50_ms: sample.latency_p50_ms,
             latency_p90_ms: sample.latency_p90_ms,
             latency_p99_ms: sample.latency_p99_ms,

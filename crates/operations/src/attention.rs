@@ -1,6 +1,7 @@
 //! The problems that need an operator's attention across the cluster, grouped by cause, with the commands that fix
 //! them.
 
+mod advice;
 mod check;
 mod cluster_problems;
 mod problem;
@@ -9,7 +10,7 @@ mod sentences;
 
 pub use check::{CheckState, MonitoringCheck};
 pub use problem::{Example, OutageShare, Problem, Severity, without_outage};
-pub use remedies::Remedy;
+pub use remedies::{Remedy, RemedyAction};
 
 use std::cmp::Reverse;
 
@@ -135,9 +136,9 @@ impl Attention {
         }
     }
 
-    /// Counts the listed problems that have this severity.
+    /// Counts the displayed problems that have this severity.
     pub fn count(&self, severity: Severity) -> u64 {
-        let problems = self.problems.iter();
+        let problems = self.problems.iter().filter_map(Problem::shown);
         problems
             .filter(|problem| problem.severity == severity)
             .count() as u64
@@ -161,8 +162,14 @@ impl Attention {
                 totals.troubled,
                 totals.unreleased,
                 totals.backlog,
-                counted(totals.dead_letters, "dead letter")
+                counted(
+                    totals.dead_letters.saturating_sub(totals.parked),
+                    "dead letter"
+                )
             );
+            if totals.parked > 0 {
+                text += &format!(", {} parked", totals.parked);
+            }
         }
         if let Some(tolerance) = self.cluster.tolerance {
             text += &format!("; {}", tolerance.sentence());

@@ -256,6 +256,10 @@ impl Status {
         } else {
             None
         };
+        if confirmed.is_none() && hidden.is_none() {
+            // Without a quorum, there is no leader from which clients could be cut off.
+            problems.retain(|problem| problem.kind() != ClusterProblemKind::ClientsCutOff);
+        }
         problems.sort_by(|a, b| a.text.cmp(&b.text));
         problems.dedup_by(|a, b| a.text == b.text);
         let applied = nodes.iter().filter_map(|node| node.own.as_ref());

@@ -265,6 +265,16 @@ impl DeadLetterCriteria {
 }
 
 impl Summary {
+    /// Counts the dead letters that have not failed, but are parked behind a held key.
+    pub fn parked(&self) -> u64 {
+        let cause = word(
+            proto::DeadLetterCause::HeldKey.as_str_name(),
+            "DEAD_LETTER_CAUSE_",
+        );
+        let parked = self.groups.iter().filter(|group| group.cause == cause);
+        parked.map(|group| group.dead_letters).sum()
+    }
+
     /// Formats the groups as a table. A group with several exact reasons is followed by a row for each.
     pub fn table(&self) -> String {
         let shown_max = match self.groups.len() {
@@ -368,6 +378,13 @@ impl Summary {
 }
 
 impl DeadLetterGroup {
+    /// Returns true if a dead letter has this group's place and cause, and its reason if the group has only one.
+    pub fn may_include(&self, row: &DeadLetterRow) -> bool {
+        (&row.destination, &row.cause) == (&self.destination, &self.cause)
+            && (!self.destination.is_empty() || row.stage == self.stage)
+            && (!self.is_exact || row.reason == self.reason)
+    }
+
     /// Returns the group's reason, marked as an example if the dead letters' reasons may differ.
     pub fn description(&self) -> String {
         reasons::describe(&self.reason, self.is_exact, self.reasons.len())

@@ -1,6 +1,6 @@
 //! The state of an interface's destinations, and the commands with which an operator can unblock them.
 
-use ordo_client::proto;
+use ordo_client::proto::{self, BlockerKind};
 use ordo_format::values::on_failure_text;
 use ordo_format::{Row, table};
 use serde::Serialize;
@@ -12,6 +12,7 @@ use super::restored::{Ahead, RECEIVED_CAVEAT};
 use super::settings::on_reject_text;
 use super::{span, time, word};
 use crate::behind::Behind;
+use crate::blocker::Blocker;
 
 /// A destination: its configuration and its state.
 #[derive(Debug, Serialize, ToSchema)]
@@ -44,6 +45,8 @@ pub struct Destination {
     pub holder: String,
     /// Time until it is tried again; 0 if it is not suspended, and while it is held.
     pub suspended_ms: u64,
+    /// What stops its deliveries, most decisive first.
+    pub blockers: Vec<Blocker>,
     /// True if nothing is sent until an operator decides.
     pub held: bool,
     /// The oldest of `operator_holds`.
@@ -170,6 +173,7 @@ impl From<proto::DestinationState> for Destination {
             epoch: state.epoch,
             holder: state.holder,
             suspended_ms: state.suspended_ms,
+            blockers: Blocker::all(&state.blockers),
             held: state.held,
             operator_hold: operator_holds.first().cloned(),
             operator_holds,
@@ -283,7 +287,7 @@ impl Destination {
                 self.received_through
             ));
         }
-        text.push_str(&self.pause());
+        text.extend(self.pause().map(|pause| format!(", {pause}")));
         text.push_str(&self.failures());
         if !self.reason.is_empty() && (self.held || self.suspended_ms > 0 || self.attempts > 0) {
             text.push_str(&format!(": {}", self.reason));
@@ -291,12 +295,29 @@ impl Destination {
         text
     }
 
-    /// Describes how long delivery is held or suspended, as the end of a sentence; empty if it is neither.
-    fn pause(&self) -> String {
-        match (self.held, self.suspended_ms) {
-            (true, _) => ", held until an operator resolves it".to_owned(),
-            (false, 0) => String::new(),
-            (false, ms) => format!(", suspended for another {}", span(ms)),
+    /// Describes why or for how long delivery is held or suspended, to follow "is"; `None` if it is neither.
+    fn pause(&self) -> Option<String> {
+        let head = self.checkpoint + 1;
+        match self
+            .blockers
+            .first()
+            .map(|first| (first.typed_kind, first.ends_in_ms))
+        {
+            Some((BlockerKind::ReceiverAhead, _)) => {
+                Some("held because its receiver is ahead".to_owned())
+            }
+            Some((BlockerKind::ReceiverBehind, _)) => {
+                Some(format!("held because {}", self.behind?.sentence()))
+            }
+            Some((BlockerKind::FailureHold | BlockerKind::ConsumerHold, 0)) => {
+                Some(format!("held until an operator resolves #{head}"))
+            }
+            Some((BlockerKind::FailureHold, ms)) => Some(format!(
+                "held for another {}, unless an operator resolves #{head} earlier",
+                span(ms)
+            )),
+            _ => (self.suspended_ms > 0)
+                .then(|| format!("suspended for another {}", span(self.suspended_ms))),
         }
     }
 
@@ -320,7 +341,7 @@ impl Destination {
     /// attempts and the turn.
     pub fn at_head(&self) -> String {
         let mut text = self.name.clone();
-        text.push_str(&self.pause());
+        text.extend(self.pause().map(|pause| format!(", {pause}")));
         text.push_str(&self.failures());
         text.push_str(&format!(" (turn {})", self.turn));
         text
@@ -346,17 +367,8 @@ impl Destination {
     fn other_obstacle(&self) -> Option<String> {
         let what = if self.repair_hold.is_some() {
             "is held until its repair is finished and checked; see `ordo repair show`".to_owned()
-        } else if self.ahead.is_some() {
-            "is held because its receiver is ahead".to_owned()
-        } else if let Some(behind) = self.behind {
-            format!("is held because {}", behind.sentence())
-        } else if self.held {
-            format!(
-                "is held until an operator resolves #{}",
-                self.checkpoint + 1
-            )
-        } else if self.suspended_ms > 0 {
-            format!("is suspended for another {}", span(self.suspended_ms))
+        } else if let Some(pause) = self.pause() {
+            format!("is {pause}")
         } else if self.holder.is_empty() {
             "has no consumer".to_owned()
         } else {
@@ -410,9 +422,9 @@ impl Destination {
                  `ordo delivery received` records those that it has got in another way"
             ));
         }
-        let held = self.held.then(|| {
+        let held = self.held.then(|| self.pause()).flatten().map(|pause| {
             let commands = decisions_about(interface, instance, head, name, turn);
-            format!("{name} is held until an operator resolves #{head}; {commands}")
+            format!("{name} is {pause}; {commands}")
         });
         held.or_else(|| {
             (self.held_keys > 0).then(|| {

@@ -192,56 +192,36 @@ impl HeldRow {
         }]
     }
 
-    /// Creates one summary row for the interfaces under `prefix` that have a restore hold; `None` if there are none.
-    pub fn of_restore(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
-        let count = |is_held: fn(&&proto::Interface) -> bool| {
-            interfaces.iter().filter(is_held).count() as u64
+    /// Creates one summary row for each kind of hold that the first page of the holds under `prefix` only counts.
+    pub fn of_counted(prefix: &str, page: &proto::ListHeldResponse) -> Vec<Self> {
+        let row = |reason: &str, command, operator_held| Self {
+            command,
+            interface: format!("{prefix}*"),
+            reason: reason.to_owned(),
+            operator_held,
+            ..Self::default()
         };
-        let ingest_held = count(|interface| interface.ingest_held);
-        let delivery_held = count(|interface| interface.delivery_held);
-        Some(Self {
-            command: release_command(
-                InterfaceSelector::Prefix(prefix),
-                ingest_held > 0,
-                delivery_held > 0,
-            )?,
-            interface: format!("{prefix}*"),
-            reason: "interfaces are held since a restore".to_owned(),
-            ingest_held,
-            delivery_held,
-            ..Self::default()
-        })
-    }
-
-    /// Creates one summary row for the interfaces under `prefix` that have an operator hold; `None` if their number,
-    /// `interfaces`, is 0.
-    pub fn of_operator_holds(prefix: &str, interfaces: u64) -> Option<Self> {
-        let scope = crate::command::scope(prefix);
-        (interfaces > 0).then(|| Self {
-            command: format!("ordo delivery resume{scope} --operator-holds --dry-run"),
-            interface: format!("{prefix}*"),
-            reason: "an operator holds delivery".to_owned(),
-            operator_held: interfaces,
-            ..Self::default()
-        })
-    }
-
-    /// Creates one summary row for the interfaces under `prefix` that have a repair hold; `None` if there are none.
-    pub fn of_repair_holds(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
-        let held = interfaces.iter().filter(|interface| {
-            interface
-                .destinations
-                .iter()
-                .any(|state| state.repair_hold.is_some())
+        let selector = InterfaceSelector::Prefix(prefix);
+        let release = release_command(selector, page.ingest_held > 0, page.delivery_held > 0);
+        let restore = release.map(|command| Self {
+            ingest_held: page.ingest_held,
+            delivery_held: page.delivery_held,
+            ..row("interfaces are held since a restore", command, 0)
         });
-        Some(Self {
-            command: format!(
-                "ordo repair show{}",
-                crate::command::option("prefix", prefix)
-            ),
-            reason: "a repair holds delivery".to_owned(),
-            ..Self::of_operator_holds(prefix, held.count() as u64)?
-        })
+        let list_holds = format!(
+            "ordo delivery resume{} --operator-holds --dry-run",
+            crate::command::scope(prefix)
+        );
+        let show_repairs = format!(
+            "ordo repair show{}",
+            crate::command::option("prefix", prefix)
+        );
+        let others = [
+            row("an operator holds delivery", list_holds, page.operator_held),
+            row("a repair holds delivery", show_repairs, page.repair_held),
+        ];
+        let others = others.into_iter().filter(|row| row.operator_held > 0);
+        restore.into_iter().chain(others).collect()
     }
 
     /// Describes the subject of the hold, such as `#17`, `#17 for lab`, `key 4711, by #17` or `orders: 2`.
@@ -424,22 +404,22 @@ mod tests {
 
     #[test]
     fn any_number_of_interfaces_that_a_restore_holds_are_one_row() {
-        let interface = |number: u32| proto::Interface {
-            ingest_held: true,
-            delivery_held: number < 7,
-            ..Default::default()
+        let rows = |prefix, ingest_held, delivery_held| {
+            let page = proto::ListHeldResponse {
+                ingest_held,
+                delivery_held,
+                ..Default::default()
+            };
+            HeldRow::of_counted(prefix, &page)
         };
-        let interfaces: Vec<_> = (0..25_000).map(interface).collect();
-        let cells = HeldRow::of_restore("", &interfaces).map(|row| row.cells());
-        let cells = cells.unwrap_or_default();
+        let cells = rows("", 25_000, 7)[0].cells();
         assert_eq!(cells[..2], ["*", "ingest: 25000, delivery: 7"]);
         assert_eq!(cells[6], "ordo interface release --all --ingest");
-        let some = HeldRow::of_restore("lab/", &interfaces[7..]).map(|row| row.command);
         assert_eq!(
-            some.as_deref(),
-            Some("ordo interface release --prefix lab/ --ingest")
+            rows("lab/", 7, 0)[0].command,
+            "ordo interface release --prefix lab/ --ingest"
         );
-        assert!(HeldRow::of_restore("", &[proto::Interface::default()]).is_none());
+        assert!(rows("", 0, 0).is_empty());
     }
 
     #[test]

@@ -38,6 +38,8 @@ pub struct Interface {
     pub ingest_held: bool,
     /// True if work and delivery are held since a restore.
     pub delivery_held: bool,
+    /// What stops its first unreleased message, most decisive first.
+    pub blockers: Vec<crate::blocker::Blocker>,
     /// One for each earlier incarnation, oldest first.
     pub branches: Vec<Branch>,
     /// Set if the interface is quarantined.
@@ -203,6 +205,7 @@ impl From<proto::Interface> for Interface {
             forwarding: wire.forwarding,
             ingest_held: wire.ingest_held,
             delivery_held: wire.delivery_held,
+            blockers: crate::blocker::Blocker::all(&wire.blockers),
             branches: wire.branches.into_iter().map(Branch::from).collect(),
             quarantine: wire.quarantine.map(|wire| Quarantine {
                 invariant: wire.invariant,

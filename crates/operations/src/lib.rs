@@ -8,6 +8,7 @@ pub mod attention;
 pub mod audit;
 pub mod audit_cursor;
 pub mod behind;
+mod blocker;
 pub mod browse;
 mod calls;
 pub mod changes;

@@ -404,7 +404,9 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
             .map(|origin| origin.changes.len() as u64)
             .sum();
         let backlog = self.snapshot.config.backlog;
-        if self.snapshot.backlog + count > backlog && self.mends.is_none() {
+        let frees_destination = self.mends.is_some()
+            || (plan.redrives.iter()).any(|redrive| redrive.at.destination.is_some());
+        if self.snapshot.backlog + count > backlog && !frees_destination {
             return Err(Failure::from(&Refusal::BlockTooLarge { count, backlog }));
         }
         let is_ahead = |target: &&families::DestinationSnapshot| {

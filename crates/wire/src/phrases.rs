@@ -1,7 +1,7 @@
 //! Phrases that one program writes into a reason or an error, and that another program recognizes.
 //!
-//! Reasons are free text in the protocol, and the writer and the reader share these constants instead of a typed field.
-//! The wording is permanent: reasons are stored, and the other program may be of another version.
+//! Reasons are stored as free text, so the writer and the reader share these constants. The wording is permanent, because
+//! the other program may be of another version. A cause that is not stored travels as a typed field instead.
 
 /// The gateway's descriptions of a failed delivery attempt. A node with `hide_reasons` leaves them visible.
 pub mod gateway {
@@ -48,57 +48,10 @@ pub mod gateway {
     pub const RECEIVER_ANSWERED: &str = "the receiver answered ";
     /// Precedes the status code of an HTTP response.
     pub const ENDPOINT_RESPONDED: &str = "the endpoint responded ";
-    /// Precedes the sequence of a message that may itself be the cause of a delay or an outage.
+    /// Precedes the sequence of a message that may itself be the cause of an outage.
     pub const MESSAGE_NUMBER: &str = "message #";
-    /// The name of the setting that a delay's reason text mentions if the receiver serves too few connections.
-    pub const CONNECTIONS_SETTING: &str = "send.connections";
-}
-
-/// The reasons of a problem of the kind `SenderRefused`, which say why the interface refuses messages.
-pub mod sender_refused {
-    /// The interface's new messages belong to another system.
-    pub const SWITCHED_BACK: &str = "switched back";
-    /// No operator has set the interface's first sequence yet.
-    pub const FIRST_SEQUENCE_PENDING: &str = "waiting for its first sequence";
-    /// The interface is paused.
-    pub const PAUSED: &str = "paused";
-    /// The interface is draining.
-    pub const DRAINING: &str = "draining";
-    /// The nodes lack memory or disk space.
-    pub const NODE_FULL: &str = "short of capacity";
-    /// The prefix of the reason text when a gateway has refused a message as too large. The size limits follow it.
-    pub const OVERSIZED: &str = "limited to";
-}
-
-/// The reasons of a problem of the kind `RestoreHold`, which say what is held.
-pub mod restore_hold {
-    /// Only new messages are refused.
-    pub const INGEST: &str = "ingest";
-    /// Only stages and deliveries are held.
-    pub const DELIVERY: &str = "delivery";
-    /// Both ingest and delivery are held.
-    pub const BOTH: &str = "ingest and delivery";
 }
 
 /// The CLI option that a node suggests when it refuses a change of stages. The web console replaces it with the name of
 /// the equivalent checkbox.
 pub const LIVE_OPTION: &str = "`--live`";
-
-/// Returns true for the reason of a dead letter with which a JMS bridge reports that it has used its error queue.
-#[must_use]
-pub fn is_error_queue_report(reason: &str) -> bool {
-    reason.starts_with("route ") && reason.contains(" moved messages to the error queue ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `ErrorReportsTest` compares the same file with the format that the bridge uses.
-    #[test]
-    fn the_reason_that_the_bridge_writes_is_recognized() {
-        let format = include_str!("../../../tests/data/error-queue-reason.txt");
-        assert!(is_error_queue_report(&format.replace("%s", "orders")));
-        assert!(!is_error_queue_report("route orders is unknown"));
-    }
-}

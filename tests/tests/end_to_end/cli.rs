@@ -21,3 +21,4 @@ mod scripting;
 mod search;
 mod status;
 mod update;
+mod waits;

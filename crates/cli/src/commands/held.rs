@@ -4,8 +4,10 @@ use std::collections::HashMap;
 
 use anyhow::{Error, Result};
 use ordo_client::Admin;
-use ordo_client::proto::{Held, Interface, ListInterfacesRequest, ListProblemsRequest};
+use ordo_client::proto::{Held, ListHeldRequest, ListProblemsRequest, ProblemKind};
+use ordo_operations::attention::Problem;
 use ordo_operations::command::option;
+use ordo_operations::dead_letters::{DeadLetterCriteria, InterfaceDeadLetters};
 use ordo_operations::holds::{HoldAction, HoldSelection, is_outage, is_unproven};
 use ordo_operations::query::no_such_prefix;
 use ordo_operations::resume::PlanError;
@@ -38,7 +40,7 @@ pub struct Args {
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let prefix = args.prefix_option.unwrap_or(args.prefix);
-    let (mut held, (interfaces, has_interfaces)) = match &args.problem {
+    let (mut held, others) = match &args.problem {
         Some(id) => {
             let selection = HoldSelection {
                 problem_id: id.clone(),
@@ -47,16 +49,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 reason_id: args.reason_id.unwrap_or_default(),
             };
             let holds = selection.read(&admin, usize::MAX).await;
-            (holds.map_err(plan_error)?.held, (Vec::new(), true))
+            (holds.map_err(plan_error)?.held, OtherWaits::default())
         }
         None => (
             admin.all_held(&prefix).await?,
-            waiting_interfaces(&admin, &prefix).await?,
+            OtherWaits::read(&admin, &prefix).await?,
         ),
     };
-    if !has_interfaces && !prefix.is_empty() {
-        output::note(&no_such_prefix(&prefix));
-    }
     let has_holds = held.iter().any(|held| {
         !held.is_dead_letter
             && !held.is_excused
@@ -65,17 +64,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             && held.ahead.is_none()
             && held.receiver_behind.is_none()
     });
-    let restore = HeldRow::of_restore(&prefix, &interfaces);
-    let is_held = |interface: &&Interface| {
-        interface
-            .destinations
-            .iter()
-            .any(|at| at.operator_hold.is_some())
-    };
-    let by_operator =
-        HeldRow::of_operator_holds(&prefix, interfaces.iter().filter(is_held).count() as u64);
-    let by_repair = HeldRow::of_repair_holds(&prefix, &interfaces);
-    let mut dead_letters = dead_letter_rows(&held, interfaces);
+    let mut dead_letters = dead_letter_rows(&held, others.dead_letters);
     let output = Output::new(global.output);
     if !output.is_json() {
         dead_letters = HeldRow::fold_dead_letters(dead_letters, &prefix);
@@ -87,21 +76,21 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     };
     let problem_id = args.problem.as_deref().unwrap_or_default();
     let rows = held.into_iter().map(|held| row_of(held, problem_id));
-    let rows = rows.chain(dead_letters);
-    let rows = restore
-        .into_iter()
-        .chain(by_operator)
-        .chain(by_repair)
-        .chain(rows);
-    output.rows(
-        &rows.collect::<Vec<_>>(),
-        "nothing is waiting for an operator",
-    )?;
+    let rows = others.counted.into_iter().chain(rows).chain(dead_letters);
+    let if_empty = if others.problems.is_empty() {
+        "nothing is waiting for an operator"
+    } else {
+        "nothing is held"
+    };
+    output.rows(&rows.collect::<Vec<_>>(), if_empty)?;
     if let Some(text) = about_receivers {
         output::line(&format!("\n{text}"))?;
     }
-    if args.problem.is_none() && !output.is_json() {
-        note_outages(&admin, &prefix).await;
+    if !output.is_json() {
+        others
+            .problems
+            .iter()
+            .for_each(|problem| output::note(problem));
     }
     if !has_holds || output.is_json() {
         return Ok(());
@@ -111,28 +100,69 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     )
 }
 
-/// Returns the interfaces under `prefix` that have a hold or dead letters, and whether there is any interface at all.
-async fn waiting_interfaces(admin: &Admin, prefix: &str) -> Result<(Vec<Interface>, bool)> {
-    let waits = |interface: &Interface| {
-        let mut destinations = interface.destinations.iter();
-        interface.dead_letters > 0
-            || interface.ingest_held
-            || interface.delivery_held
-            || destinations.any(|at| at.operator_hold.is_some() || at.repair_hold.is_some())
-    };
-    let mut request = ListInterfacesRequest {
-        prefix: prefix.to_owned(),
-        ..ListInterfacesRequest::default()
-    };
-    let mut waiting = Vec::new();
-    loop {
-        let page = admin.list_interfaces(request.clone()).await?;
-        let last = page.interfaces.last().map(|last| last.name.clone());
-        waiting.extend(page.interfaces.into_iter().filter(waits));
-        match last {
-            Some(last) if page.more => request.after = last,
-            _ => return Ok((waiting, last.is_some() || !request.after.is_empty())),
+/// What waits for an operator besides the listed holds.
+#[derive(Default)]
+struct OtherWaits {
+    /// One row for each kind of hold that is only counted.
+    counted: Vec<HeldRow>,
+    dead_letters: Vec<InterfaceDeadLetters>,
+    /// One sentence for each problem that has messages to decide, which are neither held nor dead letters.
+    problems: Vec<String>,
+}
+
+impl OtherWaits {
+    async fn read(admin: &Admin, prefix: &str) -> Result<Self> {
+        let first_page = ListHeldRequest {
+            prefix: prefix.to_owned(),
+            limit: 1,
+            ..ListHeldRequest::default()
+        };
+        let dead_letters = DeadLetterCriteria {
+            prefix: prefix.to_owned(),
+            ..DeadLetterCriteria::default()
+        };
+        let problems = ListProblemsRequest {
+            prefix: prefix.to_owned(),
+            ..ListProblemsRequest::default()
+        };
+        let (first_page, dead_letters, listed) = tokio::try_join!(
+            admin.list_held(first_page),
+            dead_letters.summarize(admin, usize::MAX),
+            admin.list_problems(problems),
+        )?;
+        if listed.totals.unwrap_or_default().interfaces == 0 && !prefix.is_empty() {
+            output::note(&no_such_prefix(prefix));
         }
+        let problems = listed.problems.into_iter().filter_map(|wire| {
+            let command = match wire.kind() {
+                kind if is_outage(kind) && wire.waiting + wire.final_rejections == 0 => {
+                    return None;
+                }
+                kind if is_outage(kind) || is_unproven(kind) => {
+                    format!("held --problem {}", wire.id)
+                }
+                ProblemKind::Quarantined
+                | ProblemKind::MessageSuspendsStage
+                | ProblemKind::MessageSuspendsDestination
+                | ProblemKind::RejectedLate
+                | ProblemKind::RejectionUnmatched
+                | ProblemKind::ReplyOverdue
+                | ProblemKind::RepairUnfinished
+                | ProblemKind::RepairDiffers
+                | ProblemKind::Paused => "status".to_owned(),
+                _ => return None,
+            };
+            let headline = Problem::new(wire, prefix, listed.surveyed_at_ms).headline;
+            Some(format!(
+                "{headline}; see `ordo {command}{}`",
+                option("prefix", prefix)
+            ))
+        });
+        Ok(Self {
+            counted: HeldRow::of_counted(prefix, &first_page),
+            dead_letters: dead_letters.interfaces,
+            problems: problems.collect(),
+        })
     }
 }
 
@@ -151,32 +181,6 @@ fn row_of(held: Held, problem_id: &str) -> HeldRow {
     row
 }
 
-/// Prints a note for each problem in which messages wait with excused failures. Such messages need no operator, so they
-/// are not listed as holds, and errors in looking them up are ignored.
-async fn note_outages(admin: &Admin, prefix: &str) {
-    let request = ListProblemsRequest {
-        prefix: prefix.to_owned(),
-        ..ListProblemsRequest::default()
-    };
-    let Ok(listed) = admin.list_problems(request).await else {
-        return;
-    };
-    for problem in listed.problems {
-        let what = match problem.kind() {
-            kind if is_unproven(kind) => "messages keep failing, and wait until another passes",
-            kind if is_outage(kind) && problem.waiting > 0 => {
-                "messages wait for a failing dependency"
-            }
-            _ => continue,
-        };
-        output::note(&format!(
-            "{what}; see `ordo held --problem {}{}`",
-            problem.id,
-            option("prefix", prefix)
-        ));
-    }
-}
-
 /// Converts a `PlanError` into the error type that yields the matching exit status.
 pub fn plan_error(error: PlanError) -> Error {
     match error {
@@ -187,7 +191,7 @@ pub fn plan_error(error: PlanError) -> Error {
 }
 
 /// Builds one row for each interface that has dead letters beyond those already represented by an entry of `held`.
-fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
+fn dead_letter_rows(held: &[Held], interfaces: Vec<InterfaceDeadLetters>) -> Vec<HeldRow> {
     let mut listed: HashMap<&str, u64> = HashMap::new();
     for hold in held {
         *listed.entry(&hold.interface).or_default() += if is_key_hold(hold) {
@@ -200,9 +204,9 @@ fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
         };
     }
     let rows = interfaces.into_iter().filter_map(|interface| {
-        let listed = listed.get(interface.name.as_str()).copied();
+        let listed = listed.get(interface.interface.as_str()).copied();
         let count = interface.dead_letters.saturating_sub(listed.unwrap_or(0));
-        (count > 0).then(|| HeldRow::of_dead_letters(interface.name, count))
+        (count > 0).then(|| HeldRow::of_dead_letters(interface.interface, count))
     });
     rows.collect()
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content as WireContent;
 use ordo_wire::v1::{
-    AnswerAck, AnswerReject, AnswerRetry, AnswerUnavailable, DeliveredMessage, Header,
+    AnswerAck, AnswerReject, AnswerRetry, AnswerUnavailable, DelayCause, DeliveredMessage, Header,
     ReceiverReply, SkipMarker, SkipReason,
 };
 use std::fmt;
@@ -439,10 +439,10 @@ impl Delivery {
 
     /// Reports that a relay's delivery is taking too long. The cluster's status shows a problem until the delivery is
     /// answered. The reason must not contain patient data.
-    pub fn report_delay(&self, reason: impl Into<String>) {
+    pub fn report_delay(&self, cause: DelayCause, reason: impl Into<String>) {
         let hint = self
             .subscription
-            .report_delay(self.sequence(), bounded_reason(reason));
+            .report_delay(self.sequence(), cause, bounded_reason(reason));
         self.shared.schedule_answers(&self.subscription, hint);
     }
 

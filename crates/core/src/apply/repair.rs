@@ -197,9 +197,14 @@ impl InterfaceContext<'_> {
         let progress = match &interface.repairs.unfinished {
             Some(own) if !is_first => own.progress.clone(),
             None if is_first && interface.repairs.finished(&command.id).is_none() => {
-                // A repair that resends the messages lost by a receiver may exceed the backlog limit. The destination
-                // is held until that repair is done, so a full backlog would never drain to make room.
-                if command.gap_destination.is_none() {
+                // A repair may exceed the backlog limit if it resends the messages lost by a receiver, or redrives a
+                // destination's dead letter. The destination may be stopped until that repair is done, at its gap or
+                // at the limit on parked messages, so a full backlog would never drain to make room.
+                let frees_destination = self.level >= FeatureLevel::ROUTED_REPEATS
+                    && command.changes.iter().any(|(_, change)| {
+                        matches!(change, RepairChange::Redrive(redrive) if redrive.at.destination.is_some())
+                    });
+                if command.gap_destination.is_none() && !frees_destination {
                     self.check_capacity(command.changes.len())?;
                 }
                 RepairProgress {

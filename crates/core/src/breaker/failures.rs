@@ -97,14 +97,14 @@ impl PermanentFailures {
         self.passed_since_failure() > DENSE_DISTANCE_MAX
     }
 
-    /// Returns true if enough failures for an alarm have come since failures [last stopped](Self::have_stopped). One
-    /// invalid message after an incident therefore does not bring its alarm back.
-    pub(super) fn are_ongoing(&self) -> bool {
+    /// Returns true if enough failures for an alarm have come since more than `passes_max` messages last passed in a
+    /// row. One invalid message after an incident therefore does not bring its alarm back.
+    pub(super) fn are_ongoing(&self, passes_max: u64) -> bool {
         let outcomes = self.last.iter().rev().map(|(_, outcome)| *outcome);
         let later = std::iter::once(self.outcomes + 1).chain(outcomes.clone());
         let dense = outcomes
             .zip(later)
-            .take_while(|(outcome, later)| later - outcome - 1 <= DENSE_DISTANCE_MAX);
+            .take_while(|(outcome, later)| later - outcome - 1 <= passes_max);
         dense.count() as u64 >= ALARM_FAILURES_MIN
     }
 

@@ -110,7 +110,7 @@ pub(super) enum SendAction {
     /// Drop the delivery without an answer.
     Drop(InterfaceId),
     /// Tell the cluster that the delivery is delayed, with the reason to show in `ordo status`.
-    Delay(InterfaceId, String),
+    Delay(InterfaceId, ordo_client::proto::DelayCause, String),
     /// End the interface's consumer hold, because the receiver has now replied to the held message.
     EndHold(InterfaceId),
     /// Resume the suspended interfaces, because the receiver is available again before their pauses have ended.

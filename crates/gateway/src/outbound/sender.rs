@@ -406,9 +406,9 @@ impl<'a> SendDriver<'a> {
                     None => {}
                 },
                 SendAction::Answer(id, given, reply) => self.source(id).interrupt(given, reply),
-                SendAction::Delay(id, why) => {
+                SendAction::Delay(id, cause, why) => {
                     if let Some(delivery) = &self.source(id).delivery {
-                        delivery.report_delay(why);
+                        delivery.report_delay(cause, why);
                     }
                 }
                 SendAction::EndHold(id) => {

@@ -251,11 +251,14 @@ impl LeaderView<'_> {
         (!receiver.is_empty()).then_some(receiver)
     }
 
-    /// Returns the explanation that a relay has reported, if any, for a delivery that is taking too long.
-    pub(crate) fn delay_of(&self, key: DestinationKey) -> Option<&str> {
+    /// Returns the cause and the explanation that a relay has reported, if any, for a delivery that is taking too long.
+    pub(crate) fn delay_of(
+        &self,
+        key: DestinationKey,
+    ) -> Option<(ordo_wire::v1::DelayCause, &str)> {
         let (_, releaser) = self.loops?;
-        let delay = &releaser.queue_of(key)?.report()?.delay;
-        (!delay.is_empty()).then_some(delay)
+        let report = releaser.queue_of(key)?.report()?;
+        (!report.delay.is_empty()).then_some((report.delay_cause(), &report.delay))
     }
 
     /// Returns the messages that await a reply with this id hash and addressing, and whose sender hash is in `senders`.

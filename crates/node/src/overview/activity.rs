@@ -26,6 +26,7 @@ pub(crate) struct ActivityReading {
     pub(crate) steady_ms: u64,
     pub(crate) unreleased: u64,
     pub(crate) backlog: u64,
+    pub(crate) parked: u64,
     dead_letters: u64,
     accepted: u64,
     delivered: u64,
@@ -33,7 +34,7 @@ pub(crate) struct ActivityReading {
 }
 
 impl ActivityReading {
-    /// Reads the state's cluster-wide counters. `unreleased` and `backlog` start at 0, and the caller sums them up.
+    /// Reads the state's cluster-wide counters. `unreleased`, `backlog` and `parked` start at 0, and the caller sums them up.
     pub(crate) fn of(state: &State, at_ms: u64, steady_ms: u64) -> Self {
         let timings = state.timings();
         Self {
@@ -74,6 +75,7 @@ impl ActivityHistory {
             unreleased: later.unreleased,
             backlog: later.backlog,
             dead_letters: later.dead_letters,
+            parked: later.parked,
             latency_p50_ms: quantile_ms(&latency, 0.5),
             latency_p90_ms: quantile_ms(&latency, 0.9),
             latency_p99_ms: quantile_ms(&latency, 0.99),

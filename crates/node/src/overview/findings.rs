@@ -9,12 +9,10 @@ use crate::ids::{DestinationKey, MessageRef};
 use crate::leader::LeaderView;
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
-    DeadLetterKey, DeadLetterPlace, DeliveryTry, DependencyId, Destination, DestinationNumber,
-    Interface, ReleaseWait, Sequence, Slot, TryKind,
+    Blocker, DeadLetterKey, DeadLetterPlace, DeliveryTry, DependencyId, Destination,
+    DestinationNumber, Interface, Sequence, Slot, TryKind,
 };
-use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
-use ordo_wire::phrases::{restore_hold, sender_refused};
-use ordo_wire::v1::{self, ProblemKind, Severity};
+use ordo_wire::v1::{self, ProblemDetail, ProblemKind, Severity};
 
 /// How long a condition that is usually transient must last before it is reported as a problem.
 const GRACE_MS: u64 = 5_000;
@@ -68,9 +66,7 @@ pub(super) struct InterfaceFinding {
     pub(super) is_symptom: bool,
     /// True if the receiver itself replied that it is unavailable, as opposed to not replying.
     pub(super) has_answered: bool,
-    /// True if a sender was refused only because one message was too large, so that its other messages are still
-    /// accepted.
-    pub(super) is_oversized: bool,
+    pub(super) detail: ProblemDetail,
 }
 
 /// A message that a finding counts, and that an operator's command for the problem acts on.
@@ -114,12 +110,13 @@ impl InterfaceFinding {
             waiting_in_outage: 0,
             is_symptom: false,
             has_answered: false,
-            is_oversized: false,
+            detail: ProblemDetail::Unspecified,
         }
     }
 
     pub(super) const fn severity(&self) -> Severity {
-        if self.is_oversized {
+        // The sender's other messages are still accepted.
+        if matches!(self.detail, ProblemDetail::Oversized) {
             Severity::Warning
         } else {
             severity_of(self.kind)
@@ -129,6 +126,10 @@ impl InterfaceFinding {
     fn because(self, reason: &str) -> Self {
         let reason = FindingReason::Text(reason.into());
         Self { reason, ..self }
+    }
+
+    pub(super) fn detailed(self, detail: ProblemDetail) -> Self {
+        Self { detail, ..self }
     }
 
     pub(super) fn counting(self, count: u64) -> Self {
@@ -186,6 +187,11 @@ impl InterfaceExamination<'_> {
         for finding in found.iter_mut().filter(|finding| finding.waiting > 0) {
             if let Some(DeadLetterPlace::Destination(number)) = finding.place {
                 finding.tried_ahead = interface.look_ahead_try(number);
+                // Sequences for other destinations decide whether this one is stuck, but no message waits in them.
+                let checkpoint = interface.destinations[usize::from(number.0)].checkpoint;
+                if checkpoint.0 + finding.waiting == interface.watermark.0 {
+                    finding.waiting = interface.waiting_for(number);
+                }
             }
         }
         found.extend(self.dead_letter_cap());
@@ -213,15 +219,11 @@ impl InterfaceExamination<'_> {
     }
 
     pub(super) fn has_lasted(&self, finding: &InterfaceFinding) -> bool {
-        let grace_ms = match (finding.kind, &finding.reason) {
+        let grace_ms = match (finding.kind, finding.detail) {
             (ProblemKind::NoConsumer, _) => CLIENT_GRACE_MS,
             // No grace period applies, because the relay has already timed the shortage of connections. Each individual
             // message may wait only briefly during such a shortage.
-            (ProblemKind::DeliveryStuck, FindingReason::Text(text))
-                if text.contains(CONNECTIONS_SETTING) =>
-            {
-                0
-            }
+            (_, ProblemDetail::ConnectionLimit) => 0,
             _ => GRACE_MS,
         };
         self.ms_since(finding.since_ms) >= grace_ms
@@ -229,13 +231,17 @@ impl InterfaceExamination<'_> {
 
     fn restore_hold(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
-        let (what, waiting) = match (interface.is_ingest_held(), interface.is_delivery_held()) {
-            (false, false) => return None,
-            (true, false) => (restore_hold::INGEST, 0),
-            (false, true) => (restore_hold::DELIVERY, self.undelivered()),
-            (true, true) => (restore_hold::BOTH, self.undelivered()),
-        };
-        Some(InterfaceFinding::new(ProblemKind::RestoreHold, 0, waiting).because(what))
+        let held = |waiting| InterfaceFinding::new(ProblemKind::RestoreHold, 0, waiting);
+        match (interface.is_ingest_held(), interface.is_delivery_held()) {
+            (false, false) => None,
+            (true, false) => Some(held(0).because("ingest")),
+            (true, true) => Some(held(self.undelivered()).because("ingest and delivery")),
+            (false, true) => Some(
+                held(self.undelivered())
+                    .because("delivery")
+                    .detailed(ProblemDetail::OnlyDelivery),
+            ),
+        }
     }
 
     fn add_repairs(&self, found: &mut Vec<InterfaceFinding>) {
@@ -301,10 +307,12 @@ impl InterfaceExamination<'_> {
         let interface = self.interface;
         let sequence = interface.watermark.next();
         let slot = interface.slot(sequence)?;
-        let finding = match interface.wait_of(slot)? {
-            ReleaseWait::Stage => self.head_in_stage(sequence, slot)?,
-            ReleaseWait::Operator | ReleaseWait::Until(_) => self.held_head(sequence, slot),
-            ReleaseWait::DeadLetters | ReleaseWait::Repair => return None,
+        let finding = match interface.blockers(self.view.cluster_time()).next() {
+            Some(Blocker::FailureHold { .. }) => self.held_head(sequence, slot),
+            None | Some(Blocker::Excused) if !slot.status.is_final() => {
+                self.head_in_stage(sequence, slot)?
+            }
+            _ => return None,
         };
         Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Stage(slot.stage)),
@@ -317,8 +325,7 @@ impl InterfaceExamination<'_> {
         let interface = self.interface;
         let view = self.view;
         let since_ms = view.time_ms(slot.last_progress());
-        let is_explained = interface.is_work_stopped() || interface.outage(slot.stage).is_some();
-        if is_explained || self.ms_since(since_ms) < CLIENT_GRACE_MS {
+        if self.ms_since(since_ms) < CLIENT_GRACE_MS {
             return None;
         }
         let message = MessageRef {
@@ -436,21 +443,31 @@ impl InterfaceExamination<'_> {
             .tries
             .last()
             .map_or(0, |tried| self.view.time_ms(tried.at));
-        let finding = if destination.ahead().is_some() {
-            InterfaceFinding::new(ProblemKind::ReceiverAhead, 0, waiting)
-        } else if let Some(missing) = missing_text(interface, destination) {
-            InterfaceFinding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting)
-                .because(&missing)
-        } else if waiting == 0 {
-            self.unknown_position(number)?
-        } else if destination.is_held() {
+        let held = || {
             InterfaceFinding::new(ProblemKind::DestinationHeld, last_try_ms, waiting)
                 .because(&destination.reason)
-        } else if interface.is_delivery_held() || destination.operator_hold().is_some() {
-            return None;
-        } else {
-            let finding = self.delayed_destination(number, destination, waiting);
-            finding.filter(|finding| self.has_lasted(finding))?
+        };
+        let finding = match interface
+            .blockers_at(number, self.view.cluster_time())
+            .next()
+        {
+            Some(Blocker::ReceiverAhead) => {
+                InterfaceFinding::new(ProblemKind::ReceiverAhead, 0, waiting)
+            }
+            Some(Blocker::ReceiverBehind) => {
+                InterfaceFinding::new(ProblemKind::ReceiverBehind, last_try_ms, waiting)
+                    .because(&missing_text(interface, destination)?)
+            }
+            Some(Blocker::FailureHold { .. }) => held(),
+            Some(Blocker::ConsumerHold) => held().detailed(ProblemDetail::ConsumerHold),
+            _ if waiting == 0 => self.unknown_position(number)?,
+            // These belong to the problem of the hold, the repair or the receiver.
+            Some(
+                Blocker::RestoreHold | Blocker::Repair | Blocker::OperatorHold | Blocker::Excused,
+            ) => return None,
+            blocker => self
+                .delayed_destination(number, destination, blocker, waiting)
+                .filter(|finding| self.has_lasted(finding))?,
         };
         Some(InterfaceFinding {
             place: Some(DeadLetterPlace::Destination(number)),
@@ -548,6 +565,7 @@ impl InterfaceExamination<'_> {
         &self,
         number: DestinationNumber,
         destination: &Destination,
+        blocker: Option<Blocker>,
         waiting: u64,
     ) -> Option<InterfaceFinding> {
         let interface = self.interface;
@@ -559,7 +577,14 @@ impl InterfaceExamination<'_> {
             sequence: head,
         }
         .due_ms(interface, view)?;
-        if destination.holder.is_none() && destination.suspended_until <= view.cluster_time() {
+        if blocker == Some(Blocker::DeadLetterLimit) {
+            return Some(InterfaceFinding::new(
+                ProblemKind::DeadLetterCap,
+                due_ms,
+                waiting,
+            ));
+        }
+        if blocker == Some(Blocker::NoConsumer) {
             let kind = if interface
                 .destination_name(number)
                 .starts_with(SHADOW_PREFIX)
@@ -574,10 +599,8 @@ impl InterfaceExamination<'_> {
                 None => finding,
             });
         }
-        if interface.excused_at(number).is_some() {
-            return None;
-        }
-        if let Some((_, trouble)) = interface.suspect_at(number) {
+        if blocker == Some(Blocker::Suspect) {
+            let (_, trouble) = interface.suspect_at(number)?;
             let kind = ProblemKind::MessageSuspendsDestination;
             return Some(
                 InterfaceFinding::new(kind, view.time_ms(trouble.since), waiting)
@@ -595,20 +618,18 @@ impl InterfaceExamination<'_> {
                 ..InterfaceFinding::new(kind, since_ms, waiting).because(&destination.reason)
             });
         }
-        if let Some(delay) = self.reported_delay(number) {
-            return Some(
-                InterfaceFinding::new(ProblemKind::DeliveryStuck, due_ms, waiting).because(delay),
-            );
-        }
-        (interface.sendable_through(number) < head && !interface.has_work_left)
-            .then(|| InterfaceFinding::new(ProblemKind::DeadLetterCap, due_ms, waiting))
+        let (detail, delay) = self.reported_delay(number)?;
+        Some(
+            InterfaceFinding::new(ProblemKind::DeliveryStuck, due_ms, waiting)
+                .because(delay)
+                .detailed(detail),
+        )
     }
 
     fn dead_letter_cap(&self) -> Option<InterfaceFinding> {
         let interface = self.interface;
-        let head = interface.slot(interface.watermark.next());
         let is_blocked =
-            head.and_then(|head| interface.wait_of(head)) == Some(ReleaseWait::DeadLetters);
+            interface.blockers(self.view.cluster_time()).next() == Some(Blocker::DeadLetterLimit);
         let is_halted = interface.dead_letters.capped_len() as u64 > self.dead_letters_allowed;
         let waiting = if is_blocked { interface.window() } else { 0 };
         (is_blocked || is_halted || interface.dead_letters_full())
@@ -640,28 +661,34 @@ impl InterfaceExamination<'_> {
         let admitted = self.view.admission?.of(interface.id)?;
         let (reason, lasting) = admitted.ongoing_refusal()?;
         let is_halted = interface.dead_letters.capped_len() as u64 > self.dead_letters_allowed;
-        let state = match reason {
-            v1::Reason::Paused if interface.forwarding => sender_refused::SWITCHED_BACK,
-            v1::Reason::Paused if interface.first_sequence_pending => {
-                sender_refused::FIRST_SEQUENCE_PENDING
+        let (detail, state) = match reason {
+            v1::Reason::Paused if interface.forwarding => {
+                (ProblemDetail::NotSwitchedOver, "switched back")
             }
-            v1::Reason::Paused if config.paused => sender_refused::PAUSED,
-            v1::Reason::Paused if config.draining => sender_refused::DRAINING,
-            v1::Reason::NodeFull if !is_halted => sender_refused::NODE_FULL,
-            v1::Reason::TooLarge => &format!(
-                "{} {} bytes by the gateway's inbound.payload_bytes and to {} by --payload-max,",
-                sender_refused::OVERSIZED,
-                admitted.gateway_bytes_max(),
-                config.payload_bytes_max
+            v1::Reason::Paused if interface.first_sequence_pending => (
+                ProblemDetail::NotSwitchedOver,
+                "waiting for its first sequence",
+            ),
+            v1::Reason::Paused if config.paused => (ProblemDetail::Closed, "paused"),
+            v1::Reason::Paused if config.draining => (ProblemDetail::Closed, "draining"),
+            v1::Reason::NodeFull if !is_halted => (ProblemDetail::Unspecified, "short of capacity"),
+            v1::Reason::TooLarge => (
+                ProblemDetail::Oversized,
+                &*format!(
+                    "limited to {} bytes by the gateway's inbound.payload_bytes and to {} by --payload-max,",
+                    admitted.gateway_bytes_max(),
+                    config.payload_bytes_max
+                ),
             ),
             _ => return None,
         };
         let lasting_ms = u64::try_from(lasting.as_millis()).ok()?;
         let since_ms = self.view.wall_time.0.saturating_sub(lasting_ms);
-        Some(InterfaceFinding {
-            is_oversized: reason == v1::Reason::TooLarge,
-            ..InterfaceFinding::new(ProblemKind::SenderRefused, since_ms, 0).because(state)
-        })
+        Some(
+            InterfaceFinding::new(ProblemKind::SenderRefused, since_ms, 0)
+                .because(state)
+                .detailed(detail),
+        )
     }
 
     fn expired_orders(&self) -> Option<InterfaceFinding> {

@@ -6,7 +6,6 @@
 //! the messages that it has applied, until the first report.
 
 use super::activity::SAMPLE_EVERY;
-use super::cause::FindingReason;
 use super::delays::waits_for_deferral;
 use super::findings::{InterfaceExamination, InterfaceFinding, SHADOW_PREFIX};
 use crate::fixed_map::FixedMap;
@@ -16,8 +15,7 @@ use ordo_core::{
     DeadLetterPlace, DependencyId, Destination, DestinationNumber, Interface, InterfaceId,
     Sequence, StageNumber, Status,
 };
-use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
-use ordo_wire::v1::ProblemKind;
+use ordo_wire::v1::{ProblemDetail, ProblemKind};
 
 /// The shortest silence that counts as a hang.
 const SILENT_MS_MIN: u64 = 30_000;
@@ -388,10 +386,9 @@ impl InterfaceExamination<'_> {
 
 /// Returns true for a warning about one delayed delivery that names no cause which an operator could remove.
 fn is_replaced_by_hang(delayed: &InterfaceFinding) -> bool {
-    match (delayed.kind, &delayed.reason) {
-        (ProblemKind::DeliveryStuck, FindingReason::Text(text)) => {
-            !text.contains(CONNECTIONS_SETTING)
-        }
-        (kind, _) => kind == ProblemKind::DestinationRetrying,
-    }
+    delayed.kind == ProblemKind::DestinationRetrying
+        || matches!(
+            delayed.detail,
+            ProblemDetail::ReceiverBusy | ProblemDetail::MessageUnanswered
+        )
 }

@@ -2,6 +2,7 @@
 
 use super::cause::FindingReason;
 use super::findings::{AffectedMessage, InterfaceExamination, InterfaceFinding};
+use super::outages::reported_event;
 use crate::leader::LeaderView;
 use ordo_core::limits::DEAD_LETTER_GROUPS_LISTED;
 use ordo_core::{
@@ -128,6 +129,7 @@ impl InterfaceExamination<'_> {
                 place: Some(group.place),
                 reason: FindingReason::Group(group.id, group.cause),
                 last_failed_at_ms: group.last_failed_at.0,
+                detail: reported_event(interface).unwrap_or_default(),
                 count_in_outage: count.min(casualties_by_group.remove(&group.id).unwrap_or(0)),
                 ..finding.counting(count)
             });

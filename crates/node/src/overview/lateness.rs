@@ -5,8 +5,7 @@ use super::delays::{HeadMessage, dependency_at};
 use super::findings::{InterfaceExamination, InterfaceFinding};
 use crate::ids::DestinationKey;
 use ordo_core::{DeadLetterPlace, DependencyId, DestinationNumber};
-use ordo_wire::phrases::gateway::{CONNECTIONS_SETTING, MESSAGE_NUMBER};
-use ordo_wire::v1::ProblemKind;
+use ordo_wire::v1::{DelayCause, ProblemDetail, ProblemKind};
 
 impl InterfaceExamination<'_> {
     /// Adds problems to `found`, first for head messages that have not moved for too long (stuck), and then for those
@@ -37,18 +36,25 @@ impl InterfaceExamination<'_> {
         }
     }
 
-    /// Returns a relay's explanation of why its delivery is slow, if that should be reported as a stuck delivery. An
-    /// explanation is always reported if it names a message, or names the setting for a receiver with too few
-    /// connections. Any other explanation is left out while the receiver is answering other messages: the message is
-    /// then only queued, and is reported as late once it is old enough.
-    pub(super) fn reported_delay(&self, destination: DestinationNumber) -> Option<&str> {
-        let delay = self.view.delay_of(DestinationKey {
+    /// Returns a relay's explanation of why its delivery is slow, if that should be reported as a stuck delivery. One
+    /// without a cause is left out while the receiver is answering other messages: the message is then only queued, and
+    /// is reported as late once it is old enough.
+    pub(super) fn reported_delay(
+        &self,
+        destination: DestinationNumber,
+    ) -> Option<(ProblemDetail, &str)> {
+        let (cause, delay) = self.view.delay_of(DestinationKey {
             interface: self.interface.id,
             destination,
         })?;
         let dependency = dependency_at(self.interface, DeadLetterPlace::Destination(destination));
-        let names_cause = delay.contains(MESSAGE_NUMBER) || delay.contains(CONNECTIONS_SETTING);
-        (names_cause || !self.standstills.is_moving(dependency)).then_some(delay)
+        let detail = match cause {
+            DelayCause::MessageUnanswered => ProblemDetail::MessageUnanswered,
+            DelayCause::ConnectionLimit => ProblemDetail::ConnectionLimit,
+            DelayCause::Unspecified if self.standstills.is_moving(dependency) => return None,
+            DelayCause::Unspecified => ProblemDetail::ReceiverBusy,
+        };
+        Some((detail, delay))
     }
 
     fn waiting_for(

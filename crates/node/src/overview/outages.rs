@@ -17,7 +17,7 @@ use ordo_core::{
     Breaker, DeadLetterKey, DeadLetterPlace, DependencyId, Interface, InterfaceId, Sequence,
     UncountedFailure, WallTime,
 };
-use ordo_wire::v1::{self, ProblemKind};
+use ordo_wire::v1::{self, ProblemDetail, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Minimum number of unresolved recent failures for a dependency to count as failing. Without this, a dependency with
@@ -113,7 +113,9 @@ impl Casualties {
                 .is_some_and(|interface| interface.is_unresolved(*at))
         });
         let recent: BTreeSet<_> = unresolved.collect();
-        let is_failing = breaker.is_failing(view.cluster_time()) && recent.len() >= UNRESOLVED_MIN;
+        let is_failing = breaker.is_failing(view.cluster_time())
+            && !breaker.has_stopped_failing()
+            && recent.len() >= UNRESOLVED_MIN;
         if is_failing {
             self.failing.insert(dependency);
         }
@@ -175,7 +177,7 @@ impl InterfaceExamination<'_> {
             self.add_excused(&mut parts, place, excused);
         }
         if let Some(casualties) = self.casualties.by_interface.get(&interface.id)
-            && !rejects_on_purpose(interface)
+            && reported_event(interface).is_none()
         {
             self.add_casualties(&mut parts, casualties);
         }
@@ -410,11 +412,14 @@ impl InterfaceExamination<'_> {
     }
 }
 
-/// Returns true for an interface on which the JMS bridge or the gateway reports an event by rejecting a message of its
-/// own. Such rejections are not an outage.
-fn rejects_on_purpose(interface: &Interface) -> bool {
-    interface.is_bridge_lock()
-        || matches!(&interface.config.stages[..], [only] if only.name == REFUSED_STAGE)
+/// Returns the event that the JMS bridge or the gateway reports on this interface by rejecting a message of its own.
+/// Such rejections are not an outage, and a redrive would only repeat them.
+pub(super) fn reported_event(interface: &Interface) -> Option<ProblemDetail> {
+    match &interface.config.stages[..] {
+        _ if interface.is_bridge_lock() => Some(ProblemDetail::ErrorQueue),
+        [only] if only.name == REFUSED_STAGE => Some(ProblemDetail::RefusedFrames),
+        _ => None,
+    }
 }
 
 /// Sets `kind` to `other` if `other` comes later in [`KINDS`].

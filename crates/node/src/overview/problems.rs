@@ -243,6 +243,7 @@ impl<'a> ProblemGroup<'a> {
             in_outage: (in_outage != v1::OutageShare::default()).then_some(in_outage),
             common_prefix: shared.map(|(character, _)| character).collect(),
             has_answered: self.has_answered,
+            detail: finding.detail.into(),
             ..v1::Problem::default()
         };
         if let Some(place) = finding.place {

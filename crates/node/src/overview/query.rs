@@ -50,7 +50,7 @@ impl SurveyQuery {
                 InterfaceSort::Unspecified | InterfaceSort::Name => by_name,
                 InterfaceSort::Backlog => row.backlog + row.parked.count,
                 InterfaceSort::Unreleased => row.unreleased,
-                InterfaceSort::DeadLetters => row.dead_letters,
+                InterfaceSort::DeadLetters => row.dead_letters.saturating_sub(row.parked.count),
                 InterfaceSort::LastAccepted => row.activity.accepted_at.0,
                 InterfaceSort::LastDelivered => row.activity.delivered_at.0,
                 InterfaceSort::OldestWaiting => {
@@ -109,7 +109,7 @@ fn is_in(row: &SurveyRow, state: InterfaceState) -> bool {
         InterfaceState::Troubled => row.severity() >= Severity::Warning,
         InterfaceState::Silent => has(&[ProblemKind::Silent]),
         InterfaceState::DeadLetters => row.dead_letters > 0,
-        InterfaceState::Backlog => row.backlog > 0,
+        InterfaceState::Backlog => row.backlog + row.parked.count > 0,
         InterfaceState::Held => has(&[
             ProblemKind::HeadHeld,
             ProblemKind::DestinationHeld,

@@ -140,7 +140,7 @@ impl InterfaceSurvey {
         for row in &self.rows {
             let mut kinds_seen = 0_u64;
             for finding in &row.findings {
-                let index = if finding.is_oversized {
+                let index = if finding.detail == ordo_wire::v1::ProblemDetail::Oversized {
                     oversized
                 } else {
                     finding.kind as usize - 1

@@ -1,16 +1,16 @@
 //! Explains in human-readable sentences what the head of an interface is waiting for.
 
+mod destinations;
 mod failures;
 
 use super::StateReader;
-use crate::calls::convert::interfaces::{ahead_text, interface_to_proto, silent_for_ms};
+use crate::calls::convert::interfaces::{interface_to_proto, silent_for_ms};
 use crate::calls::convert::messages::slot_to_proto;
 use crate::calls::reasons::redact_reason;
-use crate::leader::{DestinationKey, LeaderView};
-use crate::overview::missing_text;
+use crate::leader::LeaderView;
 use ordo_core::{
-    ClusterTime, DeadLetterKey, Destination, DestinationNumber, EventKind, FailCause, Interface,
-    InterfaceId, OnFailure, ReleaseWait, Sequence, Slot, StageNumber, Status,
+    Blocker, ClusterTime, DeadLetterKey, EventKind, Interface, InterfaceId, OnFailure, Sequence,
+    Slot, StageNumber, Status,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -159,21 +159,11 @@ fn draft_explanation(interface: &Interface, view: &LeaderView<'_>) -> DraftExpla
     response.sentences.extend(silence_sentence(interface, view));
     response.sentences.extend(restore_holds(interface));
     for (number, destination) in interface.numbered_destinations() {
-        let hold = operator_hold(interface, number, destination, view);
-        if hold.is_none() || destination.is_held() || destination.received_through().is_some() {
-            let sentence = destination_sentence(interface, number, destination, view);
-            response.sentences.push(sentence);
-        }
-        response.sentences.extend(hold);
-        response
-            .sentences
-            .extend(relay_sentences(interface, number, destination, view));
-        if let Some(open) = &destination.extension.replies.unmatched {
-            response.sentences.push(format!("destination {} has rejected messages that could not be identified ({}); see `ordo status`", interface.destination_name(number), open.count));
-        }
-        response.sentences.extend(late_rejections(
-            interface.destination_name(number),
+        response.sentences.extend(destinations::sentences(
+            interface,
+            number,
             destination,
+            view,
         ));
     }
     response.sentences.extend(failures::look_aheads(interface));
@@ -198,16 +188,6 @@ fn draft_explanation(interface: &Interface, view: &LeaderView<'_>) -> DraftExpla
         response,
         retried_head: tried,
     }
-}
-
-fn late_rejections(name: &str, destination: &Destination) -> Option<String> {
-    let count = destination.extension.replies.late_rejections();
-    (count > 0).then(|| {
-        format!(
-            "destination {name} has rejected {count} of its messages after their delivery; resend them, or end this with \
-             `ordo delivery dismiss`"
-        )
-    })
 }
 
 /// Explains that ingest is refused, if the backlog or the window is full.
@@ -358,43 +338,46 @@ fn what_head_waits_for(
     response: &v1::ExplainInterfaceResponse,
     view: &LeaderView<'_>,
 ) -> String {
-    let cluster = view.cluster_time();
-    match interface.wait_of(slot) {
-        Some(ReleaseWait::Stage) => {
-            let mut waits = if message.worker.is_empty() {
-waits_for_worker(interface, slot, message, response, cluster, view)
-} else {
-worker_text(message)
-};
-            waits.push_str(&attempts_text(interface, slot, message));
-            waits.push_str(chain_text(interface, slot, message));
-            waits
-        }
-        Some(ReleaseWait::Operator) => {
-            let held = "is held until an operator decides with `ordo resolve`";
+    match interface.blockers(view.cluster_time()).next() {
+        Some(Blocker::FailureHold { ends_in_ms }) => {
             let failed = failed_text(interface, message, view);
-            format!("{failed} and {held}{}", indefinite_hold_text(interface))
+            let remark = match ends_in_ms {
+                Some(_) => "; then it is skipped".to_owned(),
+                None => indefinite_hold_text(interface),
+            };
+            format!("{failed} and is held {}{remark}", end_of_hold(ends_in_ms))
         }
-        Some(ReleaseWait::Until(until_ms)) => {
-            let left_ms = until_ms.saturating_sub(interface.time_ms(cluster));
-            let failed = failed_text(interface, message, view);
-            let left = span(left_ms);
-            format!(
-                "{failed} and is held for {left} more, unless an operator decides earlier with `ordo resolve`; then \
-                 it is skipped"
-            )
-        }
-        Some(ReleaseWait::DeadLetters) if slot.status == Status::Ready => {
+        Some(Blocker::DeadLetterLimit) if slot.status == Status::Ready => {
             "its key is held, and there is no capacity to park it: resolve keys with `ordo resolve`, or discard or \
              redrive some dead letters"
                 .to_owned()
         }
-        Some(ReleaseWait::DeadLetters) => {
+        Some(Blocker::DeadLetterLimit) => {
             "it failed, and the interface's dead letters are at their cap: discard or redrive some"
                 .to_owned()
         }
-Some(ReleaseWait::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
-        None => "nothing keeps it from being released".to_owned(),
+        Some(Blocker::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
+        _ if slot.status.is_final() => "nothing keeps it from being released".to_owned(),
+        blocker => {
+            let waits = if message.worker.is_empty() {
+                let blocked = blocker.and_then(|blocker| blocked_in_stage(interface, slot, blocker, view));
+                blocked.unwrap_or_else(|| waits_for_worker(message, response))
+            } else {
+                worker_text(message)
+            };
+            waits + &attempts_text(interface, slot, message) + chain_text(interface, slot, message)
+        }
+    }
+}
+
+/// Says how a failure hold ends, to follow "is held".
+fn end_of_hold(ends_in_ms: Option<u64>) -> String {
+    match ends_in_ms {
+        Some(ms) => format!(
+            "for {} more, unless an operator decides earlier with `ordo resolve`",
+            span(ms)
+        ),
+        None => "until an operator decides with `ordo resolve`".to_owned(),
     }
 }
 
@@ -410,31 +393,36 @@ fn worker_text(message: &v1::Message) -> String {
     text
 }
 
-/// Explains why the head is not assigned to a worker.
-fn waits_for_worker(
+/// Explains what keeps the head from being assigned to a worker.
+fn blocked_in_stage(
     interface: &Interface,
     slot: &Slot,
-    message: &v1::Message,
-    response: &v1::ExplainInterfaceResponse,
-    cluster: ClusterTime,
+    blocker: Blocker,
     view: &LeaderView<'_>,
-) -> String {
+) -> Option<String> {
+    Some(match blocker {
+        Blocker::Quarantine => "it waits until the interface is repaired".to_owned(),
+        Blocker::Pause => "it waits until the interface is no longer paused".to_owned(),
+        Blocker::RestoreHold => "it waits until the interface's delivery is released".to_owned(),
+        Blocker::Suspension => format!(
+            "its stage {}",
+            outage_text(interface, slot.stage, view.cluster_time(), view)?
+        ),
+        Blocker::Excused => {
+            let (_, trouble) = interface.excused_in(slot.stage)?;
+            format!(
+                "it {}",
+                failures::excused(trouble, slot.trial(), "stage", view)
+            )
+        }
+        _ => return None,
+    })
+}
+
+/// Explains why a head that nothing blocks is not assigned to a worker.
+fn waits_for_worker(message: &v1::Message, response: &v1::ExplainInterfaceResponse) -> String {
     let wait = span(message.retry_in_ms);
-    if interface.config.paused {
-        "it waits until the interface is no longer paused".to_owned()
-    } else if interface.is_delivery_held() {
-        "it waits until the interface's delivery is released".to_owned()
-    } else if let Some(outage) = outage_text(interface, slot.stage, cluster, view) {
-        format!("its stage {outage}")
-    } else if let Some((_, trouble)) = interface
-        .excused_in(slot.stage)
-        .filter(|(sequence, _)| sequence.0 == message.sequence)
-    {
-        format!(
-            "it {}",
-            failures::excused(trouble, slot.trial(), "stage", view)
-        )
-    } else if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
+    if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
         format!("it is deferred for {wait} more")
     } else if message.retry_in_ms > 0 {
         format!("it is retried in {wait}")
@@ -533,184 +521,6 @@ fn outage_text(
     Some(format!("has been suspended for {since}{reason} and {next}"))
 }
 
-/// Describes the operator hold or repair hold on a destination, if any. Example: "destination lab has been on an
-/// operator's hold for 15 min (upgrade), until `ordo delivery resume`; 3 messages wait".
-fn operator_hold(
-    interface: &Interface,
-    number: DestinationNumber,
-    destination: &Destination,
-    view: &LeaderView<'_>,
-) -> Option<String> {
-    let hold = destination.operator_hold()?;
-    let reasons = destination
-        .extension
-        .operator_holds
-        .iter()
-        .map(|hold| hold.reason.as_str());
-    let watermark = interface.watermark.0;
-    let checkpoint = destination.checkpoint.0;
-    if interface.repair_hold(destination).is_some() {
-        return Some(format!(
-            "destination {} is held by an unfinished repair, which `ordo repair show` explains; {}",
-            interface.destination_name(number),
-            count_with_verb(
-                watermark.saturating_sub(checkpoint),
-                "message",
-                "waits",
-                "wait"
-            ),
-        ));
-    }
-    Some(format!(
-        "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
-        interface.destination_name(number),
-        span(view.age_ms(hold.since)),
-        in_brackets(
-            &reasons
-                .filter(|reason| !reason.is_empty())
-                .collect::<Vec<_>>()
-                .join("; ")
-        ),
-        count_with_verb(
-            watermark.saturating_sub(checkpoint),
-            "message",
-            "waits",
-            "wait"
-        ),
-    ))
-}
-
-fn destination_sentence(
-    interface: &Interface,
-    number: DestinationNumber,
-    destination: &Destination,
-    view: &LeaderView<'_>,
-) -> String {
-    let name = interface.destination_name(number);
-    if let Some(cause) = ahead_text(destination).or_else(|| missing_text(interface, destination)) {
-        return format!("destination {name} is held: {cause}");
-    }
-    if let Some(through) = destination.received_through() {
-        return format!(
-            "destination {name} is marked as having everything through sequence {through}, and gets what follows"
-        );
-    }
-    let waiting = interface
-        .watermark
-        .0
-        .saturating_sub(destination.checkpoint.0);
-    if waiting == 0 && !interface.dead_letters.is_empty() {
-        return format!(
-            "destination {name} has reached sequence {}, but the interface has {}; see `ordo dlq list {}`",
-            destination.checkpoint,
-            counted(interface.dead_letters.len() as u64, "dead letter"),
-            interface.name
-        );
-    }
-    if waiting == 0 {
-        return format!(
-            "destination {name} has everything that is released, through sequence {}",
-            destination.checkpoint
-        );
-    }
-    let waits = format!("{waiting} {}", if waiting == 1 { "waits" } else { "wait" });
-    let suspended_ms = destination
-        .suspended_until
-        .0
-        .saturating_sub(view.cluster_time().0);
-    let reason = if destination.reason.is_empty() {
-        String::new()
-    } else {
-        format!(": {}", destination.reason)
-    };
-    let head = destination.checkpoint.next();
-    let repeats = match destination.repeats {
-        0 => String::new(),
-        times => format!(
-            ", sequence {head} may have reached its receiver {}",
-            counted(times.into(), "time")
-        ),
-    };
-    if destination.is_held() {
-        let held = held_text(interface, number, destination, view.cluster_time());
-        return format!("destination {name} is held {held}{repeats}{reason}; {waits}");
-    }
-    if interface.is_delivery_held() {
-        return format!(
-            "destination {name} gets nothing until the interface's delivery is released; {waits}"
-        );
-    }
-    if let Some((_, trouble)) = interface.excused_at(number)
-        && destination.holder.is_some()
-    {
-        let excused = failures::excused(trouble, destination.extension.trial, "receiver", view);
-        return format!("destination {name}: sequence {head} {excused}{repeats}; {waits}");
-    }
-    if suspended_ms > 0 {
-        let attempts = match destination.attempts {
-            0 => String::new(),
-            attempts => format!(" after {}", counted(attempts.into(), "failed attempt")),
-        };
-        return format!(
-            "destination {name} is suspended for {} more{attempts}{repeats}{reason}; {waits}",
-            span(suspended_ms)
-        );
-    }
-    match &destination.holder {
-        _ if interface.sendable_through(number) < head && !interface.has_work_left => format!(
-            "destination {name} has stopped before sequence {head}, whose key is held, because no more messages can be \
-             parked: resolve keys with `ordo resolve`, or discard or redrive some dead letters; {waits}"
-        ),
-        None => format!("destination {name} has no consumer{repeats}{reason}; {waits}"),
-        Some(_) if interface.destination_waiter(destination).is_some() => format!(
-            "destination {name} is suspended until a probe of its receiver passes{repeats}{reason}; {waits}"
-        ),
-        Some(holder) => {
-            let in_flight = view.in_flight(DestinationKey {
-                interface: interface.id,
-                destination: number,
-            });
-            format!(
-                "destination {name}: consumer {} has been sent {in_flight} of them and has not acknowledged sequence \
-                 {head}{repeats}; {waits}",
-                holder.name
-            )
-        }
-    }
-}
-
-/// Describes how long a destination stays held, and which message caused the hold.
-fn held_text(
-    interface: &Interface,
-    number: DestinationNumber,
-    destination: &Destination,
-    cluster: ClusterTime,
-) -> String {
-    let Some(refused) = destination.refused else {
-        return "until an operator decides".to_owned();
-    };
-    let head = destination.checkpoint.next();
-    let mut what = match refused.cause {
-        FailCause::DeliveryLosses => {
-            format!("since too many consumers were lost while delivering sequence {head}")
-        }
-        _ => format!("since its receiver refused sequence {head}"),
-    };
-    if interface.halts_under(&interface.config, number) {
-        let failures = destination.extension.failures_in_a_row.saturating_add(1);
-        what.push_str(&format!(", which is failure {failures} in a row"));
-    }
-    match interface.held_until_ms(number, refused) {
-        None => format!("until an operator decides with `ordo resolve`, {what}"),
-        Some(until_ms) => {
-            let left = span(until_ms.saturating_sub(interface.time_ms(cluster)));
-            format!(
-                "for {left} more, unless an operator decides earlier with `ordo resolve`, {what}"
-            )
-        }
-    }
-}
-
 fn in_brackets(reason: &str) -> String {
     match reason {
         "" => String::new(),
@@ -722,30 +532,6 @@ fn in_brackets(reason: &str) -> String {
 fn count_with_verb(count: u64, noun: &str, one: &str, many: &str) -> String {
     let verb = if count == 1 { one } else { many };
     format!("{} {verb}", counted(count, noun))
-}
-
-/// Explains why a relay's delivery is delayed, and which replies the relay is awaiting from its receiver.
-fn relay_sentences(
-    interface: &Interface,
-    number: DestinationNumber,
-    destination: &ordo_core::Destination,
-    view: &LeaderView<'_>,
-) -> impl Iterator<Item = String> {
-    let name = interface.destination_name(number);
-    let key = crate::leader::DestinationKey {
-        interface: interface.id,
-        destination: number,
-    };
-    let delay = view
-        .delay_of(key)
-        .map(|delay| format!("destination {name} is delayed: {delay}"));
-    delay
-        .into_iter()
-        .chain(super::awaited::describe_awaited_replies(
-            name,
-            destination,
-            view,
-        ))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::leader::LeaderView;
 use crate::overview::{ProblemId, missing_text};
 use bytes::Bytes;
 use ordo_core::{
-    DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, ReleaseWait, Status,
+    Blocker, DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, Status,
 };
 use ordo_wire::convert::key_to_proto;
 use ordo_wire::request::message_key_of;
@@ -77,9 +77,7 @@ impl StateReader {
         let mut next = Some(from);
         self.confirm_leadership().await?;
         if is_first_page {
-            let counts = self.count_restore_holds(&list.scope).await?;
-            (list.response.ingest_held, list.response.delivery_held) = counts;
-            list.response.operator_held = self.count_operator_holds(&list.scope).await?;
+            list.response = self.count_unlisted_holds(&list.scope).await?;
         }
         while let Some(from) = next {
             let look = move |view: LeaderView<'_>| {
@@ -91,23 +89,43 @@ impl StateReader {
         Ok(list.response)
     }
 
-    /// Counts the interfaces of a scope that have an operator hold.
-    async fn count_operator_holds(&self, scope: &InterfaceScope) -> Result<u64, Failure> {
+    /// Returns a page that has only the counts of the interfaces with a restore hold, an operator hold or a repair hold.
+    async fn count_unlisted_holds(
+        &self,
+        scope: &InterfaceScope,
+    ) -> Result<v1::ListHeldResponse, Failure> {
         let scope = scope.clone();
         let mut after = Arc::<str>::from("");
-        let counted = self.context.in_slices(0_u64, move |count, view, slice| {
-            let from = Arc::clone(&after);
-            for interface in scope.interfaces_after(view.state, &from) {
-                if interface.has_operator_hold() {
-                    *count += 1;
+        let counted = self.context.in_slices(
+            v1::ListHeldResponse::default(),
+            move |counts, view, slice| {
+                let from = Arc::clone(&after);
+                for interface in scope.interfaces_after(view.state, &from) {
+                    let has = |wanted| {
+                        let destinations = interface.numbered_destinations();
+                        let mut blockers = destinations.flat_map(|(number, _)| {
+                            interface.blockers_at(number, view.cluster_time())
+                        });
+                        interface.has_operator_hold() && blockers.any(|blocker| blocker == wanted)
+                    };
+                    for (count, is_held) in [
+                        (&mut counts.ingest_held, interface.is_ingest_held()),
+                        (&mut counts.delivery_held, interface.is_delivery_held()),
+                        (&mut counts.operator_held, has(Blocker::OperatorHold)),
+                        (&mut counts.repair_held, has(Blocker::Repair)),
+                    ] {
+                        if is_held {
+                            *count += 1;
+                        }
+                    }
+                    if slice.is_over() {
+                        after = Arc::clone(&interface.name);
+                        return false;
+                    }
                 }
-                if slice.is_over() {
-                    after = Arc::clone(&interface.name);
-                    return false;
-                }
-            }
-            true
-        });
+                true
+            },
+        );
         counted.await.ok_or_else(|| stopped(&self.context))
     }
 }
@@ -302,15 +320,13 @@ fn holds_after(interface: &Interface, generation: u64, count: usize) -> Vec<KeyH
 fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
     let sequence = interface.watermark.next();
     let slot = interface.slot(sequence)?;
-    let time_ms = interface.time_ms(view.cluster_time());
-    let wait = interface.wait_of(slot)?;
-    let ends_in_ms = match wait {
-        ReleaseWait::Operator => 0,
-        ReleaseWait::Until(until_ms) => until_ms.saturating_sub(time_ms).max(1),
+    let blocker = interface.blockers(view.cluster_time()).next()?;
+    let ends_in_ms = match blocker {
+        Blocker::FailureHold { ends_in_ms } => ends_in_ms.unwrap_or(0),
         // The message failed, and there is no capacity for another dead letter. A ready message that is waiting to be
         // parked is instead listed with the held key.
-        ReleaseWait::DeadLetters if slot.status != Status::Ready => 0,
-        ReleaseWait::Stage | ReleaseWait::DeadLetters | ReleaseWait::Repair => return None,
+        Blocker::DeadLetterLimit if slot.status != Status::Ready => 0,
+        _ => return None,
     };
     let dead_letter = view.dead_letter(interface.id, DeadLetterKey::of(sequence));
     let dead_letter = dead_letter.as_ref();
@@ -319,8 +335,8 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
         sequence: sequence.0,
         since_ms: dead_letter.map_or(0, |dead_letter| dead_letter.failed_at.0),
         ends_in_ms,
-        reason: match wait {
-            ReleaseWait::DeadLetters => "the interface's dead letters are at their cap".to_owned(),
+        reason: match blocker {
+            Blocker::DeadLetterLimit => "the interface's dead letters are at their cap".to_owned(),
             _ => dead_letter.map_or_else(String::new, |dead_letter| dead_letter.reason.clone()),
         },
         behind: interface.last_sequence.0 - sequence.0,
@@ -335,38 +351,33 @@ fn held_destinations<'a>(
     interface: &'a Interface,
     view: &'a LeaderView<'_>,
 ) -> impl Iterator<Item = v1::Held> + 'a {
-    let destinations = (0u8..).zip(&interface.destinations);
-    let held = destinations.filter(|(_, destination)| {
-        destination.is_ahead_or_behind()
-            || destination.is_held() && destination.checkpoint < interface.watermark
-    });
-    held.map(|(number, destination)| {
-        let number = DestinationNumber(number);
-        let head = destination.checkpoint.next();
-        let refused = if destination.ahead().is_none() {
-            destination.refused
-        } else {
-            None
-        };
-        let until_ms = refused.and_then(|refused| interface.held_until_ms(number, refused));
-        let time_ms = interface.time_ms(view.cluster_time());
-        v1::Held {
-            interface: interface.name.to_string(),
-            sequence: head.0,
-            destination: interface.destination_name(number).to_owned(),
-            since_ms: destination.tries.last().map_or(0, |tried| tried.at.0),
-            ends_in_ms: until_ms.map_or(0, |until_ms| until_ms.saturating_sub(time_ms).max(1)),
-            reason: ahead_text(destination)
-                .or_else(|| missing_text(interface, destination))
-                .unwrap_or_else(|| destination.reason.clone()),
-            behind: interface.watermark.0.saturating_sub(head.0),
-            ahead: ahead_to_proto(destination),
-            receiver_behind: behind_to_proto(destination),
-            turn: destination.turn.0,
-            instance: instance_of(interface),
-            ..v1::Held::default()
-        }
-    })
+    interface
+        .numbered_destinations()
+        .filter_map(|(number, destination)| {
+            let (reason, ends_in_ms) =
+                match interface.blockers_at(number, view.cluster_time()).next()? {
+                    Blocker::ReceiverAhead => (ahead_text(destination)?, None),
+                    Blocker::ReceiverBehind => (missing_text(interface, destination)?, None),
+                    Blocker::FailureHold { ends_in_ms } => (destination.reason.clone(), ends_in_ms),
+                    Blocker::ConsumerHold => (destination.reason.clone(), None),
+                    _ => return None,
+                };
+            let head = destination.checkpoint.next();
+            Some(v1::Held {
+                interface: interface.name.to_string(),
+                sequence: head.0,
+                destination: interface.destination_name(number).to_owned(),
+                since_ms: destination.tries.last().map_or(0, |tried| tried.at.0),
+                ends_in_ms: ends_in_ms.unwrap_or(0),
+                reason,
+                behind: interface.waiting_for(number).saturating_sub(1),
+                ahead: ahead_to_proto(destination),
+                receiver_behind: behind_to_proto(destination),
+                turn: destination.turn.0,
+                instance: instance_of(interface),
+                ..v1::Held::default()
+            })
+        })
 }
 
 /// Returns one summary entry for all expired multipart orders of an interface. A separate call lists the orders

@@ -82,9 +82,12 @@ impl PipelineCount {
         let destinations = proto
             .destinations
             .iter()
-            .map(|destination| v1::DestinationPipeline {
+            .zip(interface.numbered_destinations())
+            .map(|(destination, (number, _))| v1::DestinationPipeline {
                 name: destination.name.clone(),
-                waiting: watermark.saturating_sub(destination.checkpoint + destination.in_flight),
+                waiting: interface
+                    .waiting_for(number)
+                    .saturating_sub(destination.in_flight),
                 in_flight: destination.in_flight,
                 delivered: destination.delivered,
                 skipped: destination.skipped,

@@ -1,11 +1,8 @@
-//! Counts the interfaces that have a restore hold, and previews the effect of releasing them.
+//! Previews the effect of releasing interfaces from their restore holds.
 
-use super::StateReader;
 use crate::calls::scope::InterfaceScope;
-use crate::leader::LeaderView;
 use ordo_core::limits::RELEASED_AT_ONCE;
 use ordo_core::{Destination, Interface, ReleaseInterfaces, State};
-use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
 /// A command that releases a batch of interfaces from their restore holds, with counts of its effects.
@@ -60,30 +57,5 @@ impl ReleaseBatch {
             last = &interface.name;
         }
         self.counts.next_after = found.next().map_or("", |_| last).to_owned();
-    }
-}
-
-impl StateReader {
-    /// Returns the numbers of interfaces in `scope` with a restore hold on ingest and on delivery, in that order.
-    pub(super) async fn count_restore_holds(
-        &self,
-        scope: &InterfaceScope,
-    ) -> Result<(u64, u64), Failure> {
-        if self.context.gate.restores.held_interfaces() == 0 {
-            return Ok((0, 0));
-        }
-        let mut batch = ReleaseBatch::new(false, false);
-        loop {
-            let scope = scope.clone();
-            let look = move |view: LeaderView<'_>| {
-                let after = std::mem::take(&mut batch.counts.next_after);
-                batch.add_after(view.state, &scope, &after);
-                batch
-            };
-            batch = self.read(true, look).await?;
-            if batch.counts.next_after.is_empty() {
-                return Ok((batch.counts.ingest_held, batch.counts.delivery_held));
-            }
-        }
     }
 }

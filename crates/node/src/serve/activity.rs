@@ -49,6 +49,7 @@ async fn sample(context: &Context) -> Option<()> {
             context.visit_interfaces((reading, sampling), |(sums, sampling), interface, view| {
                 sums.unreleased += interface.window();
                 sums.backlog += interface.backlog();
+                sums.parked += interface.parked_total() as u64;
                 sampling.add(interface, view);
             });
         let (reading, sampling) = visited.await?;

@@ -178,18 +178,15 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         if kind == Kind::RestoreHold || down.iter().any(is_about) {
             continue;
         }
-        // Clients also appear cut off when there is no quorum or the leader cannot commit. Do not blame their network
-        // in that case.
-        let has_no_quorum = problems.iter().any(|problem| problem.kind == "no_quorum");
-        if kind == Kind::ClientsCutOff
-            && (has_no_quorum || is_reported(status, Kind::CommitsStalled))
-        {
+        // Clients also appear cut off when the leader cannot commit. Do not blame their network in that case.
+        if kind == Kind::ClientsCutOff && is_reported(status, Kind::CommitsStalled) {
             continue;
         }
         // Nodes whose versions refuse each other also appear to have a broken link.
         if kind == Kind::PeerConnection && is_reported(status, Kind::NodeTooOld) {
             continue;
         }
+        let has_no_quorum = problems.iter().any(|problem| problem.kind == "no_quorum");
         let name = match kind {
             Kind::PeerConnection if has_no_quorum => "no_quorum".to_owned(),
             Kind::Unspecified => "cluster".to_owned(),

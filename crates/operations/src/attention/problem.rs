@@ -1,10 +1,10 @@
 //! A problem that needs attention: its cause, severity, affected interfaces and remedies.
 
-use ordo_client::proto::{self, ProblemKind};
-use ordo_wire::phrases::is_error_queue_report;
+use ordo_client::proto::{self, ProblemDetail, ProblemKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::advice::advice;
 use super::remedies::{self, Remedy};
 use super::sentences::{headline, is_unanswered, sentence};
 use crate::word;
@@ -47,6 +47,12 @@ pub struct Problem {
     pub severity: Severity,
     /// The kind of cause, such as `destination_unreachable` or `node_down`.
     pub kind: String,
+    /// The same as an enum; unspecified for a problem of nodes or of the cluster.
+    #[serde(skip)]
+    pub typed_kind: ProblemKind,
+    /// Tells apart the problems of one kind that need different remedies.
+    #[serde(skip)]
+    pub detail: ProblemDetail,
     /// What is wrong, for people. It includes the beginning of `reason`.
     pub sentence: String,
     /// The sentence without the reason and the waiting messages. Empty for a problem of nodes or of the cluster.
@@ -160,6 +166,8 @@ impl Problem {
                 proto::Severity::Critical => Severity::Critical,
             },
             kind: word(kind.as_str_name(), "PROBLEM_KIND_"),
+            typed_kind: kind,
+            detail: wire.detail(),
             sentence: sentence(own.as_ref().unwrap_or(&wire), now_ms),
             headline: headline(
                 own.as_ref().unwrap_or(&wire),
@@ -172,10 +180,7 @@ impl Problem {
                 ProblemKind::DeadLetters => word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
                 _ => String::new(),
             },
-            advice: own
-                .as_ref()
-                .map_or(ALL_IN_OUTAGE, remedies::advice)
-                .to_owned(),
+            advice: own.as_ref().map_or(ALL_IN_OUTAGE, advice).to_owned(),
             commands: own.map_or_else(Vec::new, |own| remedies::of(&own, prefix)),
             in_outage: OutageShare {
                 count: share.count,
@@ -183,7 +188,7 @@ impl Problem {
                 interfaces: share.interfaces,
             },
             troubleshooting: match kind {
-                ProblemKind::DeadLetters if is_error_queue_report(&wire.reason) => {
+                ProblemKind::DeadLetters if wire.detail() == ProblemDetail::ErrorQueue => {
                     "messages-are-on-a-bridges-error-queue"
                 }
                 kind => troubleshooting(kind),

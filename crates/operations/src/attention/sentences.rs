@@ -1,6 +1,6 @@
 //! Describes a problem of interfaces in one sentence.
 
-use ordo_client::proto::{self, DeadLetterCause, ProblemKind};
+use ordo_client::proto::{self, DeadLetterCause, ProblemDetail, ProblemKind};
 use ordo_wire::phrases::gateway;
 use ordo_wire::units::counted;
 
@@ -83,12 +83,6 @@ pub(super) fn has_similar_reasons(problem: &proto::Problem) -> bool {
 pub(super) fn is_unanswered(problem: &proto::Problem) -> bool {
     let reason = problem.reason.to_ascii_lowercase();
     !problem.has_answered && UNANSWERED.iter().any(|phrase| reason.contains(*phrase))
-}
-
-/// Returns true if the consumer of a stuck delivery has reported that it is waiting for the receiver, which shows that
-/// the consumer is not hung.
-pub(super) const fn is_reported_delay(problem: &proto::Problem) -> bool {
-    problem.waiting > 0 && !problem.reason.is_empty()
 }
 
 /// Returns what is wrong, and for a single interface also the message that a look-ahead is trying.
@@ -182,15 +176,18 @@ fn statement_of_kind(problem: &proto::Problem, now_ms: u64) -> String {
         }
         ProblemKind::DestinationUnreachable => at_destination("unreachable"),
         ProblemKind::DestinationRetrying => at_destination("retrying a message"),
+        ProblemKind::DestinationHeld if problem.detail() == ProblemDetail::ConsumerHold => {
+            at_destination("held by its consumer")
+        }
         ProblemKind::DestinationHeld => at_destination("held after a refused message"),
         ProblemKind::MessagesLate => format!(
             "{} is slow or catching up on {who}, where the oldest message has waited{lasting}",
             dependency(problem)
         ),
-        ProblemKind::DeliveryStuck if problem.reason.contains(gateway::CONNECTIONS_SETTING) => {
+        ProblemKind::DeliveryStuck if problem.detail() == ProblemDetail::ConnectionLimit => {
             at_destination("short of connections to its receiver")
         }
-        ProblemKind::DeliveryStuck if is_reported_delay(problem) => {
+        ProblemKind::DeliveryStuck if problem.detail() != ProblemDetail::Unspecified => {
             at_destination("whose receiver has not answered")
         }
         ProblemKind::DeliveryStuck => at_destination("whose consumer has not answered"),
@@ -261,13 +258,14 @@ fn statement_of_kind(problem: &proto::Problem, now_ms: u64) -> String {
     }
 }
 
-/// Formats the problem's dependency as `stage enrich`, `stage enrich for lab/*`, `receiver lis:2575` or
-/// `destination lab`.
+/// Formats the problem's dependency as `stage enrich`, `stage enrich for lab/*`, `destination lab` or
+/// `receiver lis:2575 of destination lab`.
 fn dependency(problem: &proto::Problem) -> String {
     match (problem.stage.as_str(), problem.dependency.as_str()) {
         ("", "") if problem.destination.is_empty() => "a removed stage or destination".to_owned(),
         ("", "") => format!("destination {}", problem.destination),
-        ("", receiver) => format!("receiver {receiver}"),
+        ("", receiver) if problem.destination.is_empty() => format!("receiver {receiver}"),
+        ("", receiver) => format!("receiver {receiver} of destination {}", problem.destination),
         (stage, "") => format!("stage {stage}"),
         (stage, prefix) => format!("stage {stage} for {prefix}*"),
     }

@@ -282,7 +282,13 @@ fn interfaces_that_an_outage_has_halted_are_listed_for_programs_only() {
 
 #[test]
 fn a_release_is_suggested_only_if_it_selects_no_other_group() {
-    let held = |what| found(ProblemKind::RestoreHold, 2, what);
+    let held = |what| match what {
+        "delivery" => proto::Problem {
+            detail: proto::ProblemDetail::OnlyDelivery.into(),
+            ..found(ProblemKind::RestoreHold, 2, what)
+        },
+        _ => found(ProblemKind::RestoreHold, 2, what),
+    };
     let one = attention(status(3, |_| {}), vec![held("ingest and delivery")]);
     assert_eq!(
         commands(&one.problems[0])[0],

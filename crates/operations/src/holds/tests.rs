@@ -181,12 +181,13 @@ async fn an_unknown_outcome_stops_the_work_and_is_not_hidden_by_later_errors() {
 }
 
 #[tokio::test]
-async fn the_keys_of_one_interface_are_retried_one_at_a_time_in_order_of_origin() {
+async fn the_keys_of_one_interface_are_skipped_one_at_a_time_in_order_of_origin() {
     let held = [3, 1, 2].map(|origin| Held {
         origin,
+        behind: 1,
         ..key("ward", 9, "")
     });
-    let plan = plan_of(held.into(), 0, HoldAction::Retry);
+    let plan = plan_of(held.into(), 0, HoldAction::Skip);
     let steps = std::cell::RefCell::new(Vec::new());
     let decide = async |place: usize| {
         steps.borrow_mut().push(place);

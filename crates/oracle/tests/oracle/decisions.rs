@@ -142,7 +142,7 @@ fn a_cancelled_message_that_is_delivered_is_found() {
 }
 
 /// The hold of the first message's key ends: it comes again as sequence 3.
-fn comes_again() -> Scenario {
+fn comes_again(decision: Decision) -> Scenario {
     let holds = FailureShape {
         hold_ms: 0,
         hold_key: true,
@@ -151,7 +151,7 @@ fn comes_again() -> Scenario {
     let action = OperatorAction::DecideKey {
         key: KEY,
         generation: 1,
-        decision: Decision::Retry,
+        decision,
     };
     let first = 3;
     let messages = 1;
@@ -183,7 +183,7 @@ pub fn redrive_of_first() -> EventBody {
 #[test]
 fn a_message_that_overtakes_one_of_its_key_is_found() {
     let again = |key, given_late| {
-        let scenario = comes_again().reports(1, 1, ReportKind::Reject);
+        let scenario = comes_again(Decision::Retry).reports(1, 1, ReportKind::Reject);
         let scenario = scenario.completes(2, 1).granted("c", 1, 0);
         let scenario = scenario.skipped(1, 1, SkipCause::Rejected);
         let scenario = tells(scenario.delivered("c", 1, 2), 2, 2, key);
@@ -198,7 +198,27 @@ fn a_message_that_overtakes_one_of_its_key_is_found() {
         } else {
             scenario
         };
-        tells(scenario.completes(3, 1).tell("c", body), 3, 1, KEY)
+        let scenario = tells(scenario.completes(3, 1).tell("c", body), 3, 1, KEY);
+        // Only an acknowledged delivery counts, because a move may have voided any other.
+        let acknowledged = |(sequence, origin, message_id)| EventBody::Watched {
+            interface: name("i"),
+            event: WatchEvent {
+                cursor: format!("{sequence}"),
+                destination: Some(name("ward")),
+                sequence,
+                kind: WatchKind::Delivered,
+                cause: None,
+                origin,
+                message_id,
+                may_come: false,
+            },
+        };
+        let copy = Uuid::new_v5(&A, &1_u64.to_be_bytes());
+        let [later, earlier] = [(2, 2, B), (3, 1, copy)].map(acknowledged);
+        scenario
+            .acks("c", 1, 3)
+            .tell("w2", later)
+            .tell("w2", earlier)
     };
     again(Digest(0x6), false).passes();
     again(KEY, false).breaks("keys_keep_their_order");
@@ -208,8 +228,8 @@ fn a_message_that_overtakes_one_of_its_key_is_found() {
 
 #[test]
 fn a_stranger_in_a_block_is_found() {
-    tells(comes_again(), 3, 1, KEY).passes();
-    tells(comes_again(), 3, 1, Digest(0x6)).breaks("blocks_have_no_strangers");
+    tells(comes_again(Decision::Skip), 3, 1, KEY).passes();
+    tells(comes_again(Decision::Skip), 3, 1, Digest(0x6)).breaks("blocks_have_no_strangers");
 }
 
 #[test]

@@ -90,7 +90,9 @@ pub(super) fn charts(samples: &[ActivitySample]) -> Vec<Chart> {
     ];
     let backlog: [Series; 2] = [
         ("Unreleased", |sample| Some(sample.unreleased as f64)),
-        ("Undelivered", |sample| Some(sample.backlog as f64)),
+        ("Undelivered", |sample| {
+            Some((sample.backlog + sample.parked) as f64)
+        }),
     ];
     let latency: [Series; 2] = [
         ("Median", |sample| sample.latency_p50_ms),

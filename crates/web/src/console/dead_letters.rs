@@ -260,6 +260,8 @@ fn page(
         1 => usize::MAX,
         _ => EXACT_REASONS_MAX,
     };
+    // Only a decision about its key ends a dead letter that holds the key or is parked.
+    let is_discardable = |row: &DeadLetterRow| !row.holds_key && !row.parked;
     let groups = summary.groups.iter().map(|group| {
         let (parts, rest) = group.split(shown_max);
         let parts = parts
@@ -267,6 +269,7 @@ fn page(
             .map(|part| json!({ "part": part, "links": links(&part.id) }));
         json!({
             "group": group,
+            "may_discard": list.dead_letters.iter().any(|row| is_discardable(row) && group.may_include(row)),
             "description": group.description(),
             "links": links(&group.id),
             "parts": parts.collect::<Vec<_>>(),
@@ -287,6 +290,8 @@ fn page(
         "causes": any("Any").chain(causes).collect::<Vec<_>>(),
         "periods": any("At any time").chain(periods).collect::<Vec<_>>(),
         "total": summary.dead_letters,
+        "parked": summary.parked(),
+        "may_discard": list.dead_letters.iter().any(is_discardable),
         "interfaces": summary.interfaces.len(),
         "other": summary.other,
         "complete": summary.complete,

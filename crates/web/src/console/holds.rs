@@ -232,6 +232,7 @@ fn page(
         list.held.retain(|held| held.interface == query.interface);
         list.more &= list.held.len() == listed;
         list.operator_held = 0;
+        list.repair_held = 0;
     }
     let last = if list.more { list.held.last() } else { None };
     let next = last.map(|held| json!({ "after": held.interface, "generation": held.generation, "sequence": held.sequence }));
@@ -251,7 +252,7 @@ fn page(
         "release": release,
         "ingest_held": list.ingest_held,
         "delivery_held": list.delivery_held,
-        "operator_held": list.operator_held,
+        "operator_held": list.operator_held + list.repair_held,
         "operator_holds": operator_hold_rows(groups, may),
     });
     Page::new("decisions/holds.html", values).section("holds")
@@ -297,6 +298,7 @@ mod tests {
             ingest_held: 3,
             delivery_held: 0,
             operator_held: 500,
+            repair_held: 0,
         }
     }
 
@@ -371,7 +373,8 @@ mod tests {
             let (groups, list) = of_problem(holds, &query);
             render(page(&query, &groups, list, &|_, _| true))
         };
-        assert_eq!(html(0).matches(">Retry all<").count(), 2);
+        assert_eq!(html(0).matches(">Retry all<").count(), 1);
+        assert_eq!(html(0).matches(">Retry these<").count(), 2);
         assert!(html(0).contains("after_generation=50&amp;after_sequence=0&amp;problem=0a"));
         assert_eq!(html(50).matches(">Retry<").count(), 10);
     }

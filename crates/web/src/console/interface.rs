@@ -6,11 +6,11 @@ use axum::response::Response;
 use ordo_client::proto::{
     self, ExplainInterfaceResponse, FindMessagesRequest, GetPipelineResponse, Role,
 };
+use ordo_client::proto::{ProblemDetail, ProblemKind};
 use ordo_operations::Explanation;
 use ordo_operations::attention::Problem;
 use ordo_operations::browse::ListedMessage;
 use ordo_operations::pipeline::Pipeline;
-use ordo_wire::phrases::restore_hold;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -124,21 +124,23 @@ fn mark(problems: &[Problem], place: PipelineStep) -> Option<Mark> {
 }
 
 fn place_of(problem: &Problem) -> Option<PipelineStep<'_>> {
-    Some(match problem.kind.as_str() {
-        "dead_letters" | "failed_in_outage" | "many_rejections" => return None,
-        "keys_held" if problem.destination.is_empty() => PipelineStep::Release,
+    Some(match problem.typed_kind {
+        ProblemKind::DeadLetters | ProblemKind::FailedInOutage | ProblemKind::ManyRejections => {
+            return None;
+        }
+        ProblemKind::KeysHeld if problem.destination.is_empty() => PipelineStep::Release,
         _ if !problem.stage.is_empty() => PipelineStep::Stage(&problem.stage),
         _ if !problem.destination.is_empty() => PipelineStep::Destination(&problem.destination),
-        "dead_letter_cap" => PipelineStep::Release,
-        "restore_hold" if problem.reason == restore_hold::DELIVERY => PipelineStep::Release,
+        ProblemKind::DeadLetterCap => PipelineStep::Release,
+        ProblemKind::RestoreHold if problem.detail == ProblemDetail::OnlyDelivery => {
+            PipelineStep::Release
+        }
         _ => PipelineStep::Ingest,
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use ordo_client::proto::ProblemKind;
-
     use super::*;
     use crate::console::samples;
     use crate::console::testing::{MARKUP, render};

@@ -285,9 +285,12 @@ impl From<proto::InterfaceStatus> for Row {
             reason: problem.reason,
             problems: status.problems,
             unreleased: status.unreleased,
-            undelivered: status.undelivered,
+            undelivered: status.undelivered + status.interface.parked,
             parked: status.interface.parked,
-            dead_letters: status.interface.dead_letters,
+            dead_letters: status
+                .interface
+                .dead_letters
+                .saturating_sub(status.interface.parked),
             oldest_waiting_ms: oldest.filter(|at_ms| *at_ms > 0).min().unwrap_or(0),
             last_accepted_ms,
             last_delivered_ms,

@@ -1,7 +1,9 @@
 //! Prepares problems for display in the console, each with buttons that lead to a fix.
 
-use ordo_operations::attention::{Problem, Severity};
-use ordo_wire::phrases::sender_refused;
+use ordo_client::proto::ProblemKind;
+use ordo_operations::attention::{Problem, RemedyAction, Severity};
+use ordo_operations::holds::{HoldAction, is_outage, is_unproven};
+use ordo_operations::unless_zero;
 use serde::Serialize;
 
 use super::link;
@@ -59,21 +61,20 @@ pub(super) const fn tone(severity: Severity) -> &'static str {
 /// Returns a short label for the problem's kind, such as "Message held". The label is shown in a badge next to the
 /// affected stage or destination.
 pub(super) fn label(problem: &Problem) -> String {
-    let kind = match problem.kind.as_str() {
-        "head_held" => "message held",
-        "destination_unreachable" if !problem.is_unanswered => "unavailable",
-        "head_stuck" => "message stuck",
-        "rejected_late" => "rejected after delivery",
-        "dead_letter_cap" => "dead letter limit",
-        "rejection_unmatched" => "unmatched rejection",
-        "message_suspends_stage" => "message suspends stage",
-        "reply_overdue" => "reply overdue",
-        "shadow_unread" => "shadow not read",
-        "restore_hold" => "held since a restore",
-        kind => ["destination_", "stage_"]
-            .iter()
-            .find_map(|place| kind.strip_prefix(place))
-            .unwrap_or(kind),
+    let kind = match problem.typed_kind {
+        ProblemKind::HeadHeld => "message held",
+        ProblemKind::DestinationUnreachable if !problem.is_unanswered => "unavailable",
+        ProblemKind::DestinationUnreachable => "unreachable",
+        ProblemKind::DestinationRetrying => "retrying",
+        ProblemKind::DestinationHeld => "held",
+        ProblemKind::StageSuspended => "suspended",
+        ProblemKind::HeadStuck => "message stuck",
+        ProblemKind::RejectedLate => "rejected after delivery",
+        ProblemKind::DeadLetterCap => "dead letter limit",
+        ProblemKind::RejectionUnmatched => "unmatched rejection",
+        ProblemKind::ShadowUnread => "shadow not read",
+        ProblemKind::RestoreHold => "held since a restore",
+        _ => &problem.kind,
     };
     capitalized(&kind.replace('_', " "))
 }
@@ -94,179 +95,128 @@ fn capitalized(text: &str) -> String {
     first.into_iter().chain(characters).collect()
 }
 
+/// Returns the buttons for a problem's remedies: first those that show something, then those that lead to a change. The
+/// preferred change comes last, where the page highlights it.
 fn buttons(problem: &Problem) -> Vec<Button> {
-    let only = if problem.interfaces == 1 {
-        problem.examples.first()
-    } else {
-        None
+    if problem.interfaces == 0 {
+        return button(problem, RemedyAction::ShowNodes)
+            .into_iter()
+            .collect();
+    }
+    let actions = problem.commands.iter().filter_map(|remedy| remedy.action);
+    let buttons = actions.filter_map(|action| button(problem, action));
+    let (changes, mut shown): (Vec<_>, Vec<_>) = buttons.partition(|button| button.changes);
+    shown.truncate(1);
+    shown.into_iter().chain(changes.into_iter().rev()).collect()
+}
+
+/// Renders a remedy's action as a button. Returns `None` if the console has no page for it, or if the action is for a
+/// single interface and the problem has several.
+fn button(problem: &Problem, action: RemedyAction) -> Option<Button> {
+    use RemedyAction as Do;
+    let only = match problem.interfaces {
+        1 => problem.examples.first(),
+        _ => None,
     };
     let interface = ("interface", only.map_or("", |only| &only.interface));
-    let sequence = only.map(|only| only.sequence.to_string());
-    let message = [interface, ("sequence", sequence.as_deref().unwrap_or(""))];
-    let as_counted = ordo_operations::unless_zero(problem.last_failed_at_ms);
-    let group = [
+    let sequence = unless_zero(only.map_or(0, |only| only.sequence));
+    let turn = unless_zero(only.map_or(0, |only| only.turn.into()));
+    let as_counted = unless_zero(problem.last_failed_at_ms);
+    let id = ("problem", problem.id.as_str());
+    let destination = ("destination", problem.destination.as_str());
+    let message = vec![interface, ("sequence", &sequence)];
+    let group = vec![
         interface,
         ("group", &problem.dead_letter_group),
         ("as_counted", &as_counted),
     ];
-    let deliveries = match only {
-        Some(_) => vec![interface, ("destination", &problem.destination)],
-        None => vec![("problem", problem.id.as_str())],
-    };
-    let button = |label, path: &str, parameters: &[(&str, &str)]| {
-        let changes = path.starts_with("/actions/");
-        let instance = if changes {
-            only.map_or("", |only| &only.instance)
-        } else {
-            ""
-        };
-        Button {
-            label,
-            href: link(path, &[parameters, &[("instance", instance)]].concat()),
-            changes,
+    let deliveries = only.map_or_else(|| vec![id], |_| vec![interface, destination]);
+    let is_outage = is_outage(problem.typed_kind);
+    let is_unproven = is_unproven(problem.typed_kind);
+    let (label, path, mut parameters) = match (action, only.is_some()) {
+        (Do::ShowMessage, true) => ("Show message", "/message", message),
+        (Do::Explain, true) if is_about_one_message(problem.typed_kind) => {
+            ("Show message", "/message", message)
         }
-    };
-    let resume = |label| button(label, "/actions/resume-delivery", &deliveries);
-    let holds = || button("Show holds", "/holds", &[interface]);
-    let consumers = || button("Show consumers", "/clients", &[("kind", "consumers")]);
-    let its_holds = [interface, ("problem", problem.id.as_str())];
-    let dead_letters = || button("Show dead letters", "/dead-letters", &group);
-    let mut commands = problem.commands.iter();
-    let may_redrive = commands.any(|remedy| remedy.command.starts_with("ordo dlq redrive"));
-    match (problem.kind.as_str(), only.is_some()) {
-        _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
-        ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],
-        ("dependency_failing", _) if problem.count == 0 && problem.waiting == 0 => Vec::new(),
-        ("dependency_failing" | "failure_burst" | "failed_in_outage" | "many_rejections", _) => {
-            let mut buttons = vec![button("Show messages", "/holds", &its_holds)];
-            if problem.waiting > 0 {
-                buttons.push(button(
-                    "Let them fail",
-                    "/actions/bypass-breaker",
-                    &its_holds,
-                ));
-            }
-            if problem.final_rejections > 0 {
-                let label = "Dismiss the rejected";
-                buttons.push(button(label, "/actions/skip-holds", &its_holds));
-            }
-            if problem.count > 0 {
-                buttons.push(button(
-                    "Retry the failed",
-                    "/actions/retry-holds",
-                    &its_holds,
-                ));
-            }
-            buttons
+        (Do::ShowNodes, _) => ("Show the nodes", "/cluster", Vec::new()),
+        (Do::ShowRepair, _) => ("Show the repair", "/repairs", vec![interface]),
+        (Do::ListInterfaces, _) => ("Show interfaces", "/interfaces", vec![id]),
+        (Do::ListWorkers, _) => ("Show workers", "/clients", Vec::new()),
+        (Do::ListConsumers, _) => ("Show consumers", "/clients", vec![("kind", "consumers")]),
+        (Do::ListHeld, _) if is_outage || is_unproven => {
+            ("Show messages", "/holds", vec![interface, id])
         }
-        ("message_keeps_failing" | "message_blocks_others", _) => vec![
-            button("Show messages", "/holds", &its_holds),
-            button("Let them fail", "/actions/bypass-breaker", &its_holds),
-            button("Retry now", "/actions/retry-holds", &its_holds),
-        ],
-        ("message_suspends_destination", true) => vec![
-            button("Show message", "/message", &message),
-            button("Skip", "/actions/skip-delivery", &deliveries),
-        ],
-        ("destination_held", true) => vec![
-            holds(),
-            button("Skip", "/actions/skip-delivery", &deliveries),
-            resume("Send again"),
-        ],
-        ("destination_held" | "head_held", false) | ("keys_held", _) => vec![
-            button("Show holds", "/holds", &its_holds),
-            button("Skip all", "/actions/skip-holds", &its_holds),
-            button("Retry all", "/actions/retry-holds", &its_holds),
-        ],
-        ("head_held", true) => vec![
-            button("Show message", "/message", &message),
-            button("Skip", "/actions/skip", &message),
-            button("Retry", "/actions/retry", &message),
-        ],
-        ("operator_hold", true) => {
-            let turn = ordo_operations::unless_zero(only.map_or(0, |only| only.turn.into()));
-            let hold = [
-                deliveries.as_slice(),
-                &[("hold", &problem.reason), ("turn", &turn)],
-            ]
-            .concat();
-            vec![button("End hold", "/actions/end-hold", &hold)]
+        (Do::ListHeld, _) => ("Show holds", "/holds", vec![interface, id]),
+        (Do::ListReceivers | Do::ForgoMissing, _) => ("Show holds", "/holds", vec![interface]),
+        (Do::ListRejected, _) => (
+            "Show messages",
+            "/messages",
+            vec![interface, destination, ("outcome", "rejected")],
+        ),
+        (Do::ListDeadLetters | Do::CountDeadLetters, _) => {
+            ("Show dead letters", "/dead-letters", group)
         }
-        ("operator_hold", false) => vec![
-            button("Show interfaces", "/interfaces", &deliveries),
-            button("End holds", "/actions/end-hold", &deliveries),
-        ],
-        ("rejected_late", _) => {
-            let rejected = [
-                interface,
-                ("destination", &problem.destination),
-                ("outcome", "rejected"),
-            ];
-            let dismiss = only.map(|_| button("Dismiss", "/actions/dismiss", &deliveries));
-            dismiss
-                .into_iter()
-                .chain([button("Show messages", "/messages", &rejected)])
-                .collect()
+        (Do::Decide(decision), _) => {
+            let (label, path) = match decision {
+                HoldAction::Retry if is_outage => ("Retry the failed", "/actions/retry-holds"),
+                HoldAction::Retry if is_unproven => ("Retry now", "/actions/retry-holds"),
+                HoldAction::Retry => ("Retry all", "/actions/retry-holds"),
+                HoldAction::Skip if is_outage => ("Dismiss the rejected", "/actions/skip-holds"),
+                HoldAction::Skip => ("Skip all", "/actions/skip-holds"),
+                HoldAction::Bypass => ("Let them fail", "/actions/bypass-breaker"),
+            };
+            (label, path, vec![interface, id])
         }
-        ("rejection_unmatched", true) => {
-            let unmatched = [deliveries.as_slice(), &[("unmatched", "true")]].concat();
-            vec![button("Dismiss", "/actions/dismiss", &unmatched)]
+        (Do::RetryMessage, true) => ("Retry", "/actions/retry", message),
+        (Do::SkipMessage, true) => ("Skip", "/actions/skip", message),
+        (Do::SkipDelivery | Do::SkipSuspect, true) if problem.stage.is_empty() => {
+            ("Skip", "/actions/skip-delivery", deliveries)
         }
-        ("repair_unfinished" | "repair_unchecked" | "repair_differs", _) => {
-            vec![button("Show the repair", "/repairs", &[interface])]
-        }
-        ("head_stuck" | "message_suspends_stage", true) => {
-            vec![button("Show message", "/message", &message)]
-        }
-        ("orders_expired" | "receiver_ahead" | "receiver_behind", _) => vec![holds()],
-        ("dead_letters", _) if may_redrive => {
+        (Do::RetryDelivery, _) => ("Retry now", "/actions/resume-delivery", deliveries),
+        (Do::SendAgain, true) => ("Send again", "/actions/resume-delivery", deliveries),
+        (Do::EndHold, true) => (
+            "End hold",
+            "/actions/end-hold",
             vec![
-                dead_letters(),
-                button("Redrive", "/actions/redrive", &group),
-            ]
-        }
-        ("dead_letters" | "dead_letter_cap", _) => vec![dead_letters()],
-        ("messages_late", false) => vec![button("Show interfaces", "/interfaces", &deliveries)],
-        ("dependency_hangs", _) if problem.stage.is_empty() => vec![consumers()],
-        ("no_workers" | "dependency_hangs", _) => vec![button("Show workers", "/clients", &[])],
-        ("no_consumer" | "delivery_stuck", _) => vec![consumers()],
-        ("sender_refused", _) if problem.reason == sender_refused::SWITCHED_BACK => {
-            vec![button(
-                "Show interfaces",
-                "/interfaces",
-                &[("state", "forwarding")],
-            )]
-        }
-        ("sender_refused", _) if problem.reason == sender_refused::FIRST_SEQUENCE_PENDING => {
-            vec![button(
-                "Show interfaces",
-                "/interfaces",
-                &[("problem", &problem.id)],
-            )]
-        }
-        ("sender_refused", _)
-            if !matches!(
-                &*problem.reason,
-                sender_refused::PAUSED | sender_refused::DRAINING
-            ) =>
-        {
-            vec![button("Show the nodes", "/cluster", &[])]
-        }
-        ("paused" | "sender_refused", true) => {
-            vec![button("Resume", "/actions/resume", &[interface])]
-        }
-        (_, true) => Vec::new(),
-        (_, false) => {
-            let problem = ("problem", problem.id.as_str());
-            vec![button("Show interfaces", "/interfaces", &[problem])]
-        }
+                interface,
+                destination,
+                ("hold", &problem.reason),
+                ("turn", &turn),
+            ],
+        ),
+        (Do::EndHold, false) => ("End holds", "/actions/end-hold", deliveries),
+        (Do::DismissRejected, true) => ("Dismiss", "/actions/dismiss", deliveries),
+        (Do::DismissUnmatched, true) => (
+            "Dismiss",
+            "/actions/dismiss",
+            vec![interface, destination, ("unmatched", "true")],
+        ),
+        (Do::Redrive, _) => ("Redrive", "/actions/redrive", group),
+        (Do::ResumeInterface, true) => ("Resume", "/actions/resume", vec![interface]),
+        _ => return None,
+    };
+    let changes = path.starts_with("/actions/");
+    if changes {
+        parameters.extend(only.map(|only| ("instance", only.instance.as_str())));
     }
+    Some(Button {
+        label,
+        href: link(path, &parameters),
+        changes,
+    })
+}
+
+const fn is_about_one_message(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::HeadStuck
+            | ProblemKind::MessageSuspendsStage
+            | ProblemKind::MessageSuspendsDestination
+    )
 }
 
 #[cfg(test)]
 mod tests {
-    use ordo_client::proto::ProblemKind;
-
     use super::*;
     use crate::console::samples;
 
@@ -304,7 +254,10 @@ mod tests {
     fn a_button_selects_exactly_its_problem() {
         assert_eq!(
             links(&problem(ProblemKind::DestinationUnreachable, 500), true),
-            ["/actions/resume-delivery?problem=0123456789ab"]
+            [
+                "/interfaces?problem=0123456789ab",
+                "/actions/resume-delivery?problem=0123456789ab"
+            ]
         );
         assert_eq!(
             links(&problem(ProblemKind::HeadHeld, 500), true)[1],

@@ -50,6 +50,10 @@ pub(super) fn interface() -> proto::Interface {
         reason: MARKUP.to_owned(),
         checkpoint: 2,
         held: true,
+        blockers: vec![proto::Blocker {
+            kind: proto::BlockerKind::FailureHold.into(),
+            ends_in_ms: 0,
+        }],
         tries: vec![proto::DeliveryTry {
             at_ms: 1_000,
             reason: MARKUP.to_owned(),

@@ -5,7 +5,7 @@ use super::{FlushHint, ReceivedDelivery, SubscriptionInner, SubscriptionState};
 use crate::consumer::{GrantState, Position};
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content;
-use ordo_wire::v1::{ReceiverReply, RelayReport, RelayUpdate, SubscriptionGranted};
+use ordo_wire::v1::{DelayCause, ReceiverReply, RelayReport, RelayUpdate, SubscriptionGranted};
 
 /// The state of a relay's grant and destination, as far as the relay knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,8 +34,8 @@ pub(super) struct RelayState {
     /// The epoch since which every increase was caused by the relay's own reconnects. A recorded retry or rejection
     /// would raise the epoch too, so the cluster has recorded none since this epoch.
     renewed_from: u64,
-    /// The sequence of a delivery that is taking too long, and the reason to report to the leader.
-    delay: Option<(u64, String)>,
+    /// The sequence of a delivery that is taking too long, and the cause and reason to report to the leader.
+    delay: Option<(u64, DelayCause, String)>,
     /// The relay's status (hold confirmation and delivery delay) as last sent to the leader under this grant.
     reported: RelayReport,
 }
@@ -93,7 +93,7 @@ impl RelayState {
         self.begun.take_if(|begun| *begun <= sequence);
         self.unconfirmed
             .take_if(|kept| kept.received.wire.sequence <= sequence);
-        self.delay.take_if(|(delayed, _)| *delayed <= sequence);
+        self.delay.take_if(|(delayed, ..)| *delayed <= sequence);
     }
 
     /// Records that the grant has ended. The message that the relay has started to send can be forgotten, because the
@@ -168,14 +168,12 @@ impl SubscriptionInner {
     /// and the leader has sent an update for this grant.
     fn due_report(&self) -> Option<RelayReport> {
         let relay = self.relay.as_ref()?;
+        let (_, cause, delay) = relay.delay.clone().unwrap_or_default();
         let report = RelayReport {
             hold_turn: relay.update.hold_turn,
             is_under_way: relay.update.hold_turn != 0 && relay.begun.is_some(),
-            delay: relay
-                .delay
-                .as_ref()
-                .map(|(_, why)| why.clone())
-                .unwrap_or_default(),
+            delay,
+            delay_cause: cause.into(),
             ..RelayReport::default()
         };
         (self.grant?.epoch == relay.update.epoch && report != relay.reported).then_some(report)
@@ -243,10 +241,15 @@ impl SubscriptionState {
             .then(|| state.resend_unconfirmed().unwrap_or_default())
     }
 
-    pub(in crate::consumer) fn report_delay(&self, sequence: u64, why: String) -> FlushHint {
+    pub(in crate::consumer) fn report_delay(
+        &self,
+        sequence: u64,
+        cause: DelayCause,
+        why: String,
+    ) -> FlushHint {
         let mut state = self.state();
         if let Some(relay) = &mut state.relay {
-            relay.delay = Some((sequence, why));
+            relay.delay = Some((sequence, cause, why));
         }
         state.list_report()
     }

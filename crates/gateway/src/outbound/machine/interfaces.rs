@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use ordo_client::proto::RelayUpdate;
+use ordo_client::proto::{DelayCause, RelayUpdate};
 use ordo_client::{GrantState, Standing};
 use ordo_wire::awaited::{learned_habits, receiver_hash};
-use ordo_wire::phrases::gateway::{MESSAGE_NUMBER, REVOKED};
+use ordo_wire::phrases::gateway::REVOKED;
 use tokio::time::Instant;
 
 use super::pool_limit::describe_limit;
@@ -221,38 +221,42 @@ impl SendMachine {
         if is_out {
             log!(warn, self, id, "no acknowledgement yet; still waiting");
         }
-        let cause = self.cause_of_delay(id, sequence);
+        let (cause, why) = self.cause_of_delay(id, sequence);
         self.emit(SendAction::Delay(
             id,
-            with_address(&self.to(id).address, &cause),
+            cause,
+            with_address(&self.to(id).address, &why),
         ));
     }
 
-    /// Returns the human-readable reason why an interface's message is delayed. If the reason contains `message #`,
-    /// `ordo status` suggests skipping that message.
-    fn cause_of_delay(&self, id: InterfaceId, sequence: u64) -> String {
+    /// Returns why an interface's message is delayed, with a description for operators.
+    fn cause_of_delay(&self, id: InterfaceId, sequence: u64) -> (DelayCause, String) {
         let interface = &self.interfaces[id];
+        let limited = |what: &str, served| {
+            (
+                DelayCause::ConnectionLimit,
+                format!("{what}: {}", describe_limit(served)),
+            )
+        };
+        let queued = |why: &str| (DelayCause::Unspecified, why.to_owned());
         if !interface.is_idle() {
             return match interface
                 .last_connection
                 .and_then(|home| self.limit_behind_silence(home))
             {
-                Some(served) => format!(
-                    "a new connection has no acknowledgement yet: {}",
-                    describe_limit(served)
+                Some(served) => limited("a new connection has no acknowledgement yet", served),
+                None => (
+                    DelayCause::MessageUnanswered,
+                    format!("message #{sequence} has no acknowledgement yet"),
                 ),
-                None => format!("{MESSAGE_NUMBER}{sequence} has no acknowledgement yet"),
             };
         }
         match self.served_connections() {
             _ if !interface.is_queued => {
-                "the next message waits for replies to earlier messages".to_owned()
+                queued("the next message waits for replies to earlier messages")
             }
-            Some(served) => format!(
-                "the next message waits for a connection: {}",
-                describe_limit(served)
-            ),
-            None => "the next message waits for a connection; all are busy".to_owned(),
+            Some(served) => limited("the next message waits for a connection", served),
+            None => queued("the next message waits for a connection; all are busy"),
         }
     }
 

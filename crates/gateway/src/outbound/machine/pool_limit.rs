@@ -11,7 +11,6 @@
 
 use std::time::Duration;
 
-use ordo_wire::phrases::gateway::CONNECTIONS_SETTING;
 use tokio::time::Instant;
 
 use super::tables::{ConnectionPhase, ConnectionRow, WriteOutcome, WrittenMessage};
@@ -312,6 +311,6 @@ impl SendMachine {
 /// Describes the receiver's connection limit and the remedies, as the last part of the reason for a delay.
 pub(super) fn describe_limit(connections: usize) -> String {
     format!(
-        "the receiver seems to serve only {connections} at a time; raise its limit to deliver faster, or set {CONNECTIONS_SETTING} to {connections} to accept it"
+        "the receiver seems to serve only {connections} at a time; raise its limit to deliver faster, or set send.connections to {connections} to accept it"
     )
 }

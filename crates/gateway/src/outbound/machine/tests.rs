@@ -130,8 +130,8 @@ impl Script {
                 SendAction::Answer(_, Answer::Unavailable { sent: true, .. }, _) => "repeat",
                 SendAction::Answer(..) => "unavailable",
                 SendAction::Drop(_) => "drop",
-                SendAction::Delay(_, why) => {
-                    self.delay = why;
+                SendAction::Delay(_, cause, why) => {
+                    self.delay = format!("{cause:?}: {why}");
                     "delay"
                 }
                 SendAction::EndHold(_) | SendAction::Resume => "resume",

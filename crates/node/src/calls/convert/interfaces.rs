@@ -3,7 +3,7 @@
 use crate::calls::ids::bytes_of;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
-    BranchPoint, DeliveryTry, Destination, DestinationNumber, Interface, InterfaceConfig,
+    Blocker, BranchPoint, DeliveryTry, Destination, DestinationNumber, Interface, InterfaceConfig,
     RejectionPlace, StageNumber, TryKind, invariants,
 };
 use ordo_wire::awaited::habits_to_proto;
@@ -54,6 +54,40 @@ pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         removed_stages: removed_stages(interface).collect(),
         final_rejections: rejections_in_stages(interface).collect(),
         parked: interface.parked_total() as u64,
+        blockers: interface
+            .blockers(view.cluster_time())
+            .map(blocker_to_proto)
+            .collect(),
+    }
+}
+
+fn blocker_to_proto(blocker: Blocker) -> v1::Blocker {
+    use v1::BlockerKind as Kind;
+    let mut left_ms = 0;
+    let kind = match blocker {
+        Blocker::Quarantine => Kind::Quarantine,
+        Blocker::ReceiverAhead => Kind::ReceiverAhead,
+        Blocker::ReceiverBehind => Kind::ReceiverBehind,
+        Blocker::FailureHold { ends_in_ms } => {
+            left_ms = ends_in_ms.unwrap_or(0);
+            Kind::FailureHold
+        }
+        Blocker::ConsumerHold => Kind::ConsumerHold,
+        Blocker::Pause => Kind::Pause,
+        Blocker::RestoreHold => Kind::RestoreHold,
+        Blocker::Repair => Kind::Repair,
+        Blocker::OperatorHold => Kind::OperatorHold,
+        Blocker::Received => Kind::Received,
+        Blocker::DeadLetterLimit => Kind::DeadLetterLimit,
+        Blocker::NoConsumer => Kind::NoConsumer,
+        Blocker::Excused => Kind::Excused,
+        Blocker::Suspect => Kind::Suspect,
+        Blocker::Suspension => Kind::Suspension,
+        Blocker::Probe => Kind::Probe,
+    };
+    v1::Blocker {
+        kind: kind.into(),
+        ends_in_ms: left_ms,
     }
 }
 
@@ -167,6 +201,10 @@ pub(crate) fn destination_to_proto(
             .map_or(0, |awaited| awaited.overdue(view.reply_clock(destination))),
         habits: awaited.is_some().then(|| habits_to_proto(awaited)),
         hold_confirmation: view.hold_confirmation(key, destination).into(),
+        blockers: interface
+            .blockers_at(number, view.cluster_time())
+            .map(blocker_to_proto)
+            .collect(),
     }
 }
 

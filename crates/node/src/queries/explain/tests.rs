@@ -4,7 +4,8 @@ use super::*;
 use crate::test_state::{TestState, id, one_stage};
 use bytes::Bytes;
 use ordo_core::{
-    Answer, AnswerKind, Command, ConsumerId, Epoch, Grant, InterfaceConfig, Outcome, ProbeStage,
+    Answer, AnswerKind, Command, ConsumerId, DestinationNumber, Epoch, Grant, InterfaceConfig,
+    Outcome, ProbeStage,
 };
 use uuid::Uuid;
 
@@ -199,7 +200,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
         [
             "everything through sequence 1 is released",
             "destination default is held for 1 min more, unless an operator decides earlier with `ordo resolve`, \
-             since its receiver refused sequence 1: AR; 1 waits",
+             since its receiver refused sequence 1: AR; 1 message waits",
         ]
     );
 }

@@ -49,7 +49,7 @@ classify! {
     ListDeadLettersResponse { more [dead_letters withheld] }
     GetDeadLetterResponse { events [dead_letter headers payload withheld] }
     DiscardDeadLettersResponse { more being_redriven key_held [dead_letters withheld] }
-    ListHeldResponse { more ingest_held delivery_held operator_held [held withheld] }
+    ListHeldResponse { more ingest_held delivery_held operator_held repair_held [held withheld] }
     SearchDeadLettersResponse { next_cursor [dead_letters withheld] }
     SearchMessagesResponse {
         next_cursor interfaces_searched interfaces_total interfaces_ids_only interfaces_not_indexed not_indexed_examples
@@ -171,6 +171,7 @@ classify! {
     Problem {
         id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
         common_prefix last_failed_at_ms can_be_repaired dependency has_answered restartable_group in_outage final_rejections parked
+        detail
     }
     OutageShare { count waiting interfaces }
     ProblemExample { interface sequence turn instance tried_ahead }
@@ -183,7 +184,7 @@ classify! {
     DestinationPipeline { name waiting in_flight delivered skipped consumer }
     ActivitySample {
         at_ms accepted_per_second delivered_per_second unreleased backlog dead_letters latency_p50_ms latency_p90_ms
-        latency_p99_ms
+        latency_p99_ms parked
     }
     BeginOrderResponse { state }
     AddItemsResponse { state }
@@ -193,7 +194,7 @@ classify! {
         interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
         filtered quarantine suspensions held_keys failures_in_a_row ingest_held delivery_held branches
         last_accepted_ms last_delivered_ms silent_for_ms first_sequence forwarding first_sequence_pending
-        stages_from_sequence removed_stages final_rejections parked
+        stages_from_sequence removed_stages final_rejections parked blockers
     }
     StageRejections { stage count }
     RemovedStage { name messages first_sequence last_sequence dead_letters dead_letter_sequences }
@@ -212,7 +213,9 @@ classify! {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
         unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind repair_hold final_rejections
+        blockers
     }
+    Blocker { kind ends_in_ms }
     ReceiverHabits {
         answers_unasked replies_later receiver_hash is_answering_set is_replying_set replies_at_listener answers_acks
         answers_responses

@@ -230,16 +230,21 @@ async fn the_dead_letter_is_listed(node: &mut Node) {
 }
 
 async fn it_is_redriven_at_the_tail(node: &mut Node) {
-    let redrive = |in_place_only| v1::RedriveDeadLetterRequest {
+    let redrive = |in_place_only, out_of_order| v1::RedriveDeadLetterRequest {
         interface: LAB.into(),
         sequence: 1,
         in_place_only,
+        out_of_order,
         ..Default::default()
     };
-    let refused = node.admin.redrive_dead_letter(redrive(true)).await;
-    let failure = Failure::from_status(&refused.unwrap_err());
-    assert_eq!(failure.reason, Reason::Released);
-    let redriven = node.admin.redrive_dead_letter(redrive(false)).await;
+    for (in_place_only, reason) in [(true, Reason::Released), (false, Reason::OutOfOrder)] {
+        let refused = node
+            .admin
+            .redrive_dead_letter(redrive(in_place_only, false))
+            .await;
+        assert_eq!(Failure::from_status(&refused.unwrap_err()).reason, reason);
+    }
+    let redriven = node.admin.redrive_dead_letter(redrive(false, true)).await;
     let redriven = redriven.unwrap().into_inner();
     assert_eq!((redriven.in_place, redriven.sequence), (false, 3));
 }

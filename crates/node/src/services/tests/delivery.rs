@@ -34,7 +34,7 @@ async fn a_lab_that_is_down_is_tried_again_with_the_head_alone() {
         sentence.contains("suspended for ")
             && sentence.contains(" ms more")
             && sentence.contains("sequence 1 may have reached its receiver 1 time")
-            && sentence.contains("connection refused; 2 wait"),
+            && sentence.contains("connection refused; 2 messages wait"),
         "{sentence}"
     );
     let probe = deliver.until(|all| !deliveries(all).is_empty()).await;

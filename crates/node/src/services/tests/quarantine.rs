@@ -183,6 +183,7 @@ async fn a_node_starts_again_after_a_redrive_whose_ids_a_producer_has_sent_befor
     let redrive = v1::RedriveDeadLetterRequest {
         interface: "a".to_owned(),
         sequence: 1,
+        out_of_order: true,
         ..Default::default()
     };
     let redriven = node.admin.redrive_dead_letter(redrive).await.unwrap();

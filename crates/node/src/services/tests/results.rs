@@ -310,6 +310,7 @@ async fn a_result_says_who_decided_what_the_receiver_replied_and_how_often_it_wa
             let resend = v1::ResendMessagesRequest {
                 interface: "a".into(),
                 sequences: vec![7, 1],
+                out_of_order: true,
                 ..Default::default()
             };
             assert_eq!(

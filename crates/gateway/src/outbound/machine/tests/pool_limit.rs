@@ -99,7 +99,7 @@ fn a_wait_for_a_limited_pool_names_the_limit_and_no_message() {
         "{}",
         script.delay
     );
-    assert!(!script.delay.contains("message #"));
+    assert!(script.delay.starts_with("ConnectionLimit"));
 }
 
 #[test]
@@ -117,7 +117,10 @@ fn a_silent_connection_gets_the_place_of_a_working_one_and_only_a_prompt_reply_c
             script.delay
         );
         script.wait(reply_after);
-        assert_eq!(script.delay.contains("message #11"), reply_after > 0);
+        assert_eq!(
+            script.delay.starts_with("MessageUnanswered"),
+            reply_after > 0
+        );
         assert_eq!(script.reply(1, "AA|11"), "accept");
         script.wait(280);
         assert_eq!(

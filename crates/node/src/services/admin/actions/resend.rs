@@ -19,7 +19,7 @@ impl OperatorActions {
             interface: request.interface,
             kind: RepairKind::Resend.into(),
             destinations: vec![request.destination],
-            without_final_rejections: true,
+            without_final_rejections: sequences.len() > 1,
             repeat_later: request.repeat_later,
             out_of_order: request.out_of_order,
             ..Default::default()

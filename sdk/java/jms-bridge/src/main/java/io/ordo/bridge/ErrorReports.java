@@ -25,8 +25,8 @@ import java.util.regex.Pattern;
  * its own, so the route never waits for it.
  */
 final class ErrorReports {
-  /** The reason in a report's dead letter. The cluster's status recognizes this wording. */
-  static final String REASON = "route %s moved messages to the error queue %s: %s";
+  /** The reason in a report's dead letter. */
+  private static final String REASON = "route %s moved messages to the error queue %s: %s";
 
   private static final String HEADER = "ErrorQueueReport";
   private static final Pattern REPORT = Pattern.compile("[A-Z_]{1,64} \\(\\d{1,19}\\)");
