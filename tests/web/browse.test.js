@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 
 import { Api } from "./support/api.js";
-import { launch, User, withoutIds } from "./support/browser.js";
+import { launch, REPEAT, User, withoutIds } from "./support/browser.js";
 import { Cluster, STABLE_LEADER } from "./support/cluster.js";
 import { laboratory, order, send } from "./support/hl7.js";
 import { freeAddress, HANG_MS, until } from "./support/processes.js";
@@ -329,7 +329,7 @@ test("a wrong mapping is found and repaired", async () => {
   await payload.fill((await payload.inputValue()).replace("RIGHT", "OTHER"));
   await analyst.press("Preview the changes");
   assert.match(await analyst.text(), /also gets 1 later delivered message/);
-  assert.match(await analyst.confirm("Edit and resend 1 message", "wrong test"), /Done/);
+  assert.match(await analyst.confirm("Edit and resend 1 message", "wrong test", REPEAT), /Done/);
   await untilDelivered();
   assert.deepEqual(lab.received.slice(before + 3), [right[1].replace("RIGHT", "OTHER"), right[2]]);
 });

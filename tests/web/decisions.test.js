@@ -56,7 +56,7 @@ test("a group shows that its reasons differ, and one of them is redriven", async
   assert.match(await user.text(), /different reasons, such as.*\(4 dead letters\).*error code 207 \(2 dead letters\)/s);
   await user.open("/dead-letters");
   await user.follow("Redrive these", row(/^[^:]*error code 204/));
-  assert.match(await user.confirm("Redrive 1 dead letter", "204 is fixed"), /1 of 1 dead letter redriven/);
+  assert.match(await user.confirm("Redrive 1 dead letter", "204 is fixed"), /Queued again: 1 message/);
 });
 
 test("a search shows that a redriven order was delivered, also when it is opened again", async () => {

@@ -286,7 +286,7 @@ test("one is discarded and the rest are redriven, each after a preview", async (
   assert.match(await user.text(), new RegExp(`In place, keeping the order: ${rest} messages`));
   assert.equal((await cluster.json("status")).totals.dead_letters, rest);
   const result = await user.confirm(`Redrive ${rest} dead letters`, "the worker knows the code now");
-  assert.match(result, new RegExp(`${rest} of ${rest} dead letters redriven`));
+  assert.match(result, new RegExp(`Queued again: ${rest} messages`));
 });
 
 test("the laboratory then has everything in order, and nothing needs attention", async () => {

@@ -4,10 +4,11 @@
 // The tests run in order, on one node.
 
 import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
 import { after, before, test } from "node:test";
 
 import { Api } from "./support/api.js";
-import { launch, User } from "./support/browser.js";
+import { launch, REPEAT, User } from "./support/browser.js";
 import { startDev } from "./support/dev.js";
 import { laboratory, order, send } from "./support/hl7.js";
 import { freeAddress, ORDO, until, Workspace } from "./support/processes.js";
@@ -154,4 +155,49 @@ test("a ward's audit leaves out a ward whose name begins alike", async () => {
   await user.follow("Audit", user.main.locator(".page-head"));
   assert.match(await user.text(), /wrong patient/);
   assert.doesNotMatch(await user.text(), /geriatrics/);
+});
+
+test("a redrive asks about a delivered cancellation, repeats it at one laboratory, and runs once", async () => {
+  refusals.hematology.K1 = ["AR", "unknown test"];
+  for (const id of ["K1", "K2"]) await send(listener, order(id).replace(`P${id}`, "PK"));
+  await untilPassed("hematology", 8);
+  await untilPassed("chemistry", 8);
+  delete refusals.hematology.K1;
+  const filed = [chemistry, hematology].map((lab) => lab.received.length);
+  const previews = [];
+  for (let operator = 0; operator < 2; operator++) {
+    await user.open("/dead-letters");
+    await user.follow("Redrive");
+    previews.push(user.page.url());
+  }
+  assert.match(await user.text(), /Later messages were already delivered/);
+  const results = [];
+  for (const preview of previews) {
+    await user.open(preview);
+    results.push(await user.confirm("Redrive 1 dead letter", "test is known", REPEAT));
+  }
+  assert.match(results[0], /1 later delivered message/);
+  assert.match(results[1], /Already done/);
+  await untilPassed("hematology", 10);
+  await untilPassed("chemistry", 10);
+  assert.deepEqual([ids(chemistry).slice(filed[0]), ids(hematology).slice(filed[1])], [[], ["K1", "K2"]]);
+});
+
+test("a failed multipart order is edited, and its preview names the stage at which it resumes", async () => {
+  const stages = [{ name: "check" }];
+  await api.post("interfaces", { name: "parts", settings: { stages, on_failure: "halt", hold_key: false } });
+  const parts = { interface: "parts", order_id: randomUUID() };
+  await api.post("orders", parts);
+  await api.post("order/items", { ...parts, items: [{ key: "a", payload: "wrong" }] });
+  await api.post("order/finish", { ...parts, items: 1 });
+  workspace.start("worker", ORDO, ["work", "--stage=check", "--exec=! grep -aq wrong || exit 65"], environment);
+  await until("the failure", async () => (await api.get("interface", { interface: "parts" })).dead_letters === 1);
+  await user.open("/message?interface=parts&sequence=1");
+  await user.follow("Edit");
+  await user.press("Reveal and edit");
+  await user.main.locator("textarea", { hasText: "wrong" }).fill("right");
+  await user.press("Preview the changes");
+  assert.match(await user.text(), /resumes at the stage check/);
+  await user.confirm("Edit and retry", "wrong article");
+  assert.match(await ordo("consume", "parts", "--count=1"), /right|cmlnaHQ/);
 });

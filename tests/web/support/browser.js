@@ -14,6 +14,10 @@ const SCREENSHOTS = process.env.ORDO_TEST_SCREENSHOTS;
 /** The pages in the navigation. */
 export const PAGES = ["/", "/interfaces", "/messages", "/dead-letters", "/holds", "/clients", "/audit", "/cluster"];
 
+/** The answers to the question about later messages that were already delivered. */
+export const REPEAT = "Repeat the later messages afterward";
+export const OUT_OF_ORDER = "Send out of order";
+
 /** A text that would be a formula in a spreadsheet, and would add elements to a page, if it were not escaped. */
 export const markup = (label) =>
   `=1+1 ${label} "'></textarea></title><img data-injected src=x onerror=alert(1)><script>alert(2)</script>`;
@@ -146,8 +150,10 @@ export class User {
     return this.main.getByRole("region", { name: "Messages" }).getByRole("link").allInnerTexts();
   }
 
-  /** Confirms a preview, and returns the text of the result. */
-  async confirm(button, reason) {
+  /** Confirms a preview, with the answer to its question if it has one, and returns the text of the result. */
+  async confirm(button, reason, answer) {
+    if (answer) await this.main.getByRole("radio", { name: answer }).check();
+    else assert.equal(await this.main.getByRole("radio").count(), 0, await this.text());
     await this.main.getByLabel("Your reason").fill(reason);
     await this.press(button);
     await this.main.getByRole("link", { name: "Continue" }).waitFor();

@@ -2,6 +2,7 @@
 
 mod advice;
 mod ledger;
+mod order;
 pub mod procedure;
 mod property;
 mod rejections;
