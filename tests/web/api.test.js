@@ -445,9 +445,10 @@ test("deliveries are resumed, skipped, canceled and repeated", async () => {
   assert.match(JSON.stringify(await admin.get("message", { interface: "lab", sequence: 4 })), /a late reply/);
   assert.deepEqual(await admin.post("delivery/dismiss", of), { dismissed: 1, left: 0 });
   await admin.post("messages/resend", { ...of, from_sequence: 4, through_sequence: 4 });
+  assert.deepEqual(await consume("lab", 1), ["d"]);
   const again = { interface: "lab", destinations: [of.destination], sequences: [4] };
   assert.deepEqual((await admin.post("messages/reprocess", again)).already_delivered, [1]);
-  assert.deepEqual(await consume("lab", 2), ["d", "d"]);
+  assert.deepEqual(await consume("lab", 1), ["d"]);
   const edit = { ...again, edit: { payload: "edited", headers: {} } };
   const { plan_id } = await admin.post("messages/repair", { ...edit, dry_run: true });
   for (const before of [0, 1]) assert.equal((await admin.post("messages/repair", { ...edit, plan_id })).sent_before, before);

@@ -365,7 +365,7 @@ impl Destination {
     }
 
     fn other_obstacle(&self) -> Option<String> {
-        let what = if self.repair_hold.is_some() {
+        let what = if self.repair_hold.is_some() && !self.held {
             "is held until its repair is finished and checked; see `ordo repair show`".to_owned()
         } else if let Some(pause) = self.pause() {
             format!("is {pause}")

@@ -435,7 +435,10 @@ impl Card for Interface {
             ("silence alarm", self.silence_alarm()),
             ("failed", unless_zero(self.failed)),
             ("filtered", unless_zero(self.filtered)),
-            ("dead letters", unless_zero(self.dead_letters)),
+            (
+                "dead letters",
+                unless_zero(self.dead_letters.saturating_sub(self.parked)),
+            ),
             (
                 "destinations",
                 lines(&self.destinations, Destination::sentence),
@@ -513,7 +516,10 @@ impl Row for InterfaceRow {
             interface.last_sequence.to_string(),
             interface.watermark.to_string(),
             slowest.unwrap_or(0).to_string(),
-            interface.dead_letters.to_string(),
+            interface
+                .dead_letters
+                .saturating_sub(interface.parked)
+                .to_string(),
             age(interface.last_accepted_ms),
             age(interface.last_delivered_ms),
             interface.state(),

@@ -143,7 +143,10 @@ impl Row for InterfaceStatus {
             self.interface.name.clone(),
             self.unreleased.to_string(),
             self.undelivered.to_string(),
-            self.interface.dead_letters.to_string(),
+            self.interface
+                .dead_letters
+                .saturating_sub(self.interface.parked)
+                .to_string(),
             age(self.oldest_waiting_at_ms),
             age(self.interface.last_accepted_ms),
             age(self.interface.last_delivered_ms),

@@ -129,7 +129,11 @@ impl InterfaceExamination<'_> {
                 place: Some(group.place),
                 reason: FindingReason::Group(group.id, group.cause),
                 last_failed_at_ms: group.last_failed_at.0,
-                detail: reported_event(interface).unwrap_or_default(),
+                detail: match group.place {
+                    DeadLetterPlace::Stage(_) => reported_event(interface),
+                    DeadLetterPlace::Destination(_) => None,
+                }
+                .unwrap_or_default(),
                 count_in_outage: count.min(casualties_by_group.remove(&group.id).unwrap_or(0)),
                 ..finding.counting(count)
             });

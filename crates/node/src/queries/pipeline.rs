@@ -87,7 +87,7 @@ impl PipelineCount {
                 name: destination.name.clone(),
                 waiting: interface
                     .waiting_for(number)
-                    .saturating_sub(destination.in_flight),
+                    .min(watermark.saturating_sub(destination.checkpoint + destination.in_flight)),
                 in_flight: destination.in_flight,
                 delivered: destination.delivered,
                 skipped: destination.skipped,

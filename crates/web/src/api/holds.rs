@@ -67,6 +67,8 @@ struct HoldPage {
     delivery_held: u64,
     /// The same for operator holds, which are not in `holds`.
     operator_held: u64,
+    /// The same for holds by repairs.
+    repair_held: u64,
 }
 
 /// List held messages, destinations and keys, and expired orders
@@ -109,6 +111,7 @@ async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> ApiResult<Ho
         ingest_held: page.ingest_held,
         delivery_held: page.delivery_held,
         operator_held: page.operator_held,
+        repair_held: page.repair_held,
     }))
 }
 

@@ -260,8 +260,17 @@ fn page(
         1 => usize::MAX,
         _ => EXACT_REASONS_MAX,
     };
-    // Only a decision about its key ends a dead letter that holds the key or is parked.
+    // Only a decision about its key ends a dead letter that holds the key or is parked. The rows that this page
+    // lists of a group stand for all of it.
     let is_discardable = |row: &DeadLetterRow| !row.holds_key && !row.parked;
+    let may_discard = |group: &dead_letters::DeadLetterGroup| {
+        let mut rows = list
+            .dead_letters
+            .iter()
+            .filter(|row| group.may_include(row))
+            .peekable();
+        rows.peek().is_none() || rows.any(is_discardable)
+    };
     let groups = summary.groups.iter().map(|group| {
         let (parts, rest) = group.split(shown_max);
         let parts = parts
@@ -269,7 +278,7 @@ fn page(
             .map(|part| json!({ "part": part, "links": links(&part.id) }));
         json!({
             "group": group,
-            "may_discard": list.dead_letters.iter().any(|row| is_discardable(row) && group.may_include(row)),
+            "may_discard": may_discard(group),
             "description": group.description(),
             "links": links(&group.id),
             "parts": parts.collect::<Vec<_>>(),
@@ -291,7 +300,7 @@ fn page(
         "periods": any("At any time").chain(periods).collect::<Vec<_>>(),
         "total": summary.dead_letters,
         "parked": summary.parked(),
-        "may_discard": list.dead_letters.iter().any(is_discardable),
+        "may_discard": summary.groups.iter().any(may_discard),
         "interfaces": summary.interfaces.len(),
         "other": summary.other,
         "complete": summary.complete,

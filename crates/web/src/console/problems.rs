@@ -26,6 +26,8 @@ struct Button {
     href: String,
     /// True if the button leads to the preview of a change, rather than to a read-only page.
     changes: bool,
+    /// True if the page may highlight the button. It never highlights one that gives up a message.
+    is_safe: bool,
 }
 
 impl ProblemView {
@@ -203,6 +205,7 @@ fn button(problem: &Problem, action: RemedyAction) -> Option<Button> {
         label,
         href: link(path, &parameters),
         changes,
+        is_safe: !matches!(action, Do::SkipDelivery | Do::DismissRejected),
     })
 }
 

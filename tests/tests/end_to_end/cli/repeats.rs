@@ -317,7 +317,9 @@ async fn a_message_that_suspends_its_stage_lets_others_pass_and_can_be_set_aside
         .ok("grep -o 'ordo resolve I 1 skip.*' status >command && sh command")
         .await;
     assert_eq!(rest(&shell).await, "1 2 3");
-    shell.ok("touch fixed && ordo dlq redrive I --all").await;
+    shell
+        .ok("touch fixed && ordo dlq redrive I --all --out-of-order")
+        .await;
     assert_eq!(rest(&shell).await, "poison");
     // The others pass at once, and one of them has the key of the message that fails.
     shell

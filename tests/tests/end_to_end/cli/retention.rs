@@ -83,7 +83,7 @@ async fn only_dead_letters_and_open_rejections_outlive_the_retention() {
         .await;
     shell.ok(&is_gone(2)).await;
     shell
-        .ok("ordo resend lab --outcome rejected --destination lis")
+        .ok("ordo resend lab --outcome rejected --destination lis --out-of-order")
         .await;
     shell
         .says("ordo consume lab --destination lis --count 1", 0, "order1")

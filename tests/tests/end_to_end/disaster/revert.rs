@@ -301,7 +301,7 @@ async fn two_histories_outlast_snapshots_and_restarts_until_the_operator_gives_o
         skipped.split_whitespace().any(|word| word == "2"),
         "{skipped}"
     );
-    shell.ok("ordo resend lab 2").await;
+    shell.ok("ordo resend lab 2 --out-of-order").await;
 
     std::fs::remove_dir_all(&shell.nodes.nodes[0].data).unwrap();
     shell.nodes.start(0).await;

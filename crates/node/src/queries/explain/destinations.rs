@@ -141,14 +141,18 @@ fn state(
                 span(suspended_ms)
             )
         }
-        Some(Blocker::Probe) => {
+        Some(Blocker::Suspect | Blocker::Probe)
+            if interface.destination_waiter(destination).is_some() =>
+        {
             format!(" is suspended until a probe of its receiver passes{tried}")
         }
-        None | Some(Blocker::Suspension | Blocker::Suspect | Blocker::Pause) => format!(
-            ": consumer {} has been sent {} of them and has not acknowledged sequence {head}{repeats}; {waits}",
-            destination.holder.as_ref()?.name,
-            view.in_flight(key)
-        ),
+        None | Some(Blocker::Suspension | Blocker::Suspect | Blocker::Probe | Blocker::Pause) => {
+            format!(
+                ": consumer {} has been sent {} of them and has not acknowledged sequence {head}{repeats}; {waits}",
+                destination.holder.as_ref()?.name,
+                view.in_flight(key)
+            )
+        }
     })
 }
 

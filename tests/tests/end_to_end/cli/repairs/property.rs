@@ -110,7 +110,7 @@ impl Operator<'_> {
         );
         let sequence = self.random.random_range(1..=interface.last_sequence);
         let to = self.pick(&["--destination lis", "--destination archive", BOTH]);
-        let later = self.pick(&["", "--repeat-later"]);
+        let later = self.pick(&["--out-of-order", "--repeat-later"]);
         let filter = self.pick(&[
             "--newer-than 1h",
             "--key P0",
@@ -275,7 +275,10 @@ impl Operator<'_> {
         let to = option(&it.destination);
         let Some(result) = self
             .ward
-            .ordo(&format!("dlq {command} % {} {to}", it.sequence))
+            .ordo(&format!(
+                "dlq {command} % {} {to} --out-of-order",
+                it.sequence
+            ))
             .await
         else {
             let patient = self.ward.ledger().orders[order].patient;
@@ -293,11 +296,10 @@ impl Operator<'_> {
     }
 
     async fn redrive_all(&mut self) {
-        let rows = self
-            .ward
-            .ordo("dlq redrive % --all")
-            .await
-            .unwrap_or_default();
+        let rows = self.ward.ordo("dlq list %").await.unwrap_or_default();
+        let Some(report) = self.ward.ordo("dlq redrive % --all --out-of-order").await else {
+            return;
+        };
         for row in rows.as_array().into_iter().flatten() {
             let (order, destinations) = self
                 .subject(
@@ -306,16 +308,14 @@ impl Operator<'_> {
                 )
                 .await;
             for destination in destinations {
-                self.allow_passing(order, destination, row);
+                self.allow_passing(order, destination, &report);
             }
         }
     }
 
-    /// A redrive or a plain resend moves nothing, so its count includes orders that still wait.
-    fn allow_passing(&self, order: usize, destination: &'static str, result: &Value) {
-        if result["overtaken_by_key"].as_u64() > Some(0)
-            || result["warnings"].to_string().contains("Out of order")
-        {
+    /// Lets an order arrive after later ones, if the repair's report has announced that.
+    fn allow_passing(&self, order: usize, destination: &'static str, report: &Value) {
+        if report["warnings"].to_string().contains("Out of order") {
             self.ward.ledger().account(order, destination).passes_orders = self.ward.origins.len();
         }
     }
@@ -354,7 +354,11 @@ impl Operator<'_> {
                     .await;
             }
             (1, _) if rejected.is_none_or(|it| it == sequence) => {
-                if let Some(result) = self.ward.ordo(&format!("resend % {sequence} {to}")).await {
+                if let Some(result) = self
+                    .ward
+                    .ordo(&format!("resend % {sequence} {to} --out-of-order"))
+                    .await
+                {
                     assert!(
                         is_newest || result["warnings"][0].is_string(),
                         "no warning of an outdated version"
