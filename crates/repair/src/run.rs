@@ -405,7 +405,7 @@ impl<'a, S: RepairReader, P: RepairProposer> RepairCall<'a, S, P> {
             .sum();
         let backlog = self.snapshot.config.backlog;
         let frees_destination = self.mends.is_some()
-            || (plan.redrives.iter()).any(|redrive| redrive.at.destination.is_some());
+            || (self.redrives.iter()).any(|redrive| redrive.at.destination.is_some());
         if self.snapshot.backlog + count > backlog && !frees_destination {
             return Err(Failure::from(&Refusal::BlockTooLarge { count, backlog }));
         }

@@ -106,7 +106,7 @@ struct OtherWaits {
     /// One row for each kind of hold that is only counted.
     counted: Vec<HeldRow>,
     dead_letters: Vec<InterfaceDeadLetters>,
-    /// One sentence for each problem that has messages to decide, which are neither held nor dead letters.
+    /// One sentence for each problem whose messages are neither held nor dead letters.
     problems: Vec<String>,
 }
 
@@ -141,16 +141,18 @@ impl OtherWaits {
                 kind if is_outage(kind) || is_unproven(kind) => {
                     format!("held --problem {}", wire.id)
                 }
-                ProblemKind::Quarantined
-                | ProblemKind::MessageSuspendsStage
-                | ProblemKind::MessageSuspendsDestination
-                | ProblemKind::RejectedLate
-                | ProblemKind::RejectionUnmatched
-                | ProblemKind::ReplyOverdue
-                | ProblemKind::RepairUnfinished
-                | ProblemKind::RepairDiffers
-                | ProblemKind::Paused => "status".to_owned(),
-                _ => return None,
+                // The rows show these.
+                ProblemKind::HeadHeld
+                | ProblemKind::DestinationHeld
+                | ProblemKind::KeysHeld
+                | ProblemKind::DeadLetters
+                | ProblemKind::OrdersExpired
+                | ProblemKind::ReceiverAhead
+                | ProblemKind::ReceiverBehind
+                | ProblemKind::RestoreHold
+                | ProblemKind::OperatorHold => return None,
+                _ if wire.waiting + wire.count == 0 => return None,
+                _ => "status".to_owned(),
             };
             let headline = Problem::new(wire, prefix, listed.surveyed_at_ms).headline;
             Some(format!(

@@ -233,7 +233,7 @@ async fn commits_that_come_back_are_not_doubled_behind_a_redrive_or_a_stored_ski
         regained[1].0.sequence = 4;
         table.lose(1);
         shell
-            .ok("echo 5 | ordo produce I && ordo dlq redrive I --all")
+            .ok("echo 5 | ordo produce I && ordo dlq redrive I --all --out-of-order")
             .await;
         assert!(is_behind(&shell).await);
         table.rows.replace(regained);

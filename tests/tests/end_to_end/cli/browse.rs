@@ -138,7 +138,7 @@ async fn a_rejection_is_found_if_it_holds_its_destination_or_comes_late() {
         ),
         ("resend lab --outcome rejected --plan-id 0@0", 4, "plan"),
         (
-            "resend --prefix l --outcome rejected",
+            "resend --prefix l --outcome rejected --out-of-order",
             0,
             "1 message of lab for default, from #5",
         ),
@@ -180,9 +180,9 @@ async fn a_wrong_mapping_is_repaired_from_the_originals() {
         ("resend lab 1 --reprocess --destination lis", 2, "\"lis\""),
         (&format!("{reprocess} 1 10001"), 2, "at most 10000"),
         (
-            "dlq redrive lab --all --from-original",
+            "dlq redrive lab --all --from-original --out-of-order",
             0,
-            "redrove 2 dead letters",
+            "redriving 2 messages",
         ),
         (
             &format!("{reprocess} 1 4 --dry-run"),

@@ -103,7 +103,7 @@ async fn a_key_that_a_receiver_refused_is_resolved_with_the_command_that_held_pr
     for selection in ["--prefix I".to_owned(), format!("I --group {group}")] {
         shell
             .says(
-                &format!("ordo dlq redrive {selection}"),
+                &format!("ordo dlq discard {selection} --yes"),
                 4,
                 "whose key is held",
             )
@@ -122,7 +122,7 @@ async fn a_key_that_a_receiver_refused_is_resolved_with_the_command_that_held_pr
         .says(
             held[0]["command"].as_str().unwrap(),
             0,
-            "no longer held for lab",
+            "redriving 1 message of I for lab",
         )
         .await;
     assert_eq!(
@@ -176,15 +176,19 @@ async fn an_action_that_breaks_the_order_of_a_key_says_so() {
         .ok("ordo consume I --count 2 --exec 'grep -q [34] || exit 65'")
         .await;
     for command in [
-        "dlq redrive I --all --dry-run",
-        "dlq redrive I 1 --dry-run",
         "dlq redrive I 1",
         "dlq edit I 2 --header fixed=yes",
         "resend I 3",
     ] {
-        shell
-            .says(&format!("ordo {command}"), 0, "out of order within a key")
-            .await;
+        for (option, status, part) in [
+            ("--dry-run", 0, "without --dry-run, this fails"),
+            ("", 4, "--repeat-later"),
+            ("--out-of-order", 0, "Out of order"),
+        ] {
+            shell
+                .says(&format!("ordo {command} {option}"), status, part)
+                .await;
+        }
     }
 }
 

@@ -59,7 +59,7 @@ async fn the_readmes_commands_work_and_their_exit_status_says_what_happened() {
     );
     let dead_letter = shell.ok("ordo dlq show RAD 13 --payload").await;
     assert!(dead_letter.contains("order 13"), "{dead_letter}");
-    let redriven = shell.ok("ordo dlq redrive RAD 13").await;
+    let redriven = shell.ok("ordo dlq redrive RAD 13 --out-of-order").await;
     assert!(redriven.contains("21"), "it enters at the tail: {redriven}");
     eventually("the redrive to fail again", async || {
         let (_, listed, _) = shell.run("ordo dlq list RAD --output json").await;
@@ -128,8 +128,8 @@ async fn what_may_have_been_done_is_not_unavailable() {
     let shell = offline(1, "");
     // Takes the call, and never answers.
     let _silent = std::net::TcpListener::bind(shell.nodes.nodes[0].public).unwrap();
-    let resend = "ordo resend RAD 1 500 --timeout 1";
-    fails(&shell, resend, 1, &["may have been executed"]).await;
+    let cancel = "ordo cancel RAD 1 --timeout 1";
+    fails(&shell, cancel, 1, &["may have been executed"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -63,12 +63,16 @@ async fn dead_letters_of_many_interfaces_are_grouped_found_and_resolved() {
         ("dlq discard --all", 2, "--yes"),
         ("dlq discard --all --stage s", 2, "--yes"),
         ("dlq redrive --all", 2, "--yes"),
-        ("dlq redrive --all --dry-run", 0, "would redrive 9 of 9"),
+        (
+            "dlq redrive --all --dry-run",
+            0,
+            "would redrive 3 messages of rad",
+        ),
         ("dlq redrive --prefix typo/", 3, "no interface"),
         ("message find --all ''", 2, "empty"),
         ("message find --all 2 --limit 1", 0, "--cursor"),
-        (dry_run.as_str(), 0, "would redrive 4 of 4"),
-        (redrive.as_str(), 0, "redrove 4 of 4"),
+        (dry_run.as_str(), 0, "would redrive 2 messages of lab/b"),
+        (redrive.as_str(), 0, "redriving 2 messages of lab/b"),
         (
             "dlq discard --all --reason date --yes",
             0,
@@ -133,7 +137,9 @@ async fn the_trace_context_of_a_message_reaches_workers_and_consumers() {
     shell.ok("echo y | ordo produce I").await;
     let consume = "TRACEPARENT=other ordo consume I --exec 'echo $TRACEPARENT >>consumed' --count";
     shell
-        .ok(&format!("{consume} 4 && ordo resend I 2 && {consume} 1"))
+        .ok(&format!(
+            "{consume} 4 && ordo resend I 2 --out-of-order && {consume} 1"
+        ))
         .await;
     assert_eq!(
         shell.read("consumed"),

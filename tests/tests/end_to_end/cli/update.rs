@@ -82,7 +82,7 @@ async fn a_laboratory_is_retired_with_discard_while_the_others_have_messages_and
     assert_eq!(names, ["his", "lab"]);
 
     shell
-        .ok("ordo dlq redrive in/a 1 && ordo resend in/a 2 --destination lab")
+        .ok("ordo dlq redrive in/a 1 --out-of-order && ordo resend in/a 2 --destination lab --out-of-order")
         .await;
     shell
         .ok("echo next | ordo produce in/a && echo next | ordo produce in/b")

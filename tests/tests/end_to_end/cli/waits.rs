@@ -21,7 +21,7 @@ echo "$order"
 const STEADY: &str = r#"s/[0-9]{4}-[0-9-]{5}[T ][0-9:.]+(Z| UTC)?/TIME/g
 s/[0-9.]+ (ms|s|min|h)\b( [0-9.]+ (s|min)\b)?/SPAN/g
 s/--(instance|problem|group|as-counted|turn) [0-9a-f@-]+/--\1 X/g
-s/turn [0-9]+/turn X/g
+s/(turn|epoch) [0-9]+/\1 X/g
 s/([^ ])  +/\1  /g
 /^[0-9]+ of [0-9]+ nodes? up/s/^[^;]*; //
 /^delivery history/,/^$/d

@@ -380,6 +380,6 @@ async fn a_correction_is_what_is_found_by_its_id_and_what_one_receiver_got_edite
     let again = ["resend", "LAB", "2", "--destination", "lab"];
     let again = nodes.ordo(&again).await.unwrap();
     let said = String::from_utf8(again.stderr).unwrap();
-    assert!(said.contains("was edited for this destination"), "{said}");
+    assert!(said.contains("edited for their destination"), "{said}");
     assert_eq!(admin.get_interface("LAB").await.unwrap().last_sequence, 2);
 }

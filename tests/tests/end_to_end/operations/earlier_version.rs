@@ -247,12 +247,20 @@ async fn go_on_after_aa2ba34(nodes: &Nodes) {
     std::fs::write(&file, "repaired").unwrap();
     let payload = format!("--payload {}", file.display());
 
-    ordo(nodes, &format!("resolve a/keys --key ann edit {payload}")).await;
+    ordo(
+        nodes,
+        &format!("resolve a/keys --key ann edit {payload} --out-of-order"),
+    )
+    .await;
     let keyed = ordo(nodes, "consume a/keys --count 4").await;
     let expected = [(9, "cy 1"), (10, "repaired"), (11, "ann 2"), (12, "ann 3")];
     assert_eq!(contents(&keyed), expected);
 
-    ordo(nodes, &format!("dlq edit a/letters 10 {payload}")).await;
+    ordo(
+        nodes,
+        &format!("dlq edit a/letters 10 {payload} --out-of-order"),
+    )
+    .await;
     let to_lab = ordo(nodes, "consume a/letters --destination lab --count 2").await;
     assert_eq!(contents(&to_lab), [(12, "cancelled"), (13, "repaired")]);
 

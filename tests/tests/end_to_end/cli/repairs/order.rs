@@ -53,14 +53,13 @@ async fn a_redrive_asks_first_and_repeats_only_where_its_copy_goes() {
 
         shell.write("fixed", "");
         shell
-            .until("ordo status | grep -q 'dead letter, rejected'")
+            .until("ordo status | grep -q 'dead letter in stage route'")
             .await;
         let problem = &shell.json("ordo status").await["problems"][0]["id"];
         let resolve = format!("ordo resolve --problem {problem} retry");
         for command in [
             "ordo dlq redrive lab 1",
-            "ordo dlq redrive lab",
-            "ordo resend lab 1 --reprocess --destination chem",
+            "ordo dlq redrive lab --all",
             &resolve,
         ] {
             let dry_run = shell.json(&format!("{command} --dry-run")).await;

@@ -194,7 +194,7 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
         echo other | ordo produce LAB --key P2
         ordo consume LAB --destination lis --count 3
         {read}
-        ordo resend LAB 17 --destination lis --payload order.hl7
+        ordo resend LAB 17 --destination lis --payload order.hl7 --out-of-order
         sed -i s/typo/order/ order.hl7
         {resend}
         echo end | ordo produce LAB --key P1
@@ -202,7 +202,7 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
         ))
         .await;
     assert_eq!(shell.read("got"), "order\ncancel\nend\n");
-    let header_only = "ordo resend LAB 17 --destination lis --set-header ward=3";
+    let header_only = "ordo resend LAB 17 --destination lis --set-header ward=3 --out-of-order";
     shell.says(header_only, 0, "#24").await;
     assert_eq!(shell.ok("ordo message read LAB 24").await.trim(), "order");
     shell

@@ -226,10 +226,15 @@ async fn finally_rejected_messages_are_sent_only_if_selected_and_never_after_the
         range.contains("Left out") && !range.contains("Sent although"),
         "{range}"
     );
+    assert_eq!(site.received().await, ["C-cancel", ""]);
     shell
-        .says("ordo resend lab 4 --destination lis", 0, "Out of order")
+        .says(
+            "ordo resend lab 4 --destination lis --out-of-order",
+            0,
+            "Out of order",
+        )
         .await;
-    assert_eq!(site.received().await, ["C-cancel C-unknown", ""]);
+    assert_eq!(site.received().await, ["C-unknown", ""]);
 
     let reprocess = format!("ordo resend lab --outcome rejected {BOTH} --reprocess --repeat-later");
     shell.says(&reprocess, 0, WARNING).await;

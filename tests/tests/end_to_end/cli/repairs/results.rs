@@ -301,7 +301,7 @@ async fn a_redrive_that_fails_again_is_only_a_dead_letter_and_a_plan_outlasts_ot
     // A script may have a terminal, and nobody to answer.
     shell
         .says(
-            "echo n | script -qec 'ordo dlq redrive LAB 6' /dev/null",
+            "echo n | script -qec 'ordo dlq redrive LAB 6 --out-of-order' /dev/null",
             0,
             "(LAB #7)",
         )
@@ -357,7 +357,7 @@ async fn a_repair_says_what_it_misses_and_that_it_has_changed_nothing() {
         .await;
     let read = "ordo message read b 1 --original --newest";
     for letter in ["A", "B"] {
-        shell.ok(&format!("printf %s{letter} $({read}) | ordo resend b 1 --destination default --payload - --reprocess && ordo consume b --count 1")).await;
+        shell.ok(&format!("printf %s{letter} $({read}) | ordo resend b 1 --destination default --payload - --reprocess --out-of-order && ordo consume b --count 1")).await;
     }
     assert_eq!(shell.ok(read).await.trim(), "xAB");
 }
@@ -428,7 +428,7 @@ async fn the_newest_version_is_unknown_once_its_record_has_expired() {
             seq 2 | ordo produce a &&
             ordo consume a --destination ris --exec 'grep -q 2 || exit 65' --count 1 &&
             ordo consume a --destination lis --count 2 &&
-            printf edit | ordo resend a 1 --destination lis --payload - &&
+            printf edit | ordo resend a 1 --destination lis --payload - --out-of-order &&
             ordo consume a --destination lis --count 1")
         .await;
     until_expired(&shell, "a 3").await;
@@ -495,7 +495,7 @@ async fn each_destination_goes_on_from_its_own_newest_processed_version() {
         .ok("printf edit | ordo resend lab/a 2 --destination ris --payload -")
         .await;
     assert_eq!(shell.json("ordo message show lab/a 5").await["key"], "P2");
-    shell.ok("printf new | ordo resend lab/a 1 --destination ris --payload - --reprocess && ordo resend lab/a 1 --destination lis --repeat-later").await;
+    shell.ok("printf new | ordo resend lab/a 1 --destination ris --payload - --reprocess && ordo resend lab/a 1 --destination lis --repeat-later --out-of-order").await;
     incident.open().await;
     shell
         .says(
@@ -596,13 +596,13 @@ async fn a_copy_at_the_wrong_receiver_stays_a_difference_when_the_right_one_gets
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_retry_of_all_held_keys_warns_of_later_messages() {
+async fn the_retry_of_all_held_keys_asks_about_later_messages() {
     let incident = Incident::new("lab/a", "--hold-key", REJECTS_ORDER).await;
     let shell = &incident.shell;
     shell.ok("ordo resolve lab/a --key P1 skip").await;
     assert_eq!(incident.received().await, "cancel!");
     shell
-        .says("ordo dlq redrive lab/a 1", 0, "Out of order")
+        .says("ordo dlq redrive lab/a 1 --out-of-order", 0, "Out of order")
         .await;
     let retry = eventually("the hold", async || {
         let status = shell.run("ordo status").await.1;
@@ -612,7 +612,10 @@ async fn the_retry_of_all_held_keys_warns_of_later_messages() {
             .map(str::to_owned)
     })
     .await;
-    shell.says(&retry, 0, "Out of order").await;
+    shell.says(&retry, 4, "--repeat-later").await;
+    shell
+        .says(&format!("{retry} --repeat-later"), 0, "retried 1 of 1")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -803,7 +806,7 @@ async fn a_dead_letter_keeps_its_key_although_the_copy_for_another_destination_h
     incident.received().await;
     incident.deploy(RIGHT).await;
     shell
-        .ok("ordo resend lab/a 3 --reprocess --destination ris")
+        .ok("ordo resend lab/a 3 --reprocess --destination ris --out-of-order")
         .await;
     incident.open().await;
     shell
@@ -813,7 +816,7 @@ async fn a_dead_letter_keeps_its_key_although_the_copy_for_another_destination_h
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
+async fn a_redrive_without_a_key_repeats_all_later_messages_once_that_is_confirmed() {
     let incident = Incident::new("lab/a", "", RIGHT).await;
     let shell = &incident.shell;
     incident.deploy(REJECTS_ORDER).await;
@@ -836,17 +839,11 @@ async fn a_redrive_without_a_key_warns_and_says_how_to_restore_the_order() {
             "Send anyway?",
         )
         .await;
+    shell.says(redrive, 4, "repeats all later ones").await;
     shell
-        .says(
-            &format!("{redrive} --dry-run"),
-            0,
-            "only if the interface keeps payloads",
-        )
+        .ok(&format!("echo y | script -qec '{redrive}' /dev/null"))
         .await;
-    shell
-        .says(redrive, 0, "warning: Possibly out of order")
-        .await;
-    assert_eq!(incident.received().await, "order!");
+    assert_eq!(incident.received().await, "order! cancel!");
     let resend = "ordo resend --destination lis --repeat-later lab/a";
     shell
         .says(&format!("{resend} 3"), 3, "under a later sequence")
