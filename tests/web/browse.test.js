@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 
 import { Api } from "./support/api.js";
-import { launch, REPEAT, User, withoutIds } from "./support/browser.js";
+import { launch, OUT_OF_ORDER, REPEAT, User, withoutIds } from "./support/browser.js";
 import { Cluster, STABLE_LEADER } from "./support/cluster.js";
 import { laboratory, order, send } from "./support/hl7.js";
 import { freeAddress, HANG_MS, until } from "./support/processes.js";
@@ -229,16 +229,17 @@ test("a resend of that selection runs once, and says what it has left out", asyn
   const first = analyst.page.url();
   const second = (await analyst.page.request.get(`/actions/resend?interface=lab/icu&sequence=${LATIN}`)).url();
 
-  const result = await analyst.confirm("Resend 1 message", "lost by the laboratory");
+  const result = await analyst.confirm("Resend 1 message", "lost by the laboratory", OUT_OF_ORDER);
   assert.match(result, /Partly done.*1 message of lab\/icu for lis, from #61 on\. Left out/s);
   const csrf = await analyst.csrf();
   const submit = (preview) =>
     until("the result", async () => {
       const id = new URL(preview).searchParams.get("id");
-      const { text } = await analyst.post("/actions/review", { csrf, id, reason: "again" });
+      const { text } = await analyst.post("/actions/review", { csrf, id, reason: "again", choice: "1" });
       return !text.includes("In progress") && text;
     });
-  for (const preview of [first, second]) assert.match(await submit(preview), /from #61 on/);
+  assert.match(await submit(first), /from #61 on/);
+  assert.match(await submit(second), /Already done/);
   await untilDelivered();
   assert.equal(lab.received.filter((text) => text.includes(`|${controlId(LATIN)}|`)).length, 2);
 });

@@ -283,7 +283,7 @@ test("one is discarded and the rest are redriven, each after a preview", async (
   const rest = POISONED - 2;
   await user.go("Overview");
   await user.follow("Redrive", problem(`${rest} dead letters`));
-  assert.match(await user.text(), new RegExp(`In place, keeping the order: ${rest} messages`));
+  assert.match(await user.text(), /A message that is not released keeps its sequence/);
   assert.equal((await cluster.json("status")).totals.dead_letters, rest);
   const result = await user.confirm(`Redrive ${rest} dead letters`, "the worker knows the code now");
   assert.match(result, new RegExp(`Queued again: ${rest} messages`));
