@@ -271,13 +271,17 @@ fn outcome_difference<'a>(
     // difference from the preview. A redriven message replaces nothing, so giving it up is an ordinary decision about a
     // dead letter.
     let is_replacement = member.details.resend_of.is_some();
-    // A message that is redriven, or that got a final rejection in a stage, may be getting its route and key for the
-    // first time. These count as differences from the repair's preview only if the destination has a repair hold, which
-    // shows that an operator wants to review the result.
+    // A message that is redriven, or that got a final rejection in a stage, may be getting its key for the first time.
+    // That counts as a difference from the repair's preview only if the destination has a repair hold, which shows that
+    // an operator wants to review the result. A first route never counts, because the message had none to lose.
     let was_rejected = before
         .last()
         .is_some_and(|earlier| earlier.member.is_rejected_in_stage());
     let is_strict = is_replacement && !was_rejected || target.state.extension.repair_hold.is_some();
+    let was_routed = is_replacement && !was_rejected
+        || before
+            .iter()
+            .any(|earlier| earlier.member.status == Status::Ready);
     let has_new_key = || {
         let key = member.message.key.as_ref();
         let replaced = before.iter().rfind(|earlier| {
@@ -309,7 +313,7 @@ fn outcome_difference<'a>(
             return None;
         }
         VersionState::Bypassed if member.status == Status::Filtered => DifferenceKind::Filtered,
-        VersionState::Bypassed if is_strict => DifferenceKind::RoutedElsewhere,
+        VersionState::Bypassed if is_strict && was_routed => DifferenceKind::RoutedElsewhere,
         _ if !reaches_destination(&copy) => return None,
         _ if has_new_key() => DifferenceKind::KeyChanged,
         _ if was_passed => DifferenceKind::RoutedHere,

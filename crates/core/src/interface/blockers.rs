@@ -115,7 +115,8 @@ impl Interface {
         blockers.into_iter().flatten()
     }
 
-    /// Returns the number of released messages that are routed to a destination and that it has not acknowledged.
+    /// Returns the number of released messages that a destination has yet to acknowledge. If there are several
+    /// destinations, skip markers do not count, because most stand for the others' messages.
     #[must_use]
     pub fn waiting_for(&self, number: DestinationNumber) -> u64 {
         let checkpoint = self.destinations[usize::from(number.0)].checkpoint;
@@ -126,7 +127,7 @@ impl Interface {
         let examined = self.slots_after(checkpoint).take(ROUTES_EXAMINED_MAX);
         let for_others = examined
             .take_while(|(sequence, _)| *sequence <= self.watermark)
-            .filter(|(_, slot)| !slot.destinations.contains(number));
+            .filter(|(_, slot)| !slot.is_message_for(number));
         released - for_others.count() as u64
     }
 

@@ -244,7 +244,8 @@ impl RepairPlan {
                     .to_owned(),
             );
         }
-        if repair.kind == RepairKind::Redrive && self.messages() > 0 {
+        if repair.kind == RepairKind::Redrive && repair.contents().is_none() && self.messages() > 0
+        {
             effects.push(
                 "If a message has stages left to pass, they may still choose its \
                  destinations and key. To see that before it is sent, hold delivery first."

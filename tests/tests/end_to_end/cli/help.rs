@@ -84,8 +84,8 @@ async fn every_example_is_on_its_page_and_runs() {
         }
     }
 
-    // The redrive, the resend and the correction follow the orders.
+    // The waiting orders have moved behind the redrive. The resend and the correction follow them.
     shell.until("grep -r '|99|' received").await;
-    let expected: String = (1..=17).chain([19, 20, 18, 17, 99]).map(order).collect();
+    let expected: String = (1..=20).chain([17, 99]).map(order).collect();
     assert_eq!(shell.ok("cat received/*").await, expected);
 }

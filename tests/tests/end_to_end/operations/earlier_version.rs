@@ -247,13 +247,15 @@ async fn go_on_after_aa2ba34(nodes: &Nodes) {
     std::fs::write(&file, "repaired").unwrap();
     let payload = format!("--payload {}", file.display());
 
+    let resent = ordo(nodes, "consume a/keys --count 1").await;
+    assert_eq!(contents(&resent), [(9, "cy 1")]);
     ordo(
         nodes,
         &format!("resolve a/keys --key ann edit {payload} --out-of-order"),
     )
     .await;
-    let keyed = ordo(nodes, "consume a/keys --count 4").await;
-    let expected = [(9, "cy 1"), (10, "repaired"), (11, "ann 2"), (12, "ann 3")];
+    let keyed = ordo(nodes, "consume a/keys --count 3").await;
+    let expected = [(10, "repaired"), (11, "ann 2"), (12, "ann 3")];
     assert_eq!(contents(&keyed), expected);
 
     ordo(

@@ -170,6 +170,7 @@ pub(crate) fn destination_to_proto(
         name: name.to_owned(),
         final_rejections: final_rejections.copied().unwrap_or(0),
         checkpoint: destination.checkpoint.0,
+        waiting: interface.waiting_for(number),
         epoch: destination.epoch.0,
         holder: view
             .consumer_of(interface, number)

@@ -178,7 +178,10 @@ fn describe_excused(
     Some(v1::Held {
         since_ms: trouble.since.0,
         reason: trouble.reason.clone(),
-        behind: last.0.saturating_sub(at.sequence.0),
+        behind: match at.destination {
+            Some(number) => interface.waiting_for(number).saturating_sub(1),
+            None => last.0.saturating_sub(at.sequence.0),
+        },
         is_excused: true,
         ..message
     })

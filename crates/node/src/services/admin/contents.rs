@@ -213,7 +213,7 @@ classify! {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
         unmatched_rejections owed_replies overdue_replies habits hold_confirmation behind repair_hold final_rejections
-        blockers
+        blockers waiting
     }
     Blocker { kind ends_in_ms }
     ReceiverHabits {

@@ -57,10 +57,7 @@ pub(super) async fn resume(
             ("Destination", destination.clone()),
             ("State", state),
             ("Reason", blocked.reason.clone()),
-            (
-                "Waiting messages",
-                number(interface.watermark.saturating_sub(blocked.checkpoint)),
-            ),
+            ("Waiting messages", number(blocked.waiting)),
             ("Turn", turn.to_string()),
         ],
         effects: vec![

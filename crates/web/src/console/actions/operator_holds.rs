@@ -161,13 +161,12 @@ fn preview_at(
     let name = &interface.name;
     let instance = instance::of(interface);
     let options = option("destination", &state.name) + &instance::option(&instance) + options;
-    let waiting = interface.watermark.saturating_sub(state.checkpoint);
     Preview {
         interface: name.clone(),
         instance,
         facts: vec![
             ("Destination", state.name.clone()),
-            ("Waiting messages", number(waiting)),
+            ("Waiting messages", number(state.waiting)),
         ],
         command: about(command, name, "", &options),
         back: link("/interface", &[("name", name)]),

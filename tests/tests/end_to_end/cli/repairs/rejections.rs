@@ -238,10 +238,7 @@ async fn finally_rejected_messages_are_sent_only_if_selected_and_never_after_the
 
     let reprocess = format!("ordo resend lab --outcome rejected {BOTH} --reprocess --repeat-later");
     shell.says(&reprocess, 0, WARNING).await;
-    assert_eq!(
-        site.received().await,
-        ["A-invalid-blood A-cancel", "A-cancel"]
-    );
+    assert_eq!(site.received().await, ["A-invalid-blood A-cancel", ""]);
     shell
         .ok("ordo repair show --wait 10m && ordo audit verify")
         .await;

@@ -619,13 +619,22 @@ async fn the_retry_of_all_held_keys_asks_about_later_messages() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_route_and_key_of_a_redrive_under_a_hold_are_checked() {
+async fn the_first_route_of_a_redrive_under_a_hold_stops_no_destination() {
     let incident = Incident::new("lab/a", "", REJECTS_ORDER).await;
     incident
-        .deploy(|text| WRONG(text).for_destinations(["ris"]).with_key("ward"))
+        .deploy(|text| RIGHT(text).for_destinations(["lis"]))
         .await;
     incident.shell.ok("ordo delivery hold lab/a && ordo dlq redrive lab/a 1 --repeat-later && ordo delivery resume lab/a").await;
-    assert_eq!(incident.kinds().await, ["routed_elsewhere", "key_changed"]);
+    incident.shell.ok("ordo repair show --wait 10m").await;
+    assert_eq!(incident.received().await, "order! cancel!");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_of_a_redrive_under_a_hold_is_checked() {
+    let incident = Incident::new("lab/a", "", REJECTS_ORDER).await;
+    incident.deploy(|text| WRONG(text).with_key("ward")).await;
+    incident.shell.ok("ordo delivery hold lab/a && ordo dlq redrive lab/a 1 --repeat-later && ordo delivery resume lab/a").await;
+    assert_eq!(incident.kinds().await, ["key_changed"; 2]);
     incident.deploy(RIGHT).await;
     incident.shell.ok("ordo repair again").await;
     assert_eq!(incident.received().await, "order! cancel!");
