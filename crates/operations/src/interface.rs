@@ -855,11 +855,15 @@ pub(super) mod tests {
         let mut wire = wire();
         let state = &mut wire.destinations[0];
         (state.held, state.suspended_ms, state.turn) = (true, 0, 4);
+        state.blockers.push(proto::Blocker {
+            kind: proto::BlockerKind::FailureHold.into(),
+            ends_in_ms: 0,
+        });
         let interface = Interface::from(wire);
         assert_eq!(interface.state(), "default held");
         let sentence = interface.destinations[0].sentence();
         assert!(
-            sentence.ends_with("no consumer, held until an operator resolves it: no connection"),
+            sentence.ends_with("no consumer, held until an operator resolves #8: no connection"),
             "{sentence}"
         );
         let below = interface.below().unwrap();

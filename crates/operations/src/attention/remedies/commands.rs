@@ -85,7 +85,12 @@ fn line(problem: &proto::Problem, prefix: &str, action: RemedyAction) -> Option<
         Behind::commands(interface, &example.instance, &problem.destination, *turn);
     Some(match action {
         Do::Explain => first("why", ""),
-        Do::ShowMessage => with_sequence("message show", "")?,
+        Do::ShowMessage => Line::First(about(
+            "message show",
+            interface,
+            &format!(" {sequence}"),
+            "",
+        )),
         Do::ShowInterface => first("interface show", ""),
         Do::ShowNodes => whole("cluster status"),
         Do::ShowRepair => all("repair show", &under_prefix, ""),

@@ -26,7 +26,7 @@ import java.util.regex.Pattern;
  */
 final class ErrorReports {
   /** The reason in a report's dead letter. */
-  private static final String REASON = "route %s moved messages to the error queue %s: %s";
+  static final String REASON = "route %s moved messages to the error queue %s: %s";
 
   private static final String HEADER = "ErrorQueueReport";
   private static final Pattern REPORT = Pattern.compile("[A-Z_]{1,64} \\(\\d{1,19}\\)");
