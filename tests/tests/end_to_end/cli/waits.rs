@@ -25,6 +25,8 @@ s/(turn|epoch) [0-9]+/\1 X/g
 s/([^ ])  +/\1  /g
 /^[0-9]+ of [0-9]+ nodes? up/s/^[^;]*; //
 /^delivery history/,/^$/d
+s/, retry in SPAN//
+/^to run #1 now/,+1d
 "#;
 
 /// Each wait: the interface, the options with which it is created, its messages, and the kind of its problem.
