@@ -95,6 +95,13 @@ struct AffectedKeys {
     has_open_key: bool,
 }
 
+impl AffectedKeys {
+    fn has_key_of(&self, member: &FamilyMember) -> bool {
+        let key = member.message.key.as_ref();
+        key.is_some_and(|key| self.keys.contains(key))
+    }
+}
+
 pub(super) struct Planner<'a> {
     pub(super) snapshot: &'a RepairSnapshot,
     pub(super) request: &'a v1::RepairMessagesRequest,
@@ -102,6 +109,8 @@ pub(super) struct Planner<'a> {
     /// The dead letters that a redrive request selects.
     pub(super) dead_letters: BTreeSet<DeadLetterKey>,
     affected: Vec<AffectedKeys>,
+    /// The keys of the unreleased messages that the plan has moved so far. Those move for all destinations at once.
+    displaced: AffectedKeys,
     /// The origins that are counted as out of order at any destination, in ascending order for each key.
     overtaking: BTreeMap<MessageKey, Vec<Sequence>>,
     digest: Sha256,
@@ -120,6 +129,7 @@ impl InterfaceRepairPlan {
             named: named_destinations(snapshot, request),
             dead_letters: selected_dead_letters(snapshot, request),
             affected: vec![AffectedKeys::default(); snapshot.config.destinations.len()],
+            displaced: AffectedKeys::default(),
             overtaking: BTreeMap::new(),
             digest: Sha256::new(),
             plan: Self::default(),
@@ -229,9 +239,17 @@ fn add_to_digest(digest: &mut Sha256, what: &str, body: BodyId, destinations: De
 }
 
 impl Planner<'_> {
-    /// Rebuilds `affected` for an origin that an earlier command of this repair has already handled, so that later
-    /// origins still move behind its copies.
+    /// Rebuilds `affected` and `displaced` for an origin that an earlier command of this repair has already handled, so
+    /// that later origins still move behind its copies.
     fn restore_affected_keys(&mut self, family: &OriginFamily, began_after: Sequence) {
+        // An unreleased message that was moved has left a parked one behind.
+        let members = &family.members;
+        if members.iter().any(|member| member.status == Status::Parked)
+            && let Some(moved) = members.last()
+            && moved.message.sequence > began_after
+        {
+            self.mark_displaced(moved);
+        }
         if family.selected().next().is_some() {
             for copy in family.members.iter().filter(|member| {
                 member.message.sequence > began_after && member.details.resend_of.is_some()
@@ -277,14 +295,16 @@ impl Planner<'_> {
         true
     }
 
+    /// Records that an unreleased message moves to the tail. It then also moves at destinations that get no copy, so the
+    /// later messages of its key for those must follow it.
+    fn mark_displaced(&mut self, member: &FamilyMember) {
+        self.displaced.keys.extend(member.message.key.clone());
+        self.displaced.has_keyless |= member.message.key.is_none();
+        self.displaced.has_open_key |= self.awaits_key(member);
+    }
+
     fn shares_key(&self, standing: &DeliveryHistory<'_>) -> bool {
-        let affected = &self.affected[usize::from(standing.target.number.0)];
-        standing
-            .processed()
-            .message
-            .key
-            .as_ref()
-            .is_some_and(|key| affected.keys.contains(key))
+        self.affected[usize::from(standing.target.number.0)].has_key_of(standing.processed())
     }
 
     /// Returns true if a waiting copy must move behind the messages that the plan has appended so far. That is the case
@@ -298,17 +318,14 @@ impl Planner<'_> {
         affected.has_keyless
             || self.shares_key(standing)
             || match copy.place {
-                WaitingPlace::Unreleased => {
-                    affected.has_open_key
-                        || self.snapshot.stages_set_keys && !affected.keys.is_empty()
-                }
+                WaitingPlace::Unreleased => [affected, &self.displaced].iter().any(|earlier| {
+                    earlier.has_keyless
+                        || earlier.has_open_key
+                        || earlier.has_key_of(standing.newest)
+                        || self.snapshot.stages_set_keys && !earlier.keys.is_empty()
+                }),
                 WaitingPlace::Released => affected.has_open_key,
-                WaitingPlace::Parked => standing
-                    .newest
-                    .message
-                    .key
-                    .as_ref()
-                    .is_some_and(|key| affected.keys.contains(key)),
+                WaitingPlace::Parked => affected.has_key_of(standing.newest),
                 WaitingPlace::Failed => false,
             }
     }
@@ -350,6 +367,14 @@ impl Planner<'_> {
             let has_moved = self.move_waiting(&mut draft, standing);
             let follows = has_moved || draft.is_sent(standing);
             self.repeat_delivered(&mut draft, standing, follows);
+        }
+        for member in &family.members {
+            let mut copies = member.waiting.iter().map(|(copy, _)| copy);
+            if copies.any(|copy| {
+                copy.place == WaitingPlace::Unreleased && draft.moved.contains(&copy.at)
+            }) {
+                self.mark_displaced(member);
+            }
         }
         // If the records of some later messages have expired, the planner cannot tell whether they had the same key.
         // Report the order as unknown, and likewise if the operator must decide although some were not examined.

@@ -1,12 +1,13 @@
-//! The planner on histories of which a part has expired. All messages have one key and one destination.
+//! The planner on histories that are hard to produce in a cluster. All messages have one key.
 
 mod differences;
 
 use super::families::{DestinationSnapshot, Families, FamilyMember, RepairSnapshot};
 use super::plan::InterfaceRepairPlan;
 use ordo_core::{
-    BodyId, DestinationNumber, DestinationSet, Digest, EventKind, EventRow, InterfaceId, MessageId,
-    MessageKey, RepairBasis, ResendMessage, Sequence, Status, WallTime,
+    BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, EventKind, EventRow,
+    InterfaceId, MessageId, MessageKey, RepairBasis, ResendMessage, Sequence, Status, WaitingCopy,
+    WaitingPlace, WallTime,
 };
 use ordo_wire::v1::{RepairKind, RepairMessagesRequest, RepairMessagesResponse, RepairReason};
 use uuid::Uuid;
@@ -109,4 +110,50 @@ async fn a_version_does_not_come_back_when_the_record_of_its_replacement_is_gone
     let plan = resend(vec![replaced], 2).await;
     assert_eq!(plan.messages, 0);
     assert_eq!(plan.left_out[0].reason(), RepairReason::HistoryExpired);
+}
+
+#[tokio::test]
+async fn a_message_for_another_destination_follows_one_that_moves_for_all() {
+    let ward = DestinationNumber(1);
+    let mut snapshot = snapshot(0);
+    let mut config = ordo_core::InterfaceConfig::clone(&snapshot.config);
+    config
+        .destinations
+        .push(ordo_core::DestinationConfig::named("ward"));
+    snapshot.config = config.into();
+    snapshot.targets.push(DestinationSnapshot {
+        number: ward,
+        name: "ward".to_owned(),
+        state: Default::default(),
+        sent_through: Sequence(1),
+        has_deliveries_in_flight: false,
+        all_dismissed_at: None,
+    });
+    let unreleased = |sequence, status, destinations| {
+        let copy = WaitingCopy {
+            at: DeadLetterKey::of(Sequence(sequence)),
+            body: BodyId::of(Sequence(sequence)),
+            place: WaitingPlace::Unreleased,
+        };
+        FamilyMember {
+            status,
+            destinations,
+            waiting: vec![(copy, destinations)],
+            ..delivered(sequence)
+        }
+    };
+    let members = vec![
+        delivered(1),
+        unreleased(2, Status::Pending, DestinationSet::ALL),
+        unreleased(3, Status::Ready, DestinationSet::of(ward)),
+    ];
+    let request = RepairMessagesRequest {
+        kind: RepairKind::Resend.into(),
+        destinations: vec!["default".to_owned()],
+        ..Default::default()
+    };
+    let plan = InterfaceRepairPlan::new(&snapshot, &request, &families(members)).await;
+    let origins: Vec<_> = plan.origins.iter().map(|plan| plan.origin.0).collect();
+    assert_eq!(origins, [1, 2, 3]);
+    assert_eq!(plan.response.destinations[1].moved_sequences, [3]);
 }

@@ -102,11 +102,17 @@ fn panic_with(history: &History, violations: &[GuaranteeViolation]) {
     for violation in violations {
         eprintln!("{}", violation.show(history, 3));
     }
-    assert!(
-        violations.is_empty(),
-        "{} promises were broken",
-        violations.len()
-    );
+    if !violations.is_empty() {
+        let directory = env!("CARGO_TARGET_TMPDIR");
+        let file = tempfile::NamedTempFile::with_prefix_in("history-", directory).unwrap();
+        let (file, path) = file.keep().unwrap();
+        history.write(std::io::BufWriter::new(file)).unwrap();
+        panic!(
+            "{} promises were broken; the history is in {}",
+            violations.len(),
+            path.display()
+        );
+    }
 }
 
 /// Runs all actors, with or without rogues, and returns their history.
