@@ -174,8 +174,7 @@ test("a redrive asks about a delivered cancellation, repeats it at one laborator
   const results = [];
   for (const preview of previews) {
     await user.open(preview);
-    // The earlier redrive is still listed, because microbiology has not passed its copy.
-    results.push(await user.confirm("Redrive 1 of 2 dead letters", "test is known", REPEAT));
+    results.push(await user.confirm("Redrive 1 dead letter", "test is known", REPEAT));
   }
   assert.match(results[0], /1 later delivered message/);
   assert.match(results[1], /Already done/);

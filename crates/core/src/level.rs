@@ -263,6 +263,9 @@ impl FeatureLevel {
     /// Below this level, a repair repeats later messages also at a destination to which the stages send none of its
     /// copies.
     pub(crate) const ROUTED_REPEATS: Self = Self::V10;
+    /// Below this level, a redriven dead letter is kept until the destinations that do not get its redrive have passed
+    /// that too.
+    pub(crate) const REDRIVES_END_AT_DESTINATIONS: Self = Self::V10;
 }
 
 impl Default for FeatureLevel {

@@ -5,8 +5,10 @@
 //! message draws on the step budget (`steps.rs`) and may continue in later entries.
 
 use super::InterfaceContext;
-use crate::ids::{BodyId, DestinationNumber, Sequence};
-use crate::interface::{Decider, ImpliedSettlement, Slot, SlotRowState, Status};
+use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, Sequence};
+use crate::interface::{
+    Decider, ImpliedSettlement, Slot, SlotRowState, Status, destination_number,
+};
 use crate::invariants::SLOTS_ARE_THE_UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::PASSED_AT_ONCE;
@@ -55,6 +57,7 @@ impl InterfaceContext<'_> {
         let wanted = checkpoint.0.saturating_sub(from.0);
         let count = self.take_steps(wanted);
         let mut outcomes: SmallVec<WatchEvent, 4> = SmallVec::new();
+        let mut ended_redrives = Vec::new();
         for sequence in (from.0 + 1..=from.0 + count).map(Sequence) {
             let Some(slot) = self.interface.slot(sequence) else {
                 self.mark_broken(SLOTS_ARE_THE_UNFINISHED);
@@ -68,6 +71,12 @@ impl InterfaceContext<'_> {
                 self.timings.delivery.record(took_ms);
             }
             outcomes.extend(outcome);
+            if let Some(redriven) = slot.redrive_of()
+                && self.level >= FeatureLevel::REDRIVES_END_AT_DESTINATIONS
+                && self.is_last_to_pass(number, sequence, slot)
+            {
+                ended_redrives.push((*redriven, sequence));
+            }
             if slot.destinations.contains(number)
                 && let Some(entry) = self.interface.destination_redrive_entry(sequence, slot)
             {
@@ -83,6 +92,9 @@ impl InterfaceContext<'_> {
             self.interface.activity.delivered_at = self.clock.wall_time;
         }
         self.close_replaced_rejections(number, &outcomes);
+        for (redriven, sequence) in ended_redrives {
+            self.end_redrive(redriven, sequence);
+        }
         self.emit_watch_events(Some(number), &outcomes);
         self.timings.delivered += delivered;
         let destination = self.destination(number);
@@ -93,6 +105,26 @@ impl InterfaceContext<'_> {
             destination.change_details(|details| details.extension.reported_through = behind);
         }
         true
+    }
+
+    /// Returns true if a message is for the destination `number`, and all its other destinations have passed it.
+    fn is_last_to_pass(&self, number: DestinationNumber, sequence: Sequence, slot: &Slot) -> bool {
+        let mut all = self.interface.destinations.iter().enumerate();
+        slot.destinations.contains(number)
+            && all.all(|(index, destination)| {
+                let other = destination_number(index);
+                other == number
+                    || !slot.destinations.contains(other)
+                    || !destination.is_removed() && destination.checkpoint >= sequence
+            })
+    }
+
+    /// Removes the dead letter `redriven` if `sequence` is still its redrive. If the redrive failed too, a new dead letter
+    /// has already replaced the old one, possibly under the same key.
+    fn end_redrive(&mut self, redriven: DeadLetterKey, sequence: Sequence) {
+        if self.interface.dead_letters.redriven_as(redriven) == Some(sequence) {
+            self.remove_dead_letter(redriven);
+        }
     }
 
     /// Closes a destination's late rejection of a message if `outcomes` shows that a later copy of that message has
@@ -197,11 +229,7 @@ impl InterfaceContext<'_> {
         let corrects = self.interface.corrects(&slot);
         self.remember(sequence, &slot);
         if let Some(redriven) = slot.redrive_of() {
-            // Remove the dead letter only if this message is still its redrive. If the redrive failed too, a new dead
-            // letter has already replaced the old one, possibly under the same `DeadLetterKey`.
-            if self.interface.dead_letters.redriven_as(*redriven) == Some(sequence) {
-                self.remove_dead_letter(*redriven);
-            }
+            self.end_redrive(*redriven, sequence);
         }
         let derived = slot.origin() != sequence;
         if self.interface.config.keep_payload_hours > 0 {

@@ -33,6 +33,21 @@ fn dead_letters_are_redriven_all_or_none() {
 }
 
 #[test]
+fn a_delivered_redrive_ends_its_dead_letter_while_another_destination_is_down() {
+    run("
+        interface lab to=his,ris granted -> version 1
+        ingest a                        -> 1
+        refused his 1                   -> checkpoint 1
+        redrive_all 1/his               -> in place above 1, 1 from 2
+        dead_letters                    -> 1/his DeliveryRejected as 2
+        ack his 2                       -> checkpoint 2
+        dead_letters                    ->
+        see ris                         -> 1, (2)
+        ack ris 1                       -> checkpoint 2
+    ");
+}
+
+#[test]
 fn a_block_of_dead_letters_needs_capacity_in_the_backlog() {
     run("
         interface lab stages=check backlog=3    -> version 1

@@ -14,6 +14,7 @@ impl InterfaceModel {
     /// them, and checks them for key order. Runs after every command.
     pub fn settle(&mut self, now: u64) {
         while self.release_one() || self.pass_over_one() || self.finish_one(now) || self.screen() {}
+        self.end_redrives();
         self.release_rejected();
         if self.config.keep_payload_hours == 0 {
             self.payloads_gone = self.finished();
@@ -33,6 +34,23 @@ impl InterfaceModel {
                 }
             }
         }
+    }
+
+    /// Removes each dead letter whose redrive all of its destinations have passed.
+    fn end_redrives(&mut self) {
+        let has_ended = |sequence: &u64| {
+            let message = self.message(*sequence).expect("in range");
+            let mut own = (0..self.destinations.len())
+                .filter(|number| message.is_for(*number))
+                .peekable();
+            self.level >= levels::REDRIVES_END_AT_DESTINATIONS
+                && own.peek().is_some()
+                && own.all(|number| !self.is_removed(number) && message.ends[number].is_some())
+        };
+        let redrives = self.dead_letters.iter().filter_map(|it| it.redriven_as);
+        let ended: Vec<_> = redrives.filter(has_ended).map(Some).collect();
+        self.dead_letters
+            .retain(|dead_letter| !ended.contains(&dead_letter.redriven_as));
     }
 
     fn release_one(&mut self) -> bool {
