@@ -320,9 +320,10 @@ impl DeliveryQueue {
     ///
     /// For example, 5 to 7 are sent for the first time, and the consumer asks to retry 5. Then 5 is sent again
     /// unmarked, and 6 and 7 are marked. If the consumer asks to retry 6 too, 6 keeps its mark, because its first
-    /// delivery was never answered.
+    /// delivery was never answered. A relay writes nothing behind an unacknowledged head, so nothing counts as sent if
+    /// it could not write the head.
     fn note_answer(&mut self, destination: &Destination) {
-        let Some(active) = &self.active else {
+        let Some(active) = &mut self.active else {
             return;
         };
         let head = destination.checkpoint.next();
@@ -335,6 +336,9 @@ impl DeliveryQueue {
             last_try(destination).is_some_and(|last| Some(last) != active.initial_last_try);
         if active.epoch != destination.epoch && is_answered && was_certain && !is_behind {
             self.answered_head = Some(head);
+            if active.relay.is_some() && destination.head_attempts().sent == 0 {
+                active.sent = destination.checkpoint;
+            }
         }
     }
 

@@ -578,6 +578,29 @@ fn what_an_earlier_leader_or_consumer_may_have_got_is_not_called_unsent() {
 }
 
 #[test]
+fn what_a_relay_could_not_write_is_not_called_sent() {
+    for sent in [false, true] {
+        let mut world = direct();
+        let (event, _relay) = subscription("a", "default", 1);
+        let event = SubscribeEvent {
+            is_relay: true,
+            credits: 1,
+            ..event
+        };
+        world.releaser.subscribe(&world.state, event, world.now);
+        world.round();
+        world.ingest(1, 10);
+        let answer = AnswerKind::Unavailable {
+            after_ms: 1_000,
+            sent,
+            reason: "connection refused".into(),
+        };
+        world.answer(Epoch(1), 1, answer);
+        assert_eq!(cancel(&mut world, 1), sent);
+    }
+}
+
+#[test]
 fn an_edited_head_goes_to_its_destination_alone() {
     let held = DestinationConfig {
         on_failure: OnFailure::Halt,
