@@ -275,12 +275,17 @@ impl Row for HeldRow {
             0 => "resolved by an operator".to_owned(),
             ms => format!("skipped in {}", span(ms)),
         };
+        // The messages behind the holds that are only counted are in `ordo status`.
+        let behind = match self.ingest_held + self.delivery_held + self.operator_held {
+            0 => self.behind.to_string(),
+            _ => "-".to_owned(),
+        };
         vec![
             self.interface.clone(),
             self.subject(),
             time(self.since_ms),
             until,
-            self.behind.to_string(),
+            behind,
             self.reason.clone(),
             match self.resume_command.as_str() {
                 "" => self.command.clone(),

@@ -477,8 +477,10 @@ impl RepairPlan {
         {
             None => Ok(()),
             Some(name) => {
-                let text =
-                    format!("no interface of the selected messages has the destination {name:?}");
+                let known: Vec<_> = known.into_iter().take(sentences::NAMED_MAX).collect();
+                let text = format!(
+                    "no interface of the selected messages has the destination {name:?}; there are, for example, {known:?}"
+                );
                 Err(refused(Failure::field("destination", text)))
             }
         }

@@ -5,8 +5,8 @@ use super::plan::{Planner, add_finding};
 use super::request::relates_keyless_to_all;
 use super::standing::DeliveryHistory;
 use ordo_core::{
-    DestinationSet, EditStart, MessageKey, OperatorEdit, RepairCopy, RepairRedrive, Status,
-    WaitingPlace,
+    DeadLetterKey, DestinationSet, EditStart, MessageKey, OperatorEdit, RepairCopy, RepairRedrive,
+    Status, WaitingPlace,
 };
 use ordo_wire::v1::{RepairKind, RepairReason, RepairSelection};
 use std::collections::BTreeMap;
@@ -22,7 +22,21 @@ impl Planner<'_> {
         let mut redrives = Vec::new();
         for member in family.selected() {
             let sequence = member.message.sequence;
-            let mut left_out = Some(RepairReason::NoDeadLetter);
+            let is_discarded = standings.iter().any(|standing| {
+                let is_selected = |destination| {
+                    self.dead_letters.contains(&DeadLetterKey {
+                        sequence,
+                        destination,
+                    })
+                };
+                standing.is_discarded()
+                    && (is_selected(None) || is_selected(Some(standing.target.number)))
+            });
+            let mut left_out = Some(if is_discarded {
+                RepairReason::Discarded
+            } else {
+                RepairReason::NoDeadLetter
+            });
             for (copy, awaiting) in &member.waiting {
                 let is_unreleased = copy.at.is_in_place(self.snapshot.basis.watermark);
                 let has_failed = copy.place == WaitingPlace::Failed

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use anyhow::{Error, Result};
 use ordo_client::Admin;
-use ordo_client::proto::{Held, ListHeldRequest, ListProblemsRequest, ProblemKind};
+use ordo_client::proto::{Held, ListHeldResponse, ListProblemsRequest, ProblemKind};
 use ordo_operations::attention::Problem;
 use ordo_operations::command::option;
 use ordo_operations::dead_letters::{DeadLetterCriteria, InterfaceDeadLetters};
@@ -51,10 +51,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             let holds = selection.read(&admin, usize::MAX).await;
             (holds.map_err(plan_error)?.held, OtherWaits::default())
         }
-        None => (
-            admin.all_held(&prefix).await?,
-            OtherWaits::read(&admin, &prefix).await?,
-        ),
+        None => {
+            let all = admin.all_held_with_counts(&prefix).await?;
+            let others = OtherWaits::read(&admin, &prefix, &all).await?;
+            (all.held, others)
+        }
     };
     let has_holds = held.iter().any(|held| {
         !held.is_dead_letter
@@ -111,12 +112,7 @@ struct OtherWaits {
 }
 
 impl OtherWaits {
-    async fn read(admin: &Admin, prefix: &str) -> Result<Self> {
-        let first_page = ListHeldRequest {
-            prefix: prefix.to_owned(),
-            limit: 1,
-            ..ListHeldRequest::default()
-        };
+    async fn read(admin: &Admin, prefix: &str, counts: &ListHeldResponse) -> Result<Self> {
         let dead_letters = DeadLetterCriteria {
             prefix: prefix.to_owned(),
             ..DeadLetterCriteria::default()
@@ -125,8 +121,7 @@ impl OtherWaits {
             prefix: prefix.to_owned(),
             ..ListProblemsRequest::default()
         };
-        let (first_page, dead_letters, listed) = tokio::try_join!(
-            admin.list_held(first_page),
+        let (dead_letters, listed) = tokio::try_join!(
             dead_letters.summarize(admin, usize::MAX),
             admin.list_problems(problems),
         )?;
@@ -161,7 +156,7 @@ impl OtherWaits {
             ))
         });
         Ok(Self {
-            counted: HeldRow::of_counted(prefix, &first_page),
+            counted: HeldRow::of_counted(prefix, counts),
             dead_letters: dead_letters.interfaces,
             problems: problems.collect(),
         })

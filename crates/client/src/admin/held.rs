@@ -24,9 +24,17 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn all_held(&self, prefix: &str) -> Result<Vec<Held>, CallError> {
-        let mut all: Vec<Held> = Vec::new();
+        Ok(self.all_held_with_counts(prefix).await?.held)
+    }
+
+    /// Like [`Self::all_held`], but also returns the counts of the holds that are not listed.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn all_held_with_counts(&self, prefix: &str) -> Result<ListHeldResponse, CallError> {
+        let mut all = ListHeldResponse::default();
         loop {
-            let last = all.last();
+            let last = all.held.last();
             let request = ListHeldRequest {
                 prefix: prefix.to_owned(),
                 after: last.map(|held| held.interface.clone()).unwrap_or_default(),
@@ -40,7 +48,12 @@ impl Admin {
             };
             let page = self.list_held(request).await?;
             let more = page.more && !page.held.is_empty();
-            all.extend(page.held);
+            if all.held.is_empty() {
+                all = page;
+            } else {
+                all.held.extend(page.held);
+            }
+            all.more = more;
             if !more {
                 return Ok(all);
             }

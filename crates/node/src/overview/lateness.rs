@@ -17,7 +17,7 @@ impl InterfaceExamination<'_> {
                 DeadLetterPlace::Destination(_) => ProblemKind::DeliveryStuck,
             };
             if !is_explained(found, head.place) {
-                found.push(self.waiting_for(head, kind, still_ms));
+                found.push(self.delay_finding(head, kind, still_ms));
             }
         }
         for (head, delay) in self.standstills.late_heads(self.interface, self.view) {
@@ -30,7 +30,7 @@ impl InterfaceExamination<'_> {
                 found.push(InterfaceFinding {
                     place: Some(delay.place),
                     dependency: receiver,
-                    ..self.waiting_for(head, ProblemKind::MessagesLate, delay.age_ms)
+                    ..self.delay_finding(head, ProblemKind::MessagesLate, delay.age_ms)
                 });
             }
         }
@@ -57,7 +57,7 @@ impl InterfaceExamination<'_> {
         Some((detail, delay))
     }
 
-    fn waiting_for(
+    fn delay_finding(
         &self,
         head: HeadMessage,
         kind: ProblemKind,

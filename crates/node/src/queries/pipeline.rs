@@ -82,11 +82,10 @@ impl PipelineCount {
         let destinations = proto
             .destinations
             .iter()
-            .zip(interface.numbered_destinations())
-            .map(|(destination, (number, _))| v1::DestinationPipeline {
+            .map(|destination| v1::DestinationPipeline {
                 name: destination.name.clone(),
-                waiting: interface
-                    .waiting_for(number)
+                waiting: destination
+                    .waiting
                     .min(watermark.saturating_sub(destination.checkpoint + destination.in_flight)),
                 in_flight: destination.in_flight,
                 delivered: destination.delivered,

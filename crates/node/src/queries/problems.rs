@@ -160,15 +160,12 @@ impl StateReader {
 fn locate(listed: ProblemDraft, view: &LeaderView<'_>) -> LocatedProblem {
     let mut problem = listed.problem;
     let id = listed.interface;
-    problem.can_be_repaired = match problem.kind() {
-        v1::ProblemKind::RejectedLate | v1::ProblemKind::DeadLetters => true,
-        v1::ProblemKind::ReceiverBehind => view.state.interface(id).is_some_and(|interface| {
+    problem.can_be_repaired = problem.kind() == v1::ProblemKind::ReceiverBehind
+        && view.state.interface(id).is_some_and(|interface| {
             let number = interface.config.destination_number(&problem.destination);
             let missing = number.and_then(|number| interface.destination(number)?.missing());
             missing.is_some_and(|missing| interface.bodies_forgotten_through.0 < *missing.end())
-        }),
-        _ => false,
-    };
+        });
     if let Some((dependency, interface)) = listed.dependency.zip(view.state.interface(id)) {
         problem.dependency =
             dependency_name(dependency, &problem, interface, view).unwrap_or_default();

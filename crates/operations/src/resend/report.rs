@@ -145,7 +145,7 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
             "they were edited in a later stage, and the stages before that one do not run again"
         }
         RepairReason::NoDeadLetter => {
-            "they have no dead letter to redrive: it was redriven or discarded already, or is parked behind a held key"
+            "they have no dead letter to redrive: it was redriven already, or is parked behind a held key"
         }
         RepairReason::Parked => {
             "their copies are parked, and go on once their key is resolved (see `ordo held`)"

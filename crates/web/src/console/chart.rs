@@ -313,6 +313,14 @@ mod tests {
     }
 
     #[test]
+    fn parked_messages_are_undelivered() {
+        let mut samples = [sample(0, None)];
+        samples[0].backlog = 2;
+        samples[0].parked = 3;
+        assert_eq!(charts(&samples)[1].lines[1].latest, "5");
+    }
+
+    #[test]
     fn a_short_peak_survives_the_merging_of_an_hour() {
         let mut samples: Vec<_> = (0..720).map(|index| sample(index * 5, None)).collect();
         samples[301].backlog = 1_234;

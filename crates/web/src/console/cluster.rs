@@ -32,7 +32,13 @@ mod tests {
     #[test]
     fn what_is_wrong_with_the_nodes_is_marked() {
         let html = render(page(&samples::status(false), true));
-        for text in ["No leader", "Unreachable", "Expired", "Failing"] {
+        for text in [
+            "No leader",
+            "No quorum",
+            "Unreachable",
+            "Expired",
+            "Failing",
+        ] {
             assert!(html.contains(text), "{text}");
         }
         let html = render(page(&samples::not_initialized(), true));

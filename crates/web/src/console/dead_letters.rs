@@ -430,7 +430,7 @@ mod tests {
     #[test]
     fn the_page_keeps_markup_as_text_and_offers_actions_only_to_operators() {
         let text = || MARKUP.to_owned();
-        let summary = Summary {
+        let mut summary = Summary {
             dead_letters: 3,
             groups: vec![DeadLetterGroup {
                 id: text(),
@@ -491,6 +491,17 @@ mod tests {
         assert!(html.contains("Discard"));
         let html = render(page(&filter, true, &summary, &list, &|_| false));
         assert!(!html.contains("name=\"letter\"") && !html.contains("Discard"));
+        let mut holder = dead_letter(0, false);
+        holder.holds_key = true;
+        let group = &mut summary.groups[0];
+        group.destination.clone_from(&holder.destination);
+        group.cause.clone_from(&holder.cause);
+        let held = dead_letters::Page {
+            dead_letters: vec![holder],
+            next_cursor: String::new(),
+        };
+        let html = render(page(&filter, true, &summary, &held, &|_| true));
+        assert!(html.contains("Redrive") && !html.contains("Discard"));
         let none = Summary {
             complete: true,
             ..Summary::default()

@@ -45,8 +45,7 @@ pub struct Args {
     /// The last sequence that the receiver has, at most the interface's last one.
     #[arg(long, value_name = "SEQUENCE")]
     through: Option<u64>,
-    /// The control id (MSH-10) of the last message that the receiver has. The interface must index the header MSH-10
-    /// (--index-header), and the search needs the role reader.
+    /// The control id (MSH-10) of the last message that the receiver has. The search needs the role reader.
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     control_id: Option<String>,
     /// For every receiver that is ahead, at any destination, use the sequence that `ordo held` suggests: the last

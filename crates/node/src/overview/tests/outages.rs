@@ -102,6 +102,17 @@ fn an_outage_has_the_commonest_reason_in_scope_and_keeps_its_id_when_it_is_over(
 }
 
 #[test]
+fn a_stage_has_stopped_failing_once_twenty_messages_have_passed() {
+    let mut cluster = cluster();
+    cluster.create("a", one_stage());
+    (0..100).for_each(|_| process(&mut cluster, "a", Some("no table")));
+    cluster.now_ms += 5_000;
+    assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::DependencyFailing);
+    (0..20).for_each(|_| process(&mut cluster, "a", None));
+    assert_eq!(counted_kinds(&cluster)[0].0, ProblemKind::FailedInOutage);
+}
+
+#[test]
 fn an_outage_counts_the_messages_that_are_parked_behind_its_keys() {
     let mut cluster = cluster();
     let config = InterfaceConfig {
