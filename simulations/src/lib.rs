@@ -2,6 +2,14 @@
 //! with injected faults.
 //!
 //! Everything in a run comes from one seed; see `docs/internals/testing.md` for the fault model and the checks.
+//!
+//! The simulations replace parts of a node through three interfaces. The replacements are not cargo features, because
+//! features unify across a workspace, and a planted bug could end up in `ordo`.
+//!
+//! - `Seams` replaces connections, clocks, randomness, available memory and disk, storage and the backup repository.
+//! - `Components` replaces the adapters that connect the node to its log, its loops and consensus, to add
+//!   instrumentation, crash points and bugs.
+//! - `Rules` replaces the rules that guarantees depend on, so that a planted bug can break one rule at a time.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

@@ -1,4 +1,13 @@
 //! One simulation run: sets up the hosts from a seed, and drives the run's phases.
+//!
+//! In the default scenario, the seed determines the cluster (3 or 5 members and 2 spares), the interfaces, the clients
+//! and the faults. Some seeds raise the feature level, chain stages or require roles. Faults stop at second 40, and the
+//! cluster must converge on one leader and one state within 30 simulated seconds. Then an operator ends all holds, new
+//! messages go through each interface, and every outcome is checked. The state machine's invariants are checked after
+//! each apply batch.
+//!
+//! The oracle's scripts count exact attempts, so its interfaces have the circuit breaker and the limit on lost
+//! consumers turned off. The outages scenario tests those.
 
 mod convergence;
 mod disaster;

@@ -2,6 +2,11 @@
 //! `tests/run instructions` runs this benchmark for the previous release and for the checkout.
 //!
 //! Callgrind follows `torture` into the node that it starts, so `ORDO_TEST_PROGRAM` can be any release.
+//!
+//! 10,000 messages of 256 bytes pass three stages on 1,000 interfaces, 100 in each log entry, with default and with
+//! safe settings. Both releases are built with the same compiler. The counts do not depend on the machine's load, and
+//! so say nothing about cache misses, flushes or compactions. `callgrind_annotate` shows the functions in the profiles
+//! under `target/gungraun`.
 #![allow(missing_docs, reason = "the harness generates public modules")]
 
 use gungraun::prelude::*;

@@ -1,4 +1,6 @@
 // The alert rules, evaluated by promtool on made-up series.
+//
+// From its case, each critical rule is also tested against a persistent fault, a transient fault and a rolling restart.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

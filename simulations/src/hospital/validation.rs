@@ -1,5 +1,8 @@
 //! A clinic whose orders pass a stage and reach a receiver that both reject finally. The validator restarts, and is
 //! often slower than the gateways wait. No order may be accepted and then rejected unless the status shows it.
+//!
+//! No rejection that the sender was told of may be offered for sending, and an order that is validated again must be
+//! filed once.
 
 use super::wards::exchange;
 use super::{CLINIC_PORT, Hospital, Phase, REVALIDATED, TOLD, UNTOLD, until};

@@ -1,5 +1,13 @@
 //! Checks the promises about failures (guarantee 8) against the record of a run in which every message has finished.
 //! The checks do not look at the cluster's state, apart from its dead letters.
+//!
+//! - Every dead letter had evidence against it. An outage in which nothing passes therefore fails no valid message,
+//!   except by a recovery during a look-ahead or an overtaking.
+//! - Every bad message becomes a dead letter, and every valid one arrives, without an operator unless a burst exceeds a
+//!   look-ahead.
+//! - The receiver gets its messages in order, and acknowledges none unseen.
+//! - Tries, look-aheads and pauses keep their bounds, probes take turns, and messages flow again within 30 s.
+//! - A batch finishes without a critical problem.
 
 mod evidence;
 

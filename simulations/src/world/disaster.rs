@@ -3,6 +3,9 @@
 //!
 //! Each cluster has its own [`ClusterChecker`], because a restore begins a new log. The machines are reused, so old
 //! nodes and clients find a new cluster at the old addresses.
+//!
+//! Besides the checks of the drill, the archive is compared with the committed log. A restore must apply exactly the
+//! requested entries, and a recovery must keep every committed entry that its node had synced.
 
 mod rescue;
 mod script;

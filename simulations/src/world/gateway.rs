@@ -1,5 +1,12 @@
 //! The gateway scenario: two gateways carry lab orders from wards to a laboratory, while faults hit the gateways, the
 //! leader and the links.
+//!
+//! The seed decides how the laboratory replies, files orders, closes connections and fails, and whether the wards use
+//! the same control ids. An operator places holds and cancels messages. The checks compare the laboratory's own record
+//! with the wards' records, the cluster's message histories and the cluster's status.
+//!
+//! After the faults, wards move to another laboratory, an archive is added, a lost order is resent, idle connections
+//! die, or the link becomes slow. `hospital/flow.rs` checks that the backlogs drain across that change.
 
 use super::{World, machines, network};
 use crate::checker::ClusterChecker;

@@ -2,6 +2,10 @@
 //!
 //! The checked property is that every acknowledged message is delivered, or else the status is critical and some node
 //! still has the message.
+//!
+//! Members are replaced in any state, also after a restore or a recovery, and each run ends with the revert of one
+//! node. In three seeds of eight, two producers also replay more messages than the nodes remember in memory for
+//! deduplication.
 
 mod revert;
 mod slow_disks;

@@ -3,6 +3,9 @@
 //! A majority of the nodes and the links between them stay healthy, as in TigerBeetle's simulator. Deliveries must then
 //! continue after a bounded number of elections. If every node has the fault, no node may report itself as ready
 //! instead.
+//!
+//! Each fault lasts 35 s: a disk hangs, links lose large packets or work in one direction, or a node stays down. A
+//! stall of all disks for 2 s must cause no election.
 
 use super::World;
 use crate::faults::CutDirection;

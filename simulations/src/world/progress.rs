@@ -1,5 +1,11 @@
 //! The progress scenario, with faults under which everything still responds: slowness of all nodes, half-broken links
 //! to clients, and an operator who requests arbitrary membership changes.
+//!
+//! - With slow syncs, long round trips and low bandwidth, the leader must not change. After a transfer and after each
+//!   of two crashes, messages must arrive within 30 s.
+//! - If a client does not reach the leader, or its large packets are lost, for over five minutes, the status must show
+//!   a problem, and no message may fail.
+//! - While a minority is broken, messages must arrive within 30 s after each request to add, promote or remove a node.
 
 use super::World;
 use super::partial::{PartialFault, RESUMED_WITHIN_MS};

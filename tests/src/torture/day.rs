@@ -1,6 +1,22 @@
 //! A day at a whole site, whose many quiet interfaces share three stages and three laboratories. It checks that invalid
 //! orders need no operator, that an outage of a stage or laboratory is one problem, raises an alert and needs no command,
 //! and that every valid order is filed in the end.
+//!
+//! The site has default settings, three stages in Python and two gateways. The rejections of the stage `validate` are
+//! final, and the gateways reply after that stage. The day has these periods:
+//!
+//! - In the ordinary period, 1% of the orders are invalid, and each is refused to its sender. The status has no
+//!   problem, and no alert is even pending.
+//! - A worker release raises or crashes, the service behind a stage answers HTTP 500, or a laboratory answers AE and
+//!   then AR. Each fault is the only critical problem.
+//! - A release raises only for cancellations, and the command that the status suggests sends them.
+//! - The validators are down for some seconds, and the status shows every invalid order whose sender got AA.
+//! - At night, three orders meet HTTP 500, and three a laboratory's AR. The status shows them, and they arrive without
+//!   a command.
+//! - A laboratory is slow. The status names it, and an alert fires.
+//! - During a rolling restart, nothing is critical.
+//!
+//! A failed run keeps its logs. For `tests/run day`, `ORDO_DAY_INTERFACES` and `ORDO_DAY_PHASE_SECONDS` set the size.
 
 mod alerts;
 mod ledger;

@@ -4,6 +4,9 @@
 //! stated time to show the harm. After the repair the status must turn green again, and what that promises is tried: a
 //! restore, and a restart. No problem may be shown that the round has not caused. The oracle judges the clients'
 //! history as in the other tests.
+//!
+//! A seed determines the steps, but not their timing. A failure prints the command that repeats the run, and keeps the
+//! cluster's directory.
 
 use super::actions::{Action, STAGE};
 use super::harms::{Harm, Notice, revert_machines, write_and_archive};

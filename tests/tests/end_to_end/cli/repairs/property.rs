@@ -1,5 +1,8 @@
 //! Random sequences of an operator's repairs, judged from the receivers' side.
 //!
+//! Some of the commands are killed or repeated. A ledger that knows only orders, decisions and previews checks each
+//! message that the two receivers get.
+//!
 //! `ORDO_REPAIR_SEEDS=FIRST..END` chooses the seeds.
 
 use std::collections::BTreeSet;
